@@ -17,7 +17,7 @@ from typing import Any
 
 import tessera
 from tessera.core.runtime import real_runtime
-from tessera.maintenance import figures
+from tessera.maintenance import health
 from tessera.queue.state import briefs
 from tessera.storage.sqlite.writer import Writer
 
@@ -107,7 +107,7 @@ def queries(store: Any, size: int) -> dict[str, Callable[[], Any]]:
         "open questions": lambda: store.questions(open=True, limit=20),
         "questions of a task": lambda: store.questions(f"t{size:08d}", limit=20),
         "health": lambda: store.health(),
-        "service metrics": lambda: store._transport._engine.read(figures.of_time),
+        "service metrics": lambda: store._transport._engine.read(health.time_figures),
     }
 
 

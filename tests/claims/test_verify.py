@@ -78,7 +78,7 @@ def test_untouched_store_verifies(populated: Tessera) -> None:
 
 def test_progress_is_reported(populated: Tessera, monkeypatch: pytest.MonkeyPatch) -> None:
     """Progress is reported after each page, out of the rows that the claims refer to."""
-    monkeypatch.setattr("tessera.claims.verify_topics.PAGE_MAX", 3)
+    monkeypatch.setattr("tessera.claims.audit.PAGE_MAX", 3)
     heard: list[tuple[str, int, int]] = []
     topics = populated.verify_topics(tell=lambda *news: heard.append(news)).topics
 
@@ -227,7 +227,7 @@ def test_only_the_owner_may_verify(populated: Tessera) -> None:
 
 def test_multiple_pages_are_read(store: Tessera, monkeypatch: pytest.MonkeyPatch) -> None:
     """A topic of many pages is followed to its end."""
-    monkeypatch.setattr("tessera.claims.verify_topics.PAGE_MAX", 3)
+    monkeypatch.setattr("tessera.claims.audit.PAGE_MAX", 3)
     set_up_workspace(store)
     for _ in range(7):
         put(store)

@@ -14,7 +14,7 @@ from tessera.claims.claim_message import Commitments, LiteClaim, decode
 from tessera.claims.claim_next import claim_next, claim_task
 from tessera.claims.local_log import LocalLog
 from tessera.claims.models import Claimed, ClaimNext, ClaimTask, TopicMessage
-from tessera.claims.winner import winners
+from tessera.claims.rules import winners
 from tessera.library import Tessera
 from tessera.storage.operations import Operation, PauseStep, ReadStep, VerbStep
 from tests.support.raw_sql import open_sqlite

@@ -14,7 +14,7 @@ import tessera
 from tessera import Tessera
 from tessera.core.errors import Forbidden, NotFound
 from tessera.core.limits import CHUNK_BYTES_MAX
-from tessera.maintenance import import_lines
+from tessera.maintenance import export_file
 from tessera.maintenance.entries import BUILT_IN_BUCKETS
 from tessera.testing import World, serving, temporary_store
 from tests.support import raw_sql
@@ -34,7 +34,7 @@ def source(world: World) -> Iterator[Tessera]:
 def target(
     request: pytest.FixtureRequest, store: Tessera, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[Tessera]:
-    monkeypatch.setattr(import_lines, "IMPORTED_TOGETHER_MAX", request.param)
+    monkeypatch.setattr(export_file, "IMPORTED_TOGETHER_MAX", request.param)
     yield store
     assert store.verify().findings == []
 

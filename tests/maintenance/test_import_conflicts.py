@@ -9,7 +9,7 @@ import pytest
 
 from tessera import Tessera
 from tessera.core.errors import IdempotencyConflict, InvalidRequest, InvalidState
-from tessera.maintenance import import_lines
+from tessera.maintenance import export_file
 from tessera.testing import World, temporary_store
 
 
@@ -25,7 +25,7 @@ def source(world: World) -> Iterator[Tessera]:
 def target(
     request: pytest.FixtureRequest, store: Tessera, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[Tessera]:
-    monkeypatch.setattr(import_lines, "IMPORTED_TOGETHER_MAX", request.param)
+    monkeypatch.setattr(export_file, "IMPORTED_TOGETHER_MAX", request.param)
     store.define_queue("q", max_attempts=1)
     yield store
     assert store.verify().findings == []

@@ -135,10 +135,10 @@ class MaintenanceMethods:
         Raises:
             NotFound: A queue does not exist.
         """
-        from tessera.maintenance.export_lines import exported
+        from tessera.maintenance.export_lines import export_lines
 
         is_whole = queues is None
-        return exported(
+        return export_lines(
             self,
             queues,
             records=is_whole if records is None else records,
@@ -163,9 +163,9 @@ class MaintenanceMethods:
             A summary. `imported` counts the new entries, and `known` counts those that the store already had.
             `passed_over` gives the reason for each entry that could not be imported, and should be empty.
         """
-        from tessera.maintenance.import_lines import imported
+        from tessera.maintenance.export_file import import_lines
 
-        return imported(self, lines, tell)
+        return import_lines(self, lines, tell)
 
     def make_topic(self) -> str:
         """Create a topic (an ordered log) on the Hedera public ledger.

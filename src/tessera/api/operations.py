@@ -697,19 +697,19 @@ _ROWS: tuple[Row, ...] = (
         "lite claim", is_multi_transaction=True, idempotent=True,
     ),
     Row(
-        "claims.define_workspace.define_workspace", "DefineWorkspace", "Workspace", f"{_LITE}/workspaces",
+        "claims.workspaces.define_workspace", "DefineWorkspace", "Workspace", f"{_LITE}/workspaces",
         "admin", "lite workspace define", idempotent=True,
     ),
     Row(
-        "claims.define_workspace.define_role", "DefineRole", "Role", f"{_LITE}/roles", "admin",
+        "claims.workspaces.define_role", "DefineRole", "Role", f"{_LITE}/roles", "admin",
         "lite role define", is_multi_transaction=True, idempotent=True,
     ),
     Row(
-        "claims.define_workspace.assign_queue", "AssignQueue", "WorkspaceQueue", f"{_LITE}/queues", "admin",
+        "claims.workspaces.assign_queue", "AssignQueue", "WorkspaceQueue", f"{_LITE}/queues", "admin",
         "lite queue assign", idempotent=True,
     ),
     Row(
-        "claims.define_workspace.define_agent", "DefineAgent", "Agent", f"{_LITE}/agents", "admin",
+        "claims.workspaces.define_agent", "DefineAgent", "Agent", f"{_LITE}/agents", "admin",
         "lite agent define", idempotent=True,
     ),
     Row(

@@ -108,9 +108,11 @@ class TriageMethods:
         while part.next is not None:
             part = self._call("failures", queue=queue, beyond=part.next)
             groups += part.failures
-        from tessera.monitoring.triage.failure_groups import merged  # imported lazily: few programs need it
+        from tessera.monitoring.triage.failure_groups import (
+            merge_failure_groups,  # imported lazily: few programs need it
+        )
 
-        return merged(groups)
+        return merge_failure_groups(groups)
 
     def requeue_tasks(
         self,

@@ -16,7 +16,7 @@ from tessera.queue.state.briefs import Brief
 from tessera.storage.port import Transaction
 
 
-def claimed(tx: Transaction, task: TaskRow, claim: ClaimRow, brief: Brief) -> Claimed:
+def claimed_response(tx: Transaction, task: TaskRow, claim: ClaimRow, brief: Brief) -> Claimed:
     """Build the response to a successful claim, with the lease and the task's content.
 
     If the task's stored input is corrupt, the fields `title`, `brief` and `input` are left empty.

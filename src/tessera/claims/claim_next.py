@@ -15,8 +15,8 @@ from tessera.claims.local_log import LOCAL
 from tessera.claims.models import ClaimAnswer, ClaimNext, ClaimTask, Proof, Rejected
 from tessera.claims.ordered_log import OrderedLog
 from tessera.claims.reserve_claim import Reserve, Reserved, Unchecked, reserve_claim
+from tessera.claims.rules import winner
 from tessera.claims.settle_claim import Settle, Settled, settle_claim
-from tessera.claims.winner import winner
 from tessera.core.errors import TesseraError, Unauthorized, Unavailable
 from tessera.core.limits import CLAIM_POLL_SECONDS, CLAIM_POLLS_MAX, MISSED_RETRY_SECONDS
 from tessera.storage.operations import Operation, PauseStep, VerbStep

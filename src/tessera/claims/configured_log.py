@@ -26,9 +26,9 @@ def open_log(runtime: Runtime) -> OrderedLog:
     settings = _settings()
     if settings.lite_log == "local":
         return open_local_log()
-    from tessera.claims.open_log import log_of  # imported lazily: the local log does not need it
+    from tessera.claims.open_log import _open_hedera_log  # imported lazily: the local log does not need it
 
-    return log_of(settings, runtime)
+    return _open_hedera_log(settings, runtime)
 
 
 def open_local_log() -> OrderedLog:

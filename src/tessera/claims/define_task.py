@@ -31,7 +31,7 @@ def define_lite_task(tx: Transaction, runtime: Runtime, caller: Caller, request:
     details = msgspec.json.encode(Details(title=request.title, brief=request.brief, input=request.input))
     brief = canonical(details, "", BRIEF_BYTES_MAX)
     require_admin(caller)
-    queue = _queue(tx, caller, request)
+    queue = _task_queue(tx, caller, request)
     known = tasks.named(tx, (request.task_id, *request.depends_on))
     if request.task_id in known:
         if known[request.task_id].queue != queue.queue:
@@ -66,7 +66,7 @@ def define_lite_task(tx: Transaction, runtime: Runtime, caller: Caller, request:
     return Enqueued(task_id=task.task_id)
 
 
-def _queue(tx: Transaction, caller: Caller, request: LiteTaskSpec) -> QueueRow:
+def _task_queue(tx: Transaction, caller: Caller, request: LiteTaskSpec) -> QueueRow:
     """Return the queue that `request` adds a task to.
 
     Raises `NotFound` if the queue or `required_role_id` does not belong to the tenant `workspace_id`.

@@ -29,7 +29,7 @@ def topic_messages(request: TopicRows, log: OrderedLog = LOCAL) -> Operation[Top
     Messages have the same format as on the public Hedera ledger. If the log is kept there but the service is
     not configured for Hedera, the request fails with `unavailable`.
     """
-    topic, is_local = yield ReadStep(_TOPIC, request)
+    topic, is_local = yield ReadStep(_TOPIC_OF_ROLE, request)
     rows = yield from require_log(log, is_local).read(topic.topic_id, request.after, request.limit)
     return TopicMessages(
         topic_id=topic.topic_id, messages=rows, next=rows[-1].sequence_number if rows else request.after
@@ -71,4 +71,4 @@ def workspace_secret(
     return WorkspaceSecret(workspace_id=workspace.workspace_id, secret=workspace.secret)
 
 
-_TOPIC = Guarded(topic_of_role)
+_TOPIC_OF_ROLE = Guarded(topic_of_role)

@@ -14,8 +14,8 @@ from hiero_sdk_python import PrivateKey
 
 from tessera.core.errors import InvalidRequest
 
-_RAW_DIGITS: Final = 64
-_RAW: Final = {"ed25519": PrivateKey.from_string_ed25519, "ecdsa": PrivateKey.from_string_ecdsa}
+_RAW_KEY_DIGITS: Final = 64
+_RAW_KEY_PARSERS: Final = {"ed25519": PrivateKey.from_string_ed25519, "ecdsa": PrivateKey.from_string_ecdsa}
 
 
 class SigningKey:
@@ -24,12 +24,12 @@ class SigningKey:
     def __init__(self, text: str) -> None:
         algorithm, _, digits = text.lower().rpartition(":")
         digits = digits.strip().removeprefix("0x")
-        if len(digits) != _RAW_DIGITS:
+        if len(digits) != _RAW_KEY_DIGITS:
             parsers = [PrivateKey.from_string_der]
-        elif algorithm in _RAW:
-            parsers = [_RAW[algorithm]]
+        elif algorithm in _RAW_KEY_PARSERS:
+            parsers = [_RAW_KEY_PARSERS[algorithm]]
         else:
-            parsers = list(_RAW.values())
+            parsers = list(_RAW_KEY_PARSERS.values())
         self._candidates: list[Any] = []
         for parse in parsers:
             with suppress(Exception):  # the SDK's error message would contain the key

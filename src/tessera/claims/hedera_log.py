@@ -71,7 +71,7 @@ class HederaLog:
 
         Raises `Unavailable` if the mirror fails, or shows another network's messages.
         """
-        owed = yield from mirror_state.load(f"owes {topic_id}", Placed)
+        owed = yield from mirror_state.load_state(f"owes {topic_id}", Placed)
         return (yield from self._backoff.shared(partial(self._is_current, topic_id, after, owed)))
 
     def append(self, topic_id: str, message: bytes) -> Operation[Proof]:
@@ -233,7 +233,7 @@ class HederaLog:
 def _record_owed(topic_id: str, placed: Placed) -> Operation[None]:
     """Record a message that the mirror must show before any process sends another to its topic."""
     try:
-        yield from mirror_state.save(f"owes {topic_id}", placed)
+        yield from mirror_state.save_state(f"owes {topic_id}", placed)
     except TesseraError as error:  # it must not pass for a failure to append
         log.warning("could not record that the mirror node lacks a message: %s", error.detail)
 

@@ -11,7 +11,7 @@ import hashlib
 import msgspec
 
 from tessera.access.grants import Caller
-from tessera.claims.claim_details import claimed
+from tessera.claims.claim_details import claimed_response
 from tessera.claims.eligibility import CLAIMED, RESERVED
 from tessera.claims.models import ClaimAnswer, Claimed, ClaimNext, ClaimTask, Missed, NoTasks, Rejected
 from tessera.claims.rows import ClaimRow, RequestRow
@@ -45,18 +45,18 @@ class Pending(msgspec.Struct, frozen=True):
     """A marker that a claim with the same idempotency key is in progress, so the caller should poll."""
 
 
-def key_hash(request: ClaimRequest) -> str:
+def _key_hash(request: ClaimRequest) -> str:
     """Return the hash under which a request's idempotency key is stored."""
     return hashlib.sha256(request.idempotency_key.encode()).hexdigest()
 
 
-def body_hash(request: ClaimRequest) -> str:
+def _body_hash(request: ClaimRequest) -> str:
     """Hash a request's options, to detect an idempotency key that is reused with different options."""
     options = {"role_ids": request.role_ids, "lease_seconds": request.lease_seconds}
     return hashlib.sha256(json_text(options).encode()).hexdigest()
 
 
-def previous_response(
+def _previous_response(
     tx: Transaction, caller: Caller, target: ClaimTarget, request: ClaimRequest, last: str | None
 ) -> ClaimAnswer | Pending | None:
     """Look up a request's idempotency key, and return the stored response if there is one.
@@ -71,7 +71,7 @@ def previous_response(
         workspace_id=target.workspace_id,
         agent_id=request.agent_id,
         target=target.scope,
-        idempotency_sha256=key_hash(request),
+        idempotency_sha256=_key_hash(request),
     )
     if row is None:
         return None
@@ -83,7 +83,7 @@ def previous_response(
     in_progress = claim is not None and claim.state == RESERVED
     if row.until <= tx.now and not in_progress:
         return None
-    if row.body_sha256 != body_hash(request):
+    if row.body_sha256 != _body_hash(request):
         return _DIFFERENT_OPTIONS
     if row.answer is not None:
         return msgspec.json.decode(row.answer, type=StoredResponse)
@@ -92,7 +92,7 @@ def previous_response(
     return Pending()
 
 
-def save_request(
+def _save_request(
     tx: Transaction, target: ClaimTarget, request: ClaimRequest, until: int, **fields: str | None
 ) -> None:
     """Store an idempotency record, which holds either a response or the id of a claim in progress."""
@@ -100,8 +100,8 @@ def save_request(
         workspace_id=target.workspace_id,
         agent_id=request.agent_id,
         target=target.scope,
-        idempotency_sha256=key_hash(request),
-        body_sha256=body_hash(request),
+        idempotency_sha256=_key_hash(request),
+        body_sha256=_body_hash(request),
         claim_id=fields.get("claim_id"),
         answer=fields.get("answer"),
         until=until,
@@ -109,7 +109,7 @@ def save_request(
     tx.save("save_request", row)
 
 
-def save_response(
+def _save_response(
     tx: Transaction, target: ClaimTarget, request: ClaimRequest, answer: StoredResponse
 ) -> None:
     """Store the response to a claim that got no lease, so that a repeated request gets the same response.
@@ -117,7 +117,7 @@ def save_response(
     A rejection is kept for a day. Any other response is kept for its `retry_after_seconds`.
     """
     seconds = CLAIM_REPLAY_SECONDS if isinstance(answer, Rejected) else answer.retry_after_seconds
-    save_request(
+    _save_request(
         tx, target, request, tx.now + seconds * SECOND_US, answer=msgspec.json.encode(answer).decode()
     )
 
@@ -136,4 +136,4 @@ def _replay_claim(tx: Transaction, caller: Caller, claim: ClaimRow) -> Claimed |
     )
     if not is_live or task.key_id != caller.key_id:
         return _LEASE_ENDED
-    return claimed(tx, task, claim, briefs.for_holder(tx, task))
+    return claimed_response(tx, task, claim, briefs.for_holder(tx, task))

@@ -19,7 +19,7 @@ from tessera.core.network.retry_after import delay_seconds
 from tessera.core.runtime import Runtime
 from tessera.storage.operations import Answer, Operation, Work
 
-log = get_logger("tessera.lite")
+logger = get_logger("tessera.lite")
 BACKOFF_SECONDS_MAX: Final = 30
 RETRY_AFTER_SECONDS_MAX: Final = 3_600
 
@@ -62,7 +62,7 @@ class MirrorBackoff:
 
     def shared(self, request: Callable[[], Answer]) -> Operation[Answer]:
         """Run `request` as `call` does, and exchange the pause with the store's other processes."""
-        stored = (yield from mirror_state.load(self._name, Pause)) or Pause()
+        stored = (yield from mirror_state.load_state(self._name, Pause)) or Pause()
         with self._lock:
             self._pause = max(self._pause, stored)
         try:
@@ -75,7 +75,7 @@ class MirrorBackoff:
 
     def _publish(self, stored: Pause) -> Operation[None]:
         if self._pause != stored:
-            yield from mirror_state.save(self._name, self._pause)
+            yield from mirror_state.save_state(self._name, self._pause)
 
     def _pause_after(self, error: MirrorError) -> Pause:
         with self._lock:
@@ -84,7 +84,7 @@ class MirrorBackoff:
             # Requests that fail together count as one failure.
             backoff = self._pause.seconds_left(now_us) or min(2 * self._pause.seconds, BACKOFF_SECONDS_MAX)
             self._pause = Pause(now_us, max(1, backoff, min(asked, RETRY_AFTER_SECONDS_MAX)), error.failure)
-            log.warning("the Hedera mirror node %s; pausing for %d s", error.failure, self._pause.seconds)
+            logger.warning("the Hedera mirror node %s; pausing for %d s", error.failure, self._pause.seconds)
             return self._pause
 
     def _error(self, pause: Pause) -> MirrorError:

@@ -15,13 +15,13 @@ from tessera.storage.port import Transaction
 State = TypeVar("State", bound=msgspec.Struct)
 
 
-def load(name: str, kind: type[State]) -> Operation[State | None]:
+def load_state(name: str, kind: type[State]) -> Operation[State | None]:
     """Return the state that was last saved under `name`, or None."""
     row: Text | None = yield ReadStep(_read_state, f"mirror {name}")
     return None if row is None else msgspec.json.decode(row.value, type=kind)
 
 
-def save(name: str, state: msgspec.Struct) -> Operation[None]:
+def save_state(name: str, state: msgspec.Struct) -> Operation[None]:
     """Replace the state that is saved under `name`."""
     yield VerbStep(_write_state, (f"mirror {name}", msgspec.json.encode(state).decode()))
 

@@ -21,7 +21,7 @@ PUBLIC_MIRRORS: Final = {
 }
 
 
-def log_of(settings: LogSettings, runtime: Runtime) -> OrderedLog:
+def _open_hedera_log(settings: LogSettings, runtime: Runtime) -> OrderedLog:
     """Return an `OrderedLog` on the Hedera network that `settings` describes.
 
     Raises `InvalidRequest` if a required setting or Hedera's SDK is missing.

@@ -23,7 +23,7 @@ def workspaces(tx: Transaction, runtime: Runtime, caller: Caller, request: ListN
     visible_id = workspace_filter(caller)
     rows = tx.all("workspaces_page", after=request.after or "", only=visible_id, limit=request.limit + 1)
     page, after = page_of(rows, request.limit, "workspace_id")
-    return Workspaces(workspaces=[workspace_views.workspace_model(row) for row in page], next=after)
+    return Workspaces(workspaces=[workspace_views._workspace_model(row) for row in page], next=after)
 
 
 def workspace(tx: Transaction, runtime: Runtime, caller: Caller, request: WorkspaceRef) -> WorkspaceView:
@@ -34,11 +34,11 @@ def workspace(tx: Transaction, runtime: Runtime, caller: Caller, request: Worksp
         name=row.name,
         created_at=rfc3339(row.created_at),
         roles=[
-            workspace_views.role_model(item) for item in tx.all("roles_of", workspace_id=row.workspace_id)
+            workspace_views._role_model(item) for item in tx.all("roles_of", workspace_id=row.workspace_id)
         ],
         queues=[item.value for item in tx.all("queues_of_workspace", workspace_id=row.workspace_id)],
         agents=[
-            workspace_views.agent_model(item) for item in tx.all("agents_of", workspace_id=row.workspace_id)
+            workspace_views._agent_model(item) for item in tx.all("agents_of", workspace_id=row.workspace_id)
         ],
     )
 

@@ -20,11 +20,11 @@ from tessera.claims.local_log import LOCAL
 from tessera.claims.models import Proof, Recovered, TopicMessage
 from tessera.claims.ordered_log import OrderedLog
 from tessera.claims.rows import ClaimRow, RoleRow
+from tessera.claims.rules import winner
 from tessera.claims.settle_claim import Settle, Settled, settle_claim
 from tessera.claims.topic_location import is_local_topic, log_for
 from tessera.claims.verify_proofs import verify_proofs
-from tessera.claims.winner import winner
-from tessera.claims.workspace_views import names
+from tessera.claims.workspace_views import decode_names
 from tessera.core.errors import Unavailable
 from tessera.core.limits import CLAIM_STEPS_SECONDS, SECOND_US
 from tessera.core.models import Nothing
@@ -116,7 +116,7 @@ def forget_requests(tx: Transaction, runtime: Runtime, caller: Caller, request: 
 def _interrupted(tx: Transaction, claim: ClaimRow) -> InterruptedClaim:
     role: RoleRow = tx.one("role_named", workspace_id=claim.workspace_id, role_id=claim.role_id)
     is_local = is_local_topic(tx, claim.workspace_id, claim.role_id, claim.topic_id)
-    return InterruptedClaim(claim, names(role.accounts), is_local)
+    return InterruptedClaim(claim, decode_names(role.accounts), is_local)
 
 
 def _read_contest(log: OrderedLog, claim: ClaimRow, trusted: list[str]) -> Operation[list[TopicMessage]]:

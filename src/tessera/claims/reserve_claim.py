@@ -19,7 +19,7 @@ from tessera.claims.eligibility import RESERVED, eligible_roles, unmet_requireme
 from tessera.claims.idempotency import ClaimRequest, ClaimTarget, Pending
 from tessera.claims.models import ClaimAnswer, ClaimNext, ClaimTask, Missed, NoTasks, Rejected
 from tessera.claims.rows import AgentRow, ClaimRow, RoleRow
-from tessera.claims.workspace_views import names
+from tessera.claims.workspace_views import decode_names
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import NotFound, Unavailable
 from tessera.core.limits import (
@@ -104,7 +104,7 @@ def reserve_claim(
     target = _resolve_target(tx, caller, reserve.request)
     if isinstance(target, Rejected):
         return target
-    previous = idempotency.previous_response(tx, caller, target, reserve.request, reserve.last)
+    previous = idempotency._previous_response(tx, caller, target, reserve.request, reserve.last)
     if previous is not None:
         return previous
     decided = _decide(tx, runtime, caller, target, reserve)
@@ -114,10 +114,10 @@ def reserve_claim(
 
     if isinstance(decided, Reserved):
         until = tx.now + CLAIM_STEPS_SECONDS * SECOND_US
-        idempotency.save_request(tx, target, reserve.request, until, claim_id=decided.claim.claim_id)
+        idempotency._save_request(tx, target, reserve.request, until, claim_id=decided.claim.claim_id)
         tx.save("reserve_claim", decided.claim)
     else:
-        idempotency.save_response(tx, target, reserve.request, decided)
+        idempotency._save_response(tx, target, reserve.request, decided)
     runtime.reach("reserve_claim.written")
     return decided
 
@@ -176,7 +176,7 @@ def _decide(
     seconds = reserve.request.lease_seconds
     if seconds is not None and not 1 <= seconds <= LEASE_SECONDS_MAX:
         return Rejected("invalid_lease", retryable=False)
-    roles = eligible_roles(names(agent.role_ids), reserve.request.role_ids)
+    roles = eligible_roles(decode_names(agent.role_ids), reserve.request.role_ids)
     if not roles:
         return Rejected("role_not_assigned", retryable=False)
     overdue.require_none(tx, target.queue)
@@ -194,17 +194,19 @@ def _candidate(
     tx: Transaction, target: ClaimTarget, agent: AgentRow, roles: frozenset[str], reserve: Reserve
 ) -> TaskRow | NoTasks | Missed | Rejected:
     """Return the task that the agent should try to claim, or a response that says why there is none."""
-    capabilities = frozenset(names(agent.capabilities))
+    capabilities = frozenset(decode_names(agent.capabilities))
     if target.task is not None:
         required: RequirementRow = tx.one("requirement_numbered", requirement=target.task.requirement)
-        lacking = unmet_requirement(required.role_id, names(required.capabilities), roles, capabilities)
+        lacking = unmet_requirement(
+            required.role_id, decode_names(required.capabilities), roles, capabilities
+        )
         if lacking is not None:
             return Rejected(lacking, retryable=False)
         free = target.task.state == READY and target.task.due is None and not target.queue.paused
         return target.task if free else _no_task(tx, target, reserve)
     wanted: list[RequirementRow] = tx.all("requirements_of_queue", queue=target.queue.queue)
     lacking_all = [
-        (entry, unmet_requirement(entry.role_id, names(entry.capabilities), roles, capabilities))
+        (entry, unmet_requirement(entry.role_id, decode_names(entry.capabilities), roles, capabilities))
         for entry in wanted
     ]
     if wanted and all(lacking == "role_not_assigned" for _, lacking in lacking_all):
@@ -265,7 +267,7 @@ def _build_claim(
     token = task.fencing_token + 1
     lease_seconds = request.lease_seconds or role.lease_seconds or target.queue.lease_seconds
     claim_id = runtime.new_id("clm_")
-    key_sha256 = idempotency.key_hash(request)
+    key_sha256 = idempotency._key_hash(request)
     message = claim_message(
         commitments,
         claim_id=claim_id,
@@ -304,4 +306,4 @@ def _build_claim(
         transaction_id=None,
         proof_status=None,
     )
-    return Reserved(claim, commitments.of("task", task.task_id), names(role.accounts))
+    return Reserved(claim, commitments.of("task", task.task_id), decode_names(role.accounts))

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from tessera.access import key_lookup
 from tessera.access.grants import Caller
-from tessera.claims.claim_details import claimed
+from tessera.claims.claim_details import claimed_response
 from tessera.claims.eligibility import CLAIMED, MISSED, RESERVED, VOID
 from tessera.claims.models import Claimed, Proof
 from tessera.claims.rows import AgentRow, ClaimRow, RequestRow
@@ -79,7 +79,7 @@ def settle_claim(tx: Transaction, runtime: Runtime, caller: Caller, settle: Sett
     state = CLAIMED if why is None else MISSED if why == "lost" and settle.proof is not None else VOID
     after = _settled(claim, state, tx.now, settle.proof, runtime)
     won = transitions.won(task, tx.now, claim.agent_id, claim.key_id, claim.lease_seconds)
-    answer = None if brief is None else claimed(tx, won, after, brief)
+    answer = None if brief is None else claimed_response(tx, won, after, brief)
     runtime.reach("settle_claim.read")
 
     tx.save("settle_claim", after)

@@ -14,7 +14,7 @@ from tessera.claims.eligibility import CLAIMED, MISSED
 from tessera.claims.message_chain import Chain
 from tessera.claims.models import TopicMessage
 from tessera.claims.rows import PlacedClaim
-from tessera.claims.winner import Winners, claim_of
+from tessera.claims.rules import Winners, claim_of
 from tessera.core.times.timestamps import rfc3339
 
 

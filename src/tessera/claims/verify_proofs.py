@@ -26,7 +26,7 @@ from tessera.core.runtime import Runtime
 from tessera.storage.operations import Operation, ReadStep, VerbStep, Work
 from tessera.storage.port import Transaction
 
-log = get_logger("tessera.lite")
+logger = get_logger("tessera.lite")
 
 
 class PendingProofs(Struct, frozen=True):
@@ -69,13 +69,13 @@ def verify_proofs(ordered_log: OrderedLog) -> Operation[int]:
     verified = 0
     for topic_id in topics:
         try:
-            verified += yield from _verify_topic(topic_id, ordered_log)
+            verified += yield from _verify_topic_proofs(topic_id, ordered_log)
         except Unavailable as error:
-            log.warning("cannot verify the proofs of topic %s yet: %s", topic_id, error.detail)
+            logger.warning("cannot verify the proofs of topic %s yet: %s", topic_id, error.detail)
     return verified
 
 
-def _verify_topic(topic_id: str, ordered_log: OrderedLog) -> Operation[int]:
+def _verify_topic_proofs(topic_id: str, ordered_log: OrderedLog) -> Operation[int]:
     verified = 0
     after = 0
     while True:
@@ -113,7 +113,9 @@ def _check_proofs(
             if proof is not None and _matches(proof, row):
                 found.append(VerifiedProof(proof.claim_id, row.consensus_timestamp))
         if broken is not None:
-            log.error("topic %s is broken: row %d %s", chain.topic_id, broken.sequence_number, broken.reason)
+            logger.error(
+                "topic %s is broken: row %d %s", chain.topic_id, broken.sequence_number, broken.reason
+            )
             return found, False
     return found, True
 
@@ -129,7 +131,7 @@ def _matches(proof: PendingProof, row: TopicMessage) -> bool:
         and proof.consensus_timestamp in (None, row.consensus_timestamp)
     )
     if not matches:
-        log.error("claim %s: its proof does not match row %d", proof.claim_id, row.sequence_number)
+        logger.error("claim %s: its proof does not match row %d", proof.claim_id, row.sequence_number)
     return matches
 
 

@@ -24,19 +24,19 @@ def require_workspace(tx: Transaction, caller: Caller, workspace_id: str) -> Wor
     return workspace
 
 
-def names(text: str) -> list[str]:
+def decode_names(text: str) -> list[str]:
     """Decode a JSON array of names from a row."""
     return msgspec.json.decode(text, type=list[str])
 
 
-def workspace_model(workspace: WorkspaceRow) -> Workspace:
+def _workspace_model(workspace: WorkspaceRow) -> Workspace:
     """Convert a workspace's row to its response model, which does not include the secret."""
     return Workspace(
         workspace_id=workspace.workspace_id, name=workspace.name, created_at=rfc3339(workspace.created_at)
     )
 
 
-def role_model(role: RoleRow) -> Role:
+def _role_model(role: RoleRow) -> Role:
     """Convert a role's row to its response model."""
     return Role(
         workspace_id=role.workspace_id,
@@ -44,16 +44,16 @@ def role_model(role: RoleRow) -> Role:
         name=role.name,
         topic_id=role.topic_id,
         lease_seconds=role.lease_seconds,
-        accounts=names(role.accounts),
+        accounts=decode_names(role.accounts),
     )
 
 
-def agent_model(agent: AgentRow) -> Agent:
+def _agent_model(agent: AgentRow) -> Agent:
     """Convert an agent's row to its response model."""
     return Agent(
         workspace_id=agent.workspace_id,
         agent_id=agent.agent_id,
-        role_ids=names(agent.role_ids),
-        capabilities=names(agent.capabilities),
+        role_ids=decode_names(agent.role_ids),
+        capabilities=decode_names(agent.capabilities),
         active=bool(agent.active),
     )

@@ -3778,9 +3778,9 @@ class AsyncVerbs:
         while part.next is not None:
             part = await self._call("failures", queue=queue, beyond=part.next)
             groups += part.failures
-        from tessera.monitoring.triage.failure_groups import merged
+        from tessera.monitoring.triage.failure_groups import merge_failure_groups
 
-        return merged(groups)
+        return merge_failure_groups(groups)
 
     async def requeue_tasks(
         self,

@@ -26,7 +26,7 @@ from tessera.durable.handle import Handle, refuse_in_task
 from tessera.durable.stored import results
 from tessera.durable.validation import values
 from tessera.library import Tessera
-from tessera.monitoring.triage.full_pages import full_page
+from tessera.monitoring.triage.paging import full_page
 from tessera.queue.state import titles
 
 if TYPE_CHECKING:

@@ -29,18 +29,18 @@ def erase_blob(request: EraseBlob, log: object = None) -> Operation[ErasedBlob]:
     them. Repeat the request while `more` is true.
     """
     step = ReadStep if request.dry_run else VerbStep
-    response: ErasedBlob = yield step(Guarded(_erase), request)
+    response: ErasedBlob = yield step(Guarded(_erase_blob), request)
     return (yield from purging.finish(request, response))
 
 
-def remove(tx: Transaction, unused: Sequence[BlobRow | BlobUse]) -> None:
+def _remove_blobs(tx: Transaction, unused: Sequence[BlobRow | BlobUse]) -> None:
     """Delete blobs that no object uses, with their chunks."""
     tx.write("erase_blobs", hashes=json_text([blob.sha256 for blob in unused]))
     uploads = [blob.upload for blob in unused if blob.upload is not None]
     tx.save_any("erase_chunks", [SimpleNamespace(uploads=json_text(uploads))])
 
 
-def _erase(tx: Transaction, runtime: Runtime, caller: Caller, request: EraseBlob) -> ErasedBlob:
+def _erase_blob(tx: Transaction, runtime: Runtime, caller: Caller, request: EraseBlob) -> ErasedBlob:
     require_admin(caller)
     require_store_scope(caller)
     blob: BlobRow | None = tx.one("blob_named", sha256=request.sha256)
@@ -59,7 +59,7 @@ def _erase(tx: Transaction, runtime: Runtime, caller: Caller, request: EraseBlob
     if objects:
         tx.write("release_blob", sha256=blob.sha256)
     else:
-        remove(tx, [blob])
+        _remove_blobs(tx, [blob])
     caller.record(tx, "removed", what="blobs", number=1, erased=True)
     runtime.reach("erase_blob.written")
     return response

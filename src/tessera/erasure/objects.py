@@ -30,20 +30,20 @@ def erase_objects(request: EraseObjects, log: object = None) -> Operation[Erased
     """
     keys = KeyRange.of("object", request.bucket, request)
     if request.dry_run:
-        return (yield ReadStep(Guarded(_preview), keys))
-    return (yield from versioned.erase(request, keys, _erase_page))
+        return (yield ReadStep(Guarded(_preview_objects), keys))
+    return (yield from versioned._erase_keys(request, keys, _erase_object_page))
 
 
-def _preview(tx: Transaction, runtime: Runtime, caller: Caller, keys: KeyRange) -> ErasedKeys:
+def _preview_objects(tx: Transaction, runtime: Runtime, caller: Caller, keys: KeyRange) -> ErasedKeys:
     bucket = _bucket_number(tx, caller, keys)
     totals: KeyTotals = tx.one("count_objects_to_erase", bucket=bucket, **keys.bounds)
     shared = tx.all("shared_blobs", bucket=bucket, limit=PAGE_MAX, **keys.bounds)
     return ErasedKeys(totals.keys, totals.versions, [row.value for row in shared])
 
 
-def _erase_page(tx: Transaction, runtime: Runtime, caller: Caller, keys: KeyRange) -> ErasedKeys:
+def _erase_object_page(tx: Transaction, runtime: Runtime, caller: Caller, keys: KeyRange) -> ErasedKeys:
     bucket = _bucket_number(tx, caller, keys)
-    page = versioned.read_page(tx, "objects_to_erase", bucket=bucket, **keys.bounds)
+    page = versioned._read_versions(tx, "objects_to_erase", bucket=bucket, **keys.bounds)
     if not page:
         return ErasedKeys()
     last = {row.key: row.version for row in page}
@@ -58,17 +58,17 @@ def _erase_page(tx: Transaction, runtime: Runtime, caller: Caller, keys: KeyRang
     runtime.reach("erase_objects.read")
 
     if complete:
-        _remove(tx, bucket, keys.place, complete)
+        _remove_objects(tx, bucket, keys.place, complete)
     for key in last.keys() - complete:
         tx.write("remove_object_versions", bucket=bucket, key=key, version=last[key] + 1)
     if unused:
-        blobs.remove(tx, unused)
-    versioned.note_page(tx, caller, keys, page, is_indexing=is_indexing)
+        blobs._remove_blobs(tx, unused)
+    versioned._record_erasure(tx, caller, keys, page, is_indexing=is_indexing)
     runtime.reach("erase_objects.written")
     return ErasedKeys(len(complete), len(page), [blob.sha256 for blob in uses if blob.is_shared])
 
 
-def _remove(tx: Transaction, bucket: int, name: str, sizes: Mapping[str, int]) -> None:
+def _remove_objects(tx: Transaction, bucket: int, name: str, sizes: Mapping[str, int]) -> None:
     """Delete whole objects. `sizes` has the size of the latest version of each, by key."""
     keys = list(sizes)
     tx.write("erase_object_heads", bucket=bucket, keys=json_text(keys))

@@ -26,20 +26,20 @@ def erase_records(request: EraseRecords, log: object = None) -> Operation[Erased
     """
     keys = KeyRange.of("record", request.store, request)
     if request.dry_run:
-        return (yield ReadStep(Guarded(_preview), keys))
-    return (yield from versioned.erase(request, keys, _erase_page))
+        return (yield ReadStep(Guarded(_preview_records), keys))
+    return (yield from versioned._erase_keys(request, keys, _erase_record_page))
 
 
-def _preview(tx: Transaction, runtime: Runtime, caller: Caller, keys: KeyRange) -> ErasedKeys:
-    _check(tx, caller, keys)
+def _preview_records(tx: Transaction, runtime: Runtime, caller: Caller, keys: KeyRange) -> ErasedKeys:
+    _check_record_erasure(tx, caller, keys)
     totals: KeyTotals = tx.one("count_records_to_erase", store=keys.place, **keys.bounds)
     return ErasedKeys(totals.keys, totals.versions)
 
 
-def _erase_page(tx: Transaction, runtime: Runtime, caller: Caller, keys: KeyRange) -> ErasedKeys:
-    _check(tx, caller, keys)
+def _erase_record_page(tx: Transaction, runtime: Runtime, caller: Caller, keys: KeyRange) -> ErasedKeys:
+    _check_record_erasure(tx, caller, keys)
     store = keys.place
-    page = versioned.read_page(tx, "records_to_erase", store=store, **keys.bounds)
+    page = versioned._read_versions(tx, "records_to_erase", store=store, **keys.bounds)
     if not page:
         return ErasedKeys()
     last = {row.key: row.version for row in page}
@@ -52,12 +52,12 @@ def _erase_page(tx: Transaction, runtime: Runtime, caller: Caller, keys: KeyRang
         versions.remove(tx, store, complete)
     for key in last.keys() - complete:
         tx.write("remove_record_versions", store=store, key=key, version=last[key] + 1)
-    versioned.note_page(tx, caller, keys, page, is_indexing=is_indexing)
+    versioned._record_erasure(tx, caller, keys, page, is_indexing=is_indexing)
     runtime.reach("erase_records.written")
     return ErasedKeys(len(complete), len(page))
 
 
-def _check(tx: Transaction, caller: Caller, keys: KeyRange) -> None:
+def _check_record_erasure(tx: Transaction, caller: Caller, keys: KeyRange) -> None:
     require_admin(caller)
     require_store_scope(caller)
     if keys.place != TOMBSTONES:

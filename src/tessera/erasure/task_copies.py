@@ -24,7 +24,7 @@ from tessera.storage.port import Transaction
 Lineage = frozenset[str]  # the ids of a task and its retries
 
 
-class Walk:
+class _Walk:
     """A traversal of tasks and their copies. It includes removed tasks of which something remains.
 
     Attributes:

@@ -27,7 +27,7 @@ class _Labelled(Struct):
     labels: dict[str, str] | None = None
 
 
-class ResourceRows:
+class _ResourceRows:
     """The groups and usage counters that name some tasks' resources, such as `customer:ada`.
 
     Idle ones can be deleted, because the next task that needs them creates them again.
@@ -57,7 +57,7 @@ def _is_idle(row: LimitStateRow, now: int) -> bool:
     return not (row.leased or is_locked or row.inside or is_paused or recent_starts(row.started, now))
 
 
-def undeliverable(tx: Transaction, request: EraseTasks) -> list[InboxRow]:
+def _undeliverable(tx: Transaction, request: EraseTasks) -> list[InboxRow]:
     """Return the selected tasks that stay in the inbox because they could not enter a queue."""
     rows: list[InboxRow] = tx.all("undeliverable_tasks")
     return [
@@ -65,7 +65,7 @@ def undeliverable(tx: Transaction, request: EraseTasks) -> list[InboxRow]:
     ]
 
 
-def schedules(tx: Transaction, request: EraseTasks) -> list[str]:
+def _labelled_schedules(tx: Transaction, request: EraseTasks) -> list[str]:
     """Return the names of the schedules whose tasks have the requested labels."""
     names: list[str] = []
     after = ""
@@ -83,12 +83,12 @@ def _has_labels(task_json: str, request: EraseTasks) -> bool:
     return False
 
 
-def erase_unlinked(tx: Transaction, runtime: Runtime, request: EraseTasks) -> bool:
+def _erase_unlinked(tx: Transaction, runtime: Runtime, request: EraseTasks) -> bool:
     """Erase a page of the rows that no index links to a task. Return True if there may be more.
 
     These include the alerts of the tasks that version 0.5 removed.
     """
-    stuck = undeliverable(tx, request)[:REMOVED_TASKS_PAGE]
+    stuck = _undeliverable(tx, request)[:REMOVED_TASKS_PAGE]
     quoting = tx.all("alerts_of_removed_tasks", removed=alerts.REMOVED_TEXT, limit=REMOVED_TASKS_PAGE)
     runtime.reach("erase_tasks.read")
 

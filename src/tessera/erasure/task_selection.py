@@ -15,8 +15,8 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import STATES
 from tessera.core.text import label_text
 from tessera.erasure.models import ErasedTasks, EraseTasks
-from tessera.erasure.task_copies import Lineage, Walk
-from tessera.erasure.task_leftovers import schedules, undeliverable
+from tessera.erasure.task_copies import Lineage, _Walk
+from tessera.erasure.task_leftovers import _labelled_schedules, _undeliverable
 from tessera.queue.state import label_index, removed_tasks, tasks
 from tessera.retention import owners
 from tessera.retention.task_deletion import serials_of
@@ -27,7 +27,7 @@ _RELATED_MAX: Final = 100
 _ANY_LANE: Final = dict(queues=None, kind=None, effect=None, states=json_text(list(range(len(STATES)))))
 
 
-def validate(caller: Caller, request: EraseTasks) -> None:
+def _validate(caller: Caller, request: EraseTasks) -> None:
     """Raise an error unless the request selects tasks, and the caller may erase any task."""
     require_admin(caller)
     if caller.queues is not None or caller.kinds is not None:
@@ -36,13 +36,13 @@ def validate(caller: Caller, request: EraseTasks) -> None:
         raise InvalidRequest("task_ids: specify either task_ids or labels")
 
 
-def preview(tx: Transaction, runtime: Runtime, caller: Caller, request: EraseTasks) -> ErasedTasks:
+def _preview(tx: Transaction, runtime: Runtime, caller: Caller, request: EraseTasks) -> ErasedTasks:
     """Describe the whole erasure. Raise an error if any of its tasks cannot be erased."""
-    validate(caller, request)
+    _validate(caller, request)
     _require_known(tx, request)
-    walk = Walk(tx, INTEGER_MAX)
+    walk = _Walk(tx, INTEGER_MAX)
     total = 0
-    for task_ids, _ in selected(tx, request, PAGE_MAX, removed_limit=INTEGER_MAX):
+    for task_ids, _ in _selected_batches(tx, request, PAGE_MAX, removed_limit=INTEGER_MAX):
         total += sum(map(len, walk.starting_at(task_ids)))
     _refuse(walk.obstacles)
     related = walk.dependents - walk.found
@@ -51,11 +51,11 @@ def preview(tx: Transaction, runtime: Runtime, caller: Caller, request: EraseTas
         sample=nsmallest(_SAMPLE, walk.found),
         related=nsmallest(_RELATED_MAX, related),
         related_total=len(related),
-        schedules=schedules(tx, request),
+        schedules=_labelled_schedules(tx, request),
     )
 
 
-def selected(
+def _selected_batches(
     tx: Transaction, request: EraseTasks, limit: int, *, removed_limit: int
 ) -> Iterator[tuple[Sequence[str], int | None]]:
     """Yield batches of the ids that the request names, each with the cursor after it. The last has none."""
@@ -78,7 +78,7 @@ def selected(
     yield [row.value for row in removed], None
 
 
-def next_page(tx: Transaction, walk: Walk, task_ids: Sequence[str]) -> list[str]:
+def _next_page(tx: Transaction, walk: _Walk, task_ids: Sequence[str]) -> list[str]:
     """Return the ids that one transaction erases, of `task_ids` and their copies."""
     lineages: list[Lineage] = []
     for lineage in walk.starting_at(task_ids):
@@ -105,7 +105,7 @@ def _require_known(tx: Transaction, request: EraseTasks) -> None:
     unknown = set(request.task_ids or ())
     unknown -= tasks.named(tx, unknown).keys()
     unknown -= removed_tasks.of_tasks(tx, unknown).keys()
-    unknown -= {row.task_id for row in undeliverable(tx, request)}
+    unknown -= {row.task_id for row in _undeliverable(tx, request)}
     if unknown:
         position = list(request.task_ids or ()).index(min(unknown))
         raise NotFound(f"task_ids[{position}]: the task does not exist, so nothing was erased")

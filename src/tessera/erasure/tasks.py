@@ -21,8 +21,8 @@ from tessera.core.runtime import Runtime
 from tessera.data.records import dead_end_removal
 from tessera.erasure import purging, task_leftovers, task_selection
 from tessera.erasure.models import ErasedTasks, EraseTasks
-from tessera.erasure.task_copies import Walk
-from tessera.erasure.task_leftovers import ResourceRows
+from tessera.erasure.task_copies import _Walk
+from tessera.erasure.task_leftovers import _ResourceRows
 from tessera.monitoring.statistics import rollup
 from tessera.queue.state import tasks
 from tessera.retention import task_deletion
@@ -42,7 +42,7 @@ def erase_tasks(request: EraseTasks, log: object = None) -> Operation[ErasedTask
     """
     response = ErasedTasks()
     if request.dry_run or request.after is None:
-        response = yield ReadStep(Guarded(task_selection.preview), request)
+        response = yield ReadStep(Guarded(task_selection._preview), request)
     if request.dry_run:
         return response
     for _ in range(_PAGES_PER_REQUEST):
@@ -59,26 +59,30 @@ def erase_task_page(
     tx: Transaction, runtime: Runtime, caller: Caller, request: EraseTasks
 ) -> tuple[int, int | None]:
     """Erase one page of tasks. Return their number, and the next cursor unless nothing is left."""
-    task_selection.validate(caller, request)
+    task_selection._validate(caller, request)
     cursor = request.after or 0
-    batches = task_selection.selected(tx, request, REMOVED_TASKS_PAGE, removed_limit=REMOVED_TASKS_PAGE)
+    batches = task_selection._selected_batches(
+        tx, request, REMOVED_TASKS_PAGE, removed_limit=REMOVED_TASKS_PAGE
+    )
     batch, after_batch = next(batches)
-    walk = Walk(tx, REMOVED_TASKS_PAGE)
-    page = task_selection.next_page(tx, walk, batch)
+    walk = _Walk(tx, REMOVED_TASKS_PAGE)
+    page = task_selection._next_page(tx, walk, batch)
     if not page and after_batch is None:
-        has_more = task_leftovers.erase_unlinked(tx, runtime, request)
+        has_more = task_leftovers._erase_unlinked(tx, runtime, request)
         return 0, cursor if has_more else None
     if task_deletion.is_uncounted(tx, walk.existing(page)):
         rollup.count_page(tx, runtime)
         return 0, cursor
     if page:
-        _erase(tx, runtime, caller, walk, page)
+        _erase_page_of(tx, runtime, caller, walk, page)
     if after_batch is not None and set(batch).issubset(page):
         cursor = after_batch
     return len(page), cursor
 
 
-def _erase(tx: Transaction, runtime: Runtime, caller: Caller, walk: Walk, page: Sequence[str]) -> None:
+def _erase_page_of(
+    tx: Transaction, runtime: Runtime, caller: Caller, walk: _Walk, page: Sequence[str]
+) -> None:
     rows = walk.existing(page)
     serials = {row.serial for row in rows}
     locked = tasks.numbered(tx, serials)  # no requeue or new dependent can come before the commit
@@ -89,7 +93,7 @@ def _erase(tx: Transaction, runtime: Runtime, caller: Caller, walk: Walk, page: 
                 "when its worker has stopped, or its lease has expired"
             )
     deletion = TaskDeletion(tx, rows, walk.lineages) if rows else None
-    resources = ResourceRows(tx, locked.values())
+    resources = _ResourceRows(tx, locked.values())
     dead_ends = dead_end_removal.find(tx, page)
     # Only its clean-up task shows whether a crashed task can be retried.
     unretriable = set(crashed_originals(tx, rows).values()) - serials

@@ -12,10 +12,10 @@ from contextlib import closing
 from typing import NoReturn
 
 from tessera.access.grants import OWNER
+from tessera.claims.audit import verify_topics
 from tessera.claims.local_log import LOCAL
 from tessera.claims.models import MadeTopic, TopicsVerified
 from tessera.claims.ordered_log import OrderedLog
-from tessera.claims.verify_topics import verify_topics
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.operations.progress import ProgressCallback, ignore_progress
 from tessera.core.rows import Numbers

@@ -13,7 +13,7 @@ from tessera.core.operations.progress import ProgressCallback
 from tessera.core.rows import Numbers
 from tessera.core.runtime import Runtime
 from tessera.core.times.timestamps import rfc3339_or_none
-from tessera.maintenance import figures, migrate_store
+from tessera.maintenance import health, migrate_store
 from tessera.maintenance.backup import BaseKeeper
 from tessera.maintenance.doctor import contents, diagnosis, late, schema_advice
 from tessera.maintenance.migrate_store import rebuild_search_index
@@ -110,7 +110,7 @@ def doctor(url: str, runtime: Runtime) -> Diagnosis:
         advice = list(_check_schema(database))
         times = None
         if all(item.level == "fine" for item in advice):
-            times = run_query(database, figures.of_time)
+            times = run_query(database, health.time_figures)
             advice += [*late(times), *run_query(database, contents)]
     except TesseraError as error:
         fix = "check the URL, TESSERA_D1_SECRET and `wrangler tail`, or choose another store with --store"

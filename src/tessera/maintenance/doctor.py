@@ -12,7 +12,7 @@ from tessera.core.limits import BUSY_SECONDS_MAX, HELD_BACK_COUNTED_MAX, REAP_SE
 from tessera.core.runtime import Runtime
 from tessera.core.system.install_hints import how_to_install
 from tessera.data.recall import backfill
-from tessera.maintenance import figures
+from tessera.maintenance import health
 from tessera.maintenance.models import Advice, Diagnosis, FileFigures, TimeFigures
 from tessera.monitoring.triage.models import AskFailures
 from tessera.monitoring.triage.search import failures
@@ -37,14 +37,14 @@ _FIX_PERMISSIONS = "run as the user who owns the store, or change the permission
 def doctor(path: str, runtime: Runtime, *, patience_seconds: float = BUSY_SECONDS_MAX) -> Diagnosis:
     """Check a SQLite store's file, disk, locks, integrity, clock and queues. Changes nothing."""
     facts = probe(path, int(patience_seconds * 1_000))
-    files = figures.of_files(path)
+    files = health.file_figures(path)
     times = None
     advice = [*_check_file(facts, path), *_check_environment(facts), *_check_disk(files)]
     if facts.is_store and facts.refusal is None:
         advice += [*_check_integrity(facts), *_check_wal(facts, files), *_check_locks(facts)]
         if facts.schema == facts.schema_known and not facts.damage:
             try:
-                times = query_file(path, runtime, figures.of_time)
+                times = query_file(path, runtime, health.time_figures)
                 advice += [*_check_clock(times), *late(times)]
                 advice += query_file(path, runtime, contents)
             except TesseraError as error:

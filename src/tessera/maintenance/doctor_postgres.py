@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from tessera.core.runtime import Runtime
-from tessera.maintenance import figures
+from tessera.maintenance import health
 from tessera.maintenance.doctor import contents, diagnosis, late, schema_advice
 from tessera.maintenance.models import Advice, Diagnosis
 from tessera.storage.postgres.migrate import FINISH_MOVE_HINT, MOVE_IN_PROGRESS
@@ -18,7 +18,7 @@ OLD_TRANSACTION_SECONDS: Final = 600  # warn about PostgreSQL transactions older
 
 def doctor(url: str, runtime: Runtime) -> Diagnosis:
     """Check a PostgreSQL store's server settings, connections, schema and queues. Changes nothing."""
-    return diagnose(probe(url, runtime, figures.of_time, contents))
+    return diagnose(probe(url, runtime, health.time_figures, contents))
 
 
 def diagnose(facts: Facts) -> Diagnosis:

@@ -34,7 +34,7 @@ from tessera.maintenance.entries import (
     StepInputEntry,
     TranscriptLine,
 )
-from tessera.maintenance.export_files import Pages, cursor_number
+from tessera.maintenance.export_files import Pages, _cursor_number
 from tessera.maintenance.export_tasks import TaskPage, note_entry
 from tessera.maintenance.import_plan import HELD
 from tessera.maintenance.models import Exported, ExportEntries
@@ -101,11 +101,11 @@ class _Reader:
         """
         what = self._request.what
         read_shared_data = {
-            "feeds": export_files.feeds,
-            "buckets": export_files.buckets,
-            "objects": export_files.objects,
-            "blobs": export_files.blobs,
-            "erased": export_files.erased,
+            "feeds": export_files._feeds,
+            "buckets": export_files._buckets,
+            "objects": export_files._objects,
+            "blobs": export_files._blobs,
+            "erased": export_files._erased,
         }.get(what)
         if read_shared_data is None:
             yield from getattr(self, what)()
@@ -170,7 +170,7 @@ class _Reader:
         The cursor is the task's row number, which stays valid even if the task is deleted.
         """
         tx = self._tx
-        last = cursor_number(self._request.after)
+        last = _cursor_number(self._request.after)
         while rows := tx.all(
             "tasks_page_of",
             after=last,
@@ -186,7 +186,7 @@ class _Reader:
 
     def removed(self) -> Pages:
         """Yield what remains of tasks that the retention policy deleted: their ids and result hashes."""
-        first = cursor_number(self._request.after)
+        first = _cursor_number(self._request.after)
         while leaves := self._tx.all("exported_leaves", first=first, limit=PAGE_MAX):
             found = export_tasks.removed(self._tx, leaves, self._names)
             for row in leaves:
@@ -195,7 +195,7 @@ class _Reader:
 
     def costs(self) -> Pages:
         """Yield the daily LLM cost totals of the tasks that retention has deleted."""
-        first = cursor_number(self._request.after)
+        first = _cursor_number(self._request.after)
         while (last := self._tx.one("next_cost_day", first=first, limit=PAGE_MAX).value) is not None:
             rows = self._tx.all("exported_costs", first=first, last=last, queues=self._numbers)
             for day, group in groupby(rows, lambda row: row.day):
@@ -220,7 +220,7 @@ class _Reader:
 
     def notes(self) -> Pages:
         """Yield the queue-level notes."""
-        after = cursor_number(self._request.after)
+        after = _cursor_number(self._request.after)
         limit = self._request.limit
         while rows := self._tx.all("exported_queue_notes", queues=self._numbers, after=after, limit=limit):
             for row in rows:
@@ -230,7 +230,7 @@ class _Reader:
     def transcripts(self) -> Pages:
         """Yield the entries of all transcripts, task by task."""
         serial, _, position = (self._request.after or "").partition("/")
-        after = dict(serial=cursor_number(serial), position=cursor_number(position))
+        after = dict(serial=_cursor_number(serial), position=_cursor_number(position))
         limit = min(self._request.limit, _TRANSCRIPT_ENTRIES_PER_READ)
         while rows := self._tx.all("exported_transcripts", queues=self._numbers, limit=limit, **after):
             for row in rows:
@@ -242,12 +242,12 @@ class _Reader:
         """Yield the durable steps of all tasks, with their blobs."""
         after = self._request.after or ""
         limit = self._request.limit
-        return export_steps.steps(self._tx, self._numbers, after, limit, self.left_out)
+        return export_steps._steps(self._tx, self._numbers, after, limit, self.left_out)
 
     def groups(self) -> Pages:
         """Yield the grouped children of the tasks that use `update_waits`."""
         serial, _, origin = (self._request.after or "").partition("/")
-        after = dict(serial=cursor_number(serial), origin=cursor_number(origin))
+        after = dict(serial=_cursor_number(serial), origin=_cursor_number(origin))
         while rows := self._tx.all("exported_members", queues=self._numbers, limit=PAGE_MAX, **after):
             for task_id, group in groupby(rows, lambda row: row.task_id):
                 own = list(group)
@@ -280,7 +280,7 @@ class _Reader:
     def _numbered_rows(self, statement: str) -> Iterator[tuple[str, Any]]:
         """Yield `(paging cursor, row)` for a statement whose rows are numbered within each task."""
         task_part, _, number_part = (self._request.after or "").partition("/")
-        after = dict(serial=cursor_number(task_part), number=cursor_number(number_part))
+        after = dict(serial=_cursor_number(task_part), number=_cursor_number(number_part))
         while rows := self._tx.all(statement, queues=self._numbers, limit=_NUMBERED_ROWS_PER_READ, **after):
             for row in rows:
                 yield f"{row.serial}/{row.number}", row
@@ -316,7 +316,7 @@ class _Reader:
         if self._request.after:
             store, _, rest = self._request.after.partition("/")
             key, _, number = rest.rpartition("/")
-            version = cursor_number(number)
+            version = _cursor_number(number)
         while rows := self._tx.all(
             "exported_records", store=store, key=key, version=version, tombstones=TOMBSTONES, limit=8
         ):
@@ -331,7 +331,7 @@ class _Reader:
 
     def pauses(self) -> Pages:
         """Yield an entry for each temporary pause of a queue's tasks that is still in effect, by queue."""
-        numbers = [number for number in self._names if number > cursor_number(self._request.after)]
+        numbers = [number for number in self._names if number > _cursor_number(self._request.after)]
         rows = self._tx.all("exported_pauses", queues=json_text(numbers), now=self._tx.now)
         for queue, group in groupby(rows, lambda row: row.queue):
             name = self._names[queue]

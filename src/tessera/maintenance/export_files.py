@@ -31,15 +31,15 @@ _ROWS_PER_READ: Final = 250
 _INLINE_PAYLOAD_BYTES_MAX: Final = 16 << 10  # a larger payload is read on its own
 
 
-def feeds(tx: Transaction, after: str) -> Pages:
+def _feeds(tx: Transaction, after: str) -> Pages:
     """Yield the items of each feed (an append-only stream) in order.
 
     A feed's last item may be followed by a `FeedHeadEntry`, which says where the numbering continues. That is
     needed if restoring a backup made the numbers skip ahead.
     """
     feed, _, last = after.partition("/")
-    number = cursor_number(feed)
-    cursor = cursor_number(last)
+    number = _cursor_number(feed)
+    cursor = _cursor_number(last)
     page = dict(bytes=_INLINE_PAYLOAD_BYTES_MAX, limit=_ROWS_PER_READ)
     row: ExportedItem
     while rows := tx.all("exported_items", feed=number, cursor=cursor, **page):
@@ -57,7 +57,7 @@ def feeds(tx: Transaction, after: str) -> Pages:
             )
 
 
-def buckets(tx: Transaction, after: str) -> Pages:
+def _buckets(tx: Transaction, after: str) -> Pages:
     """Yield the buckets (named containers for files) to export.
 
     Every store has the built-in buckets, so those are skipped unless their description was edited.
@@ -71,7 +71,7 @@ def buckets(tx: Transaction, after: str) -> Pages:
         after = rows[-1].name
 
 
-def blobs(tx: Transaction, after: str) -> Pages:
+def _blobs(tx: Transaction, after: str) -> Pages:
     """Yield the hashes of the blobs that were stored directly, rather than as files in a bucket.
 
     Files in buckets are exported separately, with their content.
@@ -82,12 +82,12 @@ def blobs(tx: Transaction, after: str) -> Pages:
         after = rows[-1].sha256
 
 
-def objects(tx: Transaction, after: str) -> Pages:
+def _objects(tx: Transaction, after: str) -> Pages:
     """Yield every version of every object."""
     first, _, rest = after.partition("/")
     key, _, last = rest.rpartition("/")
-    bucket = cursor_number(first)
-    version = cursor_number(last)
+    bucket = _cursor_number(first)
+    version = _cursor_number(last)
     row: ExportedObject
     while rows := tx.all("exported_objects", bucket=bucket, key=key, version=version, limit=_ROWS_PER_READ):
         for row in rows:
@@ -100,7 +100,7 @@ def objects(tx: Transaction, after: str) -> Pages:
             yield f"{bucket}/{key}/{version}", [entry]
 
 
-def erased(tx: Transaction, after: str) -> Pages:
+def _erased(tx: Transaction, after: str) -> Pages:
     """Yield the last version numbers of erased records and objects."""
     while rows := tx.all("erased_versions_page", after=after, limit=PAGE_MAX):
         for row in rows:
@@ -108,7 +108,7 @@ def erased(tx: Transaction, after: str) -> Pages:
         after = rows[-1].name_hash
 
 
-def cursor_number(cursor: str | None) -> int:
+def _cursor_number(cursor: str | None) -> int:
     """Parse a cursor as an integer.
 
     Return 0 for an empty cursor, and raise `NotFound` for an invalid cursor.

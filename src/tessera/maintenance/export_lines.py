@@ -34,7 +34,7 @@ _HASH: Final = re.compile(rb"(?<![0-9a-f])[0-9a-f]{64}(?![0-9a-f])")
 _SEEN_HASHES_MAX: Final = 100_000  # the set is then cleared, because exporting a blob twice is harmless
 
 
-def exported(
+def export_lines(
     store: Any, queues: Iterable[str] | None, *, records: bool, blobs: bool, on_progress: ProgressCallback
 ) -> Iterator[dict[str, Any]]:
     """Yield the lines of an export."""

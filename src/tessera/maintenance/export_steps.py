@@ -11,16 +11,16 @@ from msgspec.structs import asdict
 from tessera.core.times.timestamps import rfc3339
 from tessera.data.files import stored_blobs
 from tessera.maintenance.entries import StepChunkEntry, StepEntry
-from tessera.maintenance.export_files import Pages, cursor_number
+from tessera.maintenance.export_files import Pages, _cursor_number
 from tessera.maintenance.rows import StepOfTask
 from tessera.queue.steps import stored_steps
 from tessera.storage.port import Transaction
 
 _STEPS_PER_READ: Final = 100
-_COPIED: Final = frozenset(StepEntry.__struct_fields__) - {"blobs", "recorded_at"}
+_COPIED_STEP_FIELDS: Final = frozenset(StepEntry.__struct_fields__) - {"blobs", "recorded_at"}
 
 
-def steps(tx: Transaction, queues: str, after: str, limit: int, left_out: dict[str, str]) -> Pages:
+def _steps(tx: Transaction, queues: str, after: str, limit: int, left_out: dict[str, str]) -> Pages:
     """Yield `(paging cursor, entries)` pairs for the durable steps (recorded calls) of tasks.
 
     If a step uses blobs, their content comes first, in chunks.
@@ -29,7 +29,7 @@ def steps(tx: Transaction, queues: str, after: str, limit: int, left_out: dict[s
         queues: The queues to export, as a JSON array of row numbers.
         after: The cursor to resume from: `TASK_ROW/STEP_NUMBER/CHUNKS_EXPORTED`.
     """
-    serial, number, done = map(cursor_number, (*after.split("/", 2), "", "")[:3])
+    serial, number, done = map(_cursor_number, (*after.split("/", 2), "", "")[:3])
     page = dict(queues=queues, limit=min(limit, _STEPS_PER_READ))
     row: StepOfTask
     while rows := tx.all("exported_steps", serial=serial, number=number, **page):
@@ -42,10 +42,10 @@ def steps(tx: Transaction, queues: str, after: str, limit: int, left_out: dict[s
                 left_out[f"{row.task_id} step {row.number}"] = "it is damaged on disk: restore a backup"
                 continue
             hashes = msgspec.json.decode(row.blobs)
-            for count, chunk in _chunks(tx, row, hashes, skipped):
+            for count, chunk in _blob_chunks(tx, row, hashes, skipped):
                 yield f"{serial}/{row.number}/{count}", [chunk]
             entry = StepEntry(
-                **{name: value for name, value in asdict(row).items() if name in _COPIED},
+                **{name: value for name, value in asdict(row).items() if name in _COPIED_STEP_FIELDS},
                 output_json=row.output.decode(),
                 detail_json=row.detail.decode(),
                 blobs=hashes,
@@ -55,7 +55,7 @@ def steps(tx: Transaction, queues: str, after: str, limit: int, left_out: dict[s
             yield f"{serial}/{number}/0", [entry]
 
 
-def _chunks(
+def _blob_chunks(
     tx: Transaction, step: StepOfTask, hashes: list[str], skipped: int
 ) -> Iterator[tuple[int, StepChunkEntry]]:
     """Yield `(position, chunk)` for each chunk of the blobs that `step` uses.

@@ -50,9 +50,9 @@ from tessera.maintenance.entries import (
     read_entry,
     references,
 )
+from tessera.maintenance.import_data import Objects
 from tessera.maintenance.import_feeds import Feeds
-from tessera.maintenance.import_finish import plan_finish
-from tessera.maintenance.import_objects import Objects
+from tessera.maintenance.import_finish import _plan_finish
 from tessera.maintenance.import_plan import Conflict, LeftOut, Plan
 from tessera.maintenance.import_records import Records
 from tessera.maintenance.import_settings import Settings
@@ -77,7 +77,7 @@ def import_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: I
     if lanes := tasks.missing_lanes(tx, _lanes(plan, entries)):
         raise Overdue(partial(_add_lanes, lanes))  # rows refer to lanes by number, so these come first
     batch = _Batch(plan, entries)
-    left = request.finish and plan_finish(
+    left = request.finish and _plan_finish(
         plan, request.queues, batch.tasks.to_hold, is_busy=batch.imported > 0
     )
     runtime.reach("import_entries.read")

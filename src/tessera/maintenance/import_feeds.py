@@ -58,7 +58,7 @@ class Feeds:
         grants.require_store_scope(self._plan.caller)
         feed = self._feeds[entry.feed]
         if conflict_name(entry) in self._plan.conflicts:
-            raise _conflict()
+            raise _feed_conflict()
         if isinstance(entry, FeedHeadEntry):
             if feed.head >= entry.cursor:
                 return False
@@ -72,7 +72,7 @@ class Feeds:
         payload = canonical(entry.payload, "payload", PAYLOAD_BYTES_MAX)
         identity = instant(entry.published_at, "published_at"), len(payload.encode())
         if feed.items.get(entry.cursor, identity) != identity:
-            raise _conflict()
+            raise _feed_conflict()
         if entry.cursor in feed.items:
             return False
         if entry.cursor <= feed.head:
@@ -124,5 +124,5 @@ class Feeds:
                 plan.record("feed_published", feed=name, cursor=feed.last)
 
 
-def _conflict() -> Conflict:
+def _feed_conflict() -> Conflict:
     return Conflict("the store already has a different feed with this name: import into a new store")

@@ -26,7 +26,9 @@ from tessera.queue.state import tasks
 from tessera.queue.waits import suspensions
 
 
-def plan_finish(plan: Plan, names: list[str] | None, to_hold: Collection[QueueRow], *, is_busy: bool) -> bool:
+def _plan_finish(
+    plan: Plan, names: list[str] | None, to_hold: Collection[QueueRow], *, is_busy: bool
+) -> bool:
     """Add the next step of finishing an import to `plan`. Return True if another call is needed.
 
     The steps are to link the imported tasks to each other, make unblocked tasks ready, and unpause the queues
@@ -46,7 +48,7 @@ def plan_finish(plan: Plan, names: list[str] | None, to_hold: Collection[QueueRo
     if plan.defers_links or (is_busy and (links or waiting)):
         return True
     if links:
-        _resolve(plan, links)
+        _create_postponed_links(plan, links)
         return True
     for task in waiting:
         if task.wait_reason == CHILDREN and not task.children:
@@ -62,7 +64,7 @@ def plan_finish(plan: Plan, names: list[str] | None, to_hold: Collection[QueueRo
     return False
 
 
-def _resolve(plan: Plan, links: Sequence[PendingLink]) -> None:
+def _create_postponed_links(plan: Plan, links: Sequence[PendingLink]) -> None:
     rows = tasks.tasks_by_id(
         plan.tx, sorted({task_id for link in links for task_id in (link.task_id, link.other_id)})
     )

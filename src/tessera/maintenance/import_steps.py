@@ -26,10 +26,10 @@ from tessera.queue.steps import blobs, stored_steps
 from tessera.queue.steps.models import NewStep
 from tessera.queue.steps.rows import StepBlobRow
 
-_DAMAGED: Final = "a blob of its steps is incomplete or does not match its hash"
+_DAMAGED_BLOB: Final = "a blob of its steps is incomplete or does not match its hash"
 
 
-class Steps:
+class _Steps:
     """Imports the durable steps (recorded calls) in one import request, and the blobs they use."""
 
     def __init__(self, plan: Plan, entries: Sequence[Entry]) -> None:
@@ -60,7 +60,7 @@ class Steps:
         recorded_at = instant(entry.recorded_at, "recorded_at")
         used = [blob for sha256 in dict.fromkeys(entry.blobs) if (blob := self._blob(task, sha256))]
         if len(used) < len(set(entry.blobs)):
-            raise LeftOut(_DAMAGED)
+            raise LeftOut(_DAMAGED_BLOB)
         for blob in used:
             if not blob.is_used:
                 self._save(task, replace(blob, is_used=1))
@@ -87,10 +87,10 @@ class Steps:
             return False
         left = entry.size - number * CHUNK_BYTES_MAX
         if number > count or len(data) != min(left, CHUNK_BYTES_MAX):
-            raise LeftOut(_DAMAGED)
+            raise LeftOut(_DAMAGED_BLOB)
         if left <= CHUNK_BYTES_MAX:
             if not self._matches(upload, entry):
-                raise LeftOut(_DAMAGED)
+                raise LeftOut(_DAMAGED_BLOB)
             self._save(task, StepBlobRow(0, entry.sha256, entry.size, upload if data else None, is_used=0))
         if data:
             progress = dict(upload=upload, size=len(data), expires_at=tx.now + UPLOAD_SECONDS * SECOND_US)

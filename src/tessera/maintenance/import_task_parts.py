@@ -53,7 +53,7 @@ from tessera.maintenance.entries import (
 )
 from tessera.maintenance.import_plan import Conflict, LeftOut, Plan, day, instant, instant_or_none
 from tessera.maintenance.import_records import add_tombstone
-from tessera.maintenance.import_steps import Steps
+from tessera.maintenance.import_steps import _Steps
 from tessera.maintenance.import_tasks import OTHER_TASK, OUTDATED, ImportedTask, Tasks
 from tessera.maintenance.rows import StoredPart
 from tessera.monitoring.statistics.rows import UncountedChange
@@ -99,7 +99,7 @@ class TaskParts:
         recorded = sorted({item.task_id for item in entries if isinstance(item, TranscriptLine)})
         ends = tx.all("stored_transcript_ends", task_ids=json_text(recorded)) if recorded else []
         self._transcript_ends = {end.task_id: (end.position, end.attempt) for end in ends}
-        self._steps = Steps(plan, entries)
+        self._steps = _Steps(plan, entries)
         self._removed_keys = set(removed_tasks.under_keys(tx, keys))
         self._removed_now: set[str] = set()
         removed = [item for item in entries if isinstance(item, RemovedEntry)]

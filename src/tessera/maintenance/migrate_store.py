@@ -130,7 +130,7 @@ def rebuild_search_index(target: Target) -> None:
 
 
 def _search_entries(tx: Transaction, runtime: Runtime, keys: list[ItemKey]) -> list[indexing.Entry]:
-    return [entry for item in items.read(tx, keys) for entry in indexing.entries_of(item)]
+    return [entry for item in items.read_items(tx, keys) for entry in indexing.entries_of(item)]
 
 
 def _pages(rows: Iterable[Row]) -> Iterator[list[Row]]:

@@ -109,7 +109,7 @@ def _check_contents(tx: Transaction, report: _Report, roots: Sequence[str]) -> N
     report.check("nouns", sizes.records + files.objects, _check_search_index(tx))
     report.query("feeds", files.feeds, "feeds_wrong", restored=EVENT_NUMBER["store_restored"])
     report.query("topics", files.topics, "topics_wrong")
-    report.check("removed", sizes.removed, receipt_check.problems(tx, roots, report.advance))
+    report.check("removed", sizes.removed, receipt_check.receipt_problems(tx, roots, report.advance))
     report.query("removed", sizes.removed, "removed_keys_wrong")
     report.check("steps", files.steps, chain(_check_steps(tx, report), _check_step_blobs(tx)))
     report.query("steps", files.steps, "steps_wrong")

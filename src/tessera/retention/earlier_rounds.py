@@ -14,7 +14,7 @@ from tessera.retention.rows import EndedTask
 from tessera.storage.port import Transaction
 
 
-def continued(tx: Transaction, tasks: Sequence[EndedTask]) -> set[int]:
+def _continued_in_later_round(tx: Transaction, tasks: Sequence[EndedTask]) -> set[int]:
     """Return the serials of the tasks whose work continues in a later round."""
     serials = set()
     later = {next_round_id(task.task_id): task.serial for task in tasks}

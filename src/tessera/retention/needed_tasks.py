@@ -67,7 +67,9 @@ class NeededTasks:
         if not tasks:
             return set()
         needed = self.outputs(tasks)
-        needed |= earlier_rounds.continued(self._tx, [task for task in tasks if task.queue in self._teams])
+        needed |= earlier_rounds._continued_in_later_round(
+            self._tx, [task for task in tasks if task.queue in self._teams]
+        )
         cancelled = numbered(self._tx, (task.serial for task in tasks if task.state == CANCELLED))
         needed.update(duplicates.survivors(self._tx, cancelled.values()))  # their ids still lead somewhere
         serials = json_text([task.serial for task in tasks])

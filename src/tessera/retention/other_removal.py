@@ -88,7 +88,7 @@ def remove_records(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> in
 
     for entry in selected:
         tx.write("remove_record_versions", store=sweep.name, key=entry.key, version=entry.latest)
-    number = _save_progress(tx, sweep, page, selected)
+    number = _save_version_progress(tx, sweep, page, selected)
     runtime.reach("remove_records.written")
     return number
 
@@ -120,7 +120,7 @@ def remove_objects(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> in
         tx.write("remove_blob", sha256=blob.sha256)
         if blob.upload is not None:
             tx.write("begin_upload", upload=blob.upload, chunks=0, size=0, expires_at=tx.now)
-    number = _save_progress(tx, sweep, page, selected)
+    number = _save_version_progress(tx, sweep, page, selected)
     runtime.reach("remove_objects.written")
     return number
 
@@ -153,7 +153,7 @@ def _select_removable(page: list[VersionRange]) -> list[VersionRange]:
     return selected
 
 
-def _save_progress(
+def _save_version_progress(
     tx: Transaction, sweep: sweeps.Sweep, page: list[VersionRange], selected: list[VersionRange]
 ) -> int:
     """Save where the scan for old versions should resume, and return how many versions were deleted.

@@ -67,7 +67,7 @@ def retention(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothin
     rows: list[TermRow] = tx.all("retention_terms")
     removed = _removed_by_period(tx.all("retention_progress"), RetentionPeriods(rows))
     log: ReceiptLog | None = tx.one("receipt_log")
-    root, key = (None, None) if log is None else receipt_log.root_of(tx, log)
+    root, key = (None, None) if log is None else receipt_log.sign_root(tx, log)
     terms = [_to_model(row, removed.get((row.what, row.name), 0)) for row in rows]
     return Retention(
         terms=[term for term in terms if term.what != "transcripts"],

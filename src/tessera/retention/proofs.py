@@ -15,7 +15,7 @@ from tessera.core.times.timestamps import rfc3339
 from tessera.queue.state import removed_tasks
 from tessera.retention import merkle, receipt_log
 from tessera.retention.models import KeptReceipt, RemovedRef, RemovedTaskView
-from tessera.retention.receipt_log import NodeReader
+from tessera.retention.receipt_log import _NodeReader
 from tessera.retention.rows import ReceiptLog
 from tessera.storage.port import Transaction
 
@@ -33,7 +33,7 @@ def removed_task(tx: Transaction, runtime: Runtime, caller: Caller, request: Rem
         )
     require_queue_access(caller, rows[-1].queue_name)
     log: ReceiptLog = tx.one("receipt_log")
-    nodes = NodeReader(tx, log.size)
+    nodes = _NodeReader(tx, log.size)
     if request.size is not None:
         if request.size > log.size:
             raise NotFound(
@@ -48,7 +48,7 @@ def removed_task(tx: Transaction, runtime: Runtime, caller: Caller, request: Rem
             )
         peaks = b"".join(nodes.node(*peak) for peak in merkle.peaks_of(request.size))
         log = replace(log, size=request.size, peaks=peaks)
-    root, key = receipt_log.root_of(tx, log)
+    root, key = receipt_log.sign_root(tx, log)
     return RemovedTaskView(
         task_id=request.task_id,
         queue=rows[-1].queue_name,

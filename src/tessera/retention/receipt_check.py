@@ -18,7 +18,7 @@ from tessera.storage.port import Transaction
 _ROOT: Final = "signed root"
 
 
-def problems(
+def receipt_problems(
     tx: Transaction, roots: Sequence[str], on_progress: Callable[[int], None]
 ) -> Iterator[tuple[str, str]]:
     """Yield the inconsistencies in the Merkle tree of receipts, including any mismatch with `roots`.

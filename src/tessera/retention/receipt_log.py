@@ -103,7 +103,7 @@ class ReceiptWriter:
         self._rows.append(
             KeptTask(leaf, task, lane, fencing_token, state, at, sha256, removed_on, int(bool(key_hash)))
         )
-        for level, place, digest in self._tree.add(entry(task_id, fencing_token, state, at, sha256)):
+        for level, place, digest in self._tree.add(_leaf_bytes(task_id, fencing_token, state, at, sha256)):
             self._nodes.append(NodeRow(level, place, digest))
 
     @property
@@ -145,7 +145,7 @@ class ReceiptWriter:
         self._rows = [replace(row, has_own_key=0) if row.leaf in leaves else row for row in self._rows]
 
 
-def entry(task_id: str, fencing_token: int, state: int, at: int, sha256: str | None) -> bytes:
+def _leaf_bytes(task_id: str, fencing_token: int, state: int, at: int, sha256: str | None) -> bytes:
     """Encode a receipt as the bytes that are hashed into the Merkle tree.
 
     The bytes are the task id, fencing token, state, time and result hash, separated by spaces.
@@ -156,10 +156,10 @@ def entry(task_id: str, fencing_token: int, state: int, at: int, sha256: str | N
 def entry_of(row: LeafRow) -> bytes:
     """Encode the stored receipt in `row` as the bytes that are hashed into the Merkle tree."""
     sha256 = None if row.sha256 is None else row.sha256.hex()
-    return entry(removed_tasks.unpacked(row.task), row.fencing_token, row.state, row.at, sha256)
+    return _leaf_bytes(removed_tasks.unpacked(row.task), row.fencing_token, row.state, row.at, sha256)
 
 
-def origin_of(tx: Transaction) -> str:
+def _origin_of(tx: Transaction) -> str:
     """Return the name under which this store signs its Merkle tree of receipts.
 
     A store that is restored from a backup gets a new name. The original store's tree may have grown since the
@@ -170,14 +170,14 @@ def origin_of(tx: Transaction) -> str:
     return f"tessera/{store_id.value}" + (f"/{epoch}" if epoch else "")
 
 
-def root_of(tx: Transaction, log: ReceiptLog) -> tuple[str, str]:
+def sign_root(tx: Transaction, log: ReceiptLog) -> tuple[str, str]:
     """Sign the root hash of the Merkle tree of receipts, and return `(signed text, public key)`."""
-    origin = origin_of(tx)
+    origin = _origin_of(tx)
     root = Root(origin, log.size, Tree(log.size, log.peaks).root())
-    return signed_roots.signed(root, log.secret), signed_roots.public_key(log.secret, origin)
+    return signed_roots.signed_note(root, log.secret), signed_roots.public_key(log.secret, origin)
 
 
-class NodeReader:
+class _NodeReader:
     """A caching reader of Merkle tree nodes. Each query loads up to 256 nodes from one level of the tree."""
 
     def __init__(self, tx: Transaction, size: int) -> None:

@@ -43,7 +43,7 @@ def public_key(secret: bytes, origin: str) -> str:
     return f"{origin}+{_key_id(origin, public).hex()}+{b64encode(_ED25519 + public).decode()}"
 
 
-def signed(root: Root, secret: bytes) -> str:
+def signed_note(root: Root, secret: bytes) -> str:
     """Sign a Merkle tree's root with the private key `secret`, and return the signed text.
 
     The text is in the "signed note" format of transparency logs (c2sp.org/signed-note).

@@ -45,7 +45,9 @@ class TaskDeletion:
         self._uploads = (
             tx.all("uploads_of_removed", serials=serials) if "step_blobs" in self._with_rows else []
         )
-        self._alerts = alerts.of_tasks(tx, serials, task_ids) if "alert_tasks" in self._with_rows else []
+        self._alerts = (
+            alerts.alerts_quoting(tx, serials, task_ids) if "alert_tasks" in self._with_rows else []
+        )
 
     def write(self, tx: Transaction, *, may_be_newest: bool = False) -> None:
         """Delete the tasks. Set `may_be_newest` if they can include the store's last task or result."""

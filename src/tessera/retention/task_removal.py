@@ -28,7 +28,7 @@ def remove_tasks(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
 
     A task is only removed if all of its descendants can be removed too.
     """
-    page, place, is_finished = expired_page(tx, sweep)
+    page, place, is_finished = _expired_page(tx, sweep)
     roots = [task for task in page if task.parent is None]
     needs = NeededTasks(tx, sweep)
     needed = needs.tasks(roots)
@@ -82,7 +82,7 @@ def remove_outputs(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> in
 
     An output is kept if another task may still need it. The tasks and their receipts are always kept.
     """
-    page, place, is_finished = expired_page(tx, sweep)
+    page, place, is_finished = _expired_page(tx, sweep)
     needed = NeededTasks(tx, sweep).outputs(page)
     removable = {task.serial: task for task in page if task.serial not in needed}
     found: list[KeptResult] = (
@@ -103,7 +103,7 @@ def remove_outputs(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> in
     return len(results)
 
 
-def expired_page(tx: Transaction, sweep: sweeps.Sweep) -> tuple[list[EndedTask], str, bool]:
+def _expired_page(tx: Transaction, sweep: sweeps.Sweep) -> tuple[list[EndedTask], str, bool]:
     """Read the next page of a queue's finished tasks.
 
     Return `(expired tasks, next cursor, True if the scan is finished)`.
@@ -168,7 +168,7 @@ def remove_transcripts(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -
 
     Return the number of tasks whose transcripts were deleted.
     """
-    page, place, is_finished = expired_page(tx, sweep)
+    page, place, is_finished = _expired_page(tx, sweep)
     candidates = json_text([task.serial for task in page])
     serials = [row.value for row in tx.all("tasks_with_transcripts", serials=candidates)] if page else []
     if len(serials) > REMOVED_TRANSCRIPTS_PAGE:

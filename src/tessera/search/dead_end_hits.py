@@ -38,9 +38,11 @@ class _Tombstone(Struct, frozen=True):
     last_error: str | None
 
 
-def find(tx: Transaction, caller: Caller, query: str, proposed: Mapping[str, float]) -> Iterator[SearchHit]:
+def _dead_end_hits(
+    tx: Transaction, caller: Caller, query: str, proposed: Mapping[str, float]
+) -> Iterator[SearchHit]:
     """Yield the dead ends that match a query. `proposed` has further candidates, with their least scores."""
-    scored = _scored(tx, caller, query, proposed)
+    scored = _scored_dead_ends(tx, caller, query, proposed)
     if not scored:
         return
     rows = tasks.tasks_by_id(tx, [each.task_id for each in scored])
@@ -68,7 +70,7 @@ def _may_read(tx: Transaction, caller: Caller, task: TaskRow) -> bool:
     return tasks.is_visible(tx, caller, task) and sees_queue(caller, tasks.queue_of(tx, task).name)
 
 
-def _scored(
+def _scored_dead_ends(
     tx: Transaction, caller: Caller, query: str, proposed: Mapping[str, float]
 ) -> dict[_Tombstone, float]:
     """Score dead ends by their tasks and errors, so that "error" does not match each by a field's name."""

@@ -24,21 +24,21 @@ def find(tx: Transaction, runtime: Runtime, caller: Caller, query: str, limit: i
     """Return the matches of a query in no order, each once."""
     nouns = search_nouns(tx, runtime, caller, SearchNouns(query, limit=limit)).nouns
     recalled = match_reflex(tx, runtime, caller, MatchReflex(query, limit))
-    hits = [_noun(noun) for noun in nouns if noun.store != TOMBSTONES]
-    hits += map(_reflex, recalled.matches)
+    hits = [_document_hit(noun) for noun in nouns if noun.store != TOMBSTONES]
+    hits += map(_reflex_hit, recalled.matches)
     best = {(hit.kind, hit.ref): hit for hit in sorted(hits, key=lambda hit: hit.score)}
     failures = {noun.ref.partition("/")[2]: 0.0 for noun in nouns if noun.store == TOMBSTONES}
     failures |= {warning.task_id: warning.score for warning in recalled.warnings}
-    return [*best.values(), *dead_end_hits.find(tx, caller, query, failures)]
+    return [*best.values(), *dead_end_hits._dead_end_hits(tx, caller, query, failures)]
 
 
-def _noun(noun: NounScent) -> SearchHit:
+def _document_hit(noun: NounScent) -> SearchHit:
     title = previews.title(noun.title)
     summary = fitted(title, noun.summary.removeprefix(offset_mark(noun.first)))
     return SearchHit(_KINDS.get(noun.store, "record"), noun.ref, title, summary, noun.score, noun.first)
 
 
-def _reflex(match: ReflexMatch) -> SearchHit:
+def _reflex_hit(match: ReflexMatch) -> SearchHit:
     title = previews.title(match.key)
     document = bytes(match.step).decode()
     step = redact(previews.plain(redacted.value_of(document)), document)

@@ -49,7 +49,7 @@ class Entry(Struct, frozen=True):
 
 def is_due(tx: Transaction) -> bool:
     """Return True if enough items lack entries to slow a search, and the store can take them."""
-    page = next(items.unindexed(tx), [])
+    page = next(items.unindexed_pages(tx), [])
     if not page or not tx.writable:
         return False
     is_much = len(page) > UNINDEXED_ITEMS_MAX or sum(key.size for key in page) > _UNINDEXED_BYTES_MAX
@@ -78,7 +78,7 @@ def index_items(tx: Transaction, runtime: Runtime, *_: object) -> int:
     indexed = []
     entries: list[Entry] = []
     room = _WORDS_CHARS_MAX
-    for item in items.read(tx, next(items.unindexed(tx), [])):
+    for item in items.read_items(tx, next(items.unindexed_pages(tx), [])):
         indexed.append(item.row)
         for entry in entries_of(item):
             entries.append(entry)

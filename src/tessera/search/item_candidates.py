@@ -84,8 +84,8 @@ class ItemCandidates:
         return candidates.affordable(keys, limit)
 
     def _unindexed_matches(self) -> Iterator[_Match]:
-        for page in items.unindexed(self._tx):
-            for item in items.read(self._tx, filter(self._may_read, page)):
+        for page in items.unindexed_pages(self._tx):
+            for item in items.read_items(self._tx, filter(self._may_read, page)):
                 document = self.document(item)
                 places = [place for place, term in enumerate(self._sought) if document.has(term)]
                 in_title = [place for place in places if document.title.has(self._sought[place])]

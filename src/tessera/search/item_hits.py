@@ -44,12 +44,12 @@ def _read(tx: Transaction, keys: list[ItemKey]) -> list[Item]:
     """Read items, newest first within each kind. A done task's result takes the place of its notes."""
     results = [key for key in keys if key.kind == RESULT]
     found = []
-    for item in items.read(tx, (key for key in keys if key.kind != RESULT)):
+    for item in items.read_items(tx, (key for key in keys if key.kind != RESULT)):
         if item.row.serial and item.row.state == DONE:
             results.append(ItemKey(RESULT, item.row.serial, item.row.owner, 0))
         else:
             found.append(item)
-    found += items.read(tx, results)
+    found += items.read_items(tx, results)
     return sorted(found, key=lambda item: (item.row.kind, -item.row.position))
 
 

@@ -46,17 +46,17 @@ class Item(msgspec.Struct, frozen=True):
         return kind == LANDING_KIND or kind.startswith("tessera.")
 
 
-def read(tx: Transaction, keys: Iterable[ItemKey]) -> Iterator[Item]:
+def read_items(tx: Transaction, keys: Iterable[ItemKey]) -> Iterator[Item]:
     """Yield each of the given items once, if it exists."""
     for kind, same in group_by(keys, lambda key: key.kind).items():
         pairs = sorted({(key.owner, key.position) for key in same})
         for row in tx.all(_READS[kind], items=json_text(pairs)):
-            text = decoded(row.content) if kind == NOTE else previews.plain(_value(row.content))
-            words = text_tasks.own_words(_value(row.brief)) if row.brief else ()
+            text = decoded(row.content) if kind == NOTE else previews.plain(_json_value(row.content))
+            words = text_tasks.own_words(_json_value(row.brief)) if row.brief else ()
             yield Item(row, text, row.title or "", "\n".join(words))
 
 
-def unindexed(tx: Transaction) -> Iterator[list[ItemKey]]:
+def unindexed_pages(tx: Transaction) -> Iterator[list[ItemKey]]:
     """Yield the items that have no search entries yet, in pages."""
     after = {"serial": 0, "note": 0, "feed": 0, "cursor": 0}
     while keys := tx.all("unindexed_items", limit=PAGE_ITEMS_MAX, **after):
@@ -87,7 +87,7 @@ def decoded(data: bytes | None) -> str:
     return (data or b"").decode(errors="replace")
 
 
-def _value(document: bytes | None) -> Any:
+def _json_value(document: bytes | None) -> Any:
     try:
         return msgspec.json.decode(document or b"null")
     except (msgspec.DecodeError, UnicodeError, RecursionError):

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tessera.library import Tessera
-from tessera.monitoring.alerts.webhook_channel import TIMEOUT_SECONDS
+from tessera.monitoring.alerts.channels import TIMEOUT_SECONDS
 from tessera.testing import World
 from tests.monitoring.alerts.polling import ManualNotifier, park_with
 from tests.monitoring.alerts.receiver import SECRET, Receiver

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from tessera.core.limits import SAMPLES_MAX
-from tessera.monitoring.triage.queue_stats import RecentThroughput
+from tessera.monitoring.triage.activity import RecentThroughput
 from tessera.monitoring.triage.rows import DoneInMinute
 from tessera.server.pages.documents import document, text
 from tessera.server.pages.drawing.charts import CHART_HEIGHT, CHART_WIDTH, bars

@@ -29,7 +29,7 @@ def fork_python() -> Iterator[None]:
 @pytest.fixture
 def old_retention(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let retention remove the earlier rounds of an unfinished task, as version 0.5 does."""
-    monkeypatch.setattr(earlier_rounds, "continued", lambda *_: set())
+    monkeypatch.setattr(earlier_rounds, "_continued_in_later_round", lambda *_: set())
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ import pytest
 
 from tessera.claims.claim_message import decode
 from tessera.claims.models import ChunkInfo
-from tessera.claims.winner import winners
+from tessera.claims.rules import winners
 from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.core.limits import INTEGER_MAX, TOPIC_MESSAGE_BYTES_MAX
 from tessera.library import Tessera

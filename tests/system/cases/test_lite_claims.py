@@ -9,7 +9,7 @@ import pytest
 
 import tessera
 from tessera.claims.models import Claimed, NoTasks, Rejected
-from tessera.claims.winner import winners
+from tessera.claims.rules import winners
 from tessera.core.errors import NotFound
 from tessera.library import Tessera
 from tessera.testing import World

@@ -11,8 +11,8 @@ import pytest
 
 import tessera
 from tessera.claims.models import Claimed, NoTasks
+from tessera.claims.rules import winners
 from tessera.claims.running_hash import GENESIS, entity, nanoseconds, running_hash
-from tessera.claims.winner import winners
 from tessera.core.errors import Unavailable
 from tessera.testing import serving
 from tests.claims.workspace_helpers import assert_sound, claims, log_rows, put, set_up_workspace

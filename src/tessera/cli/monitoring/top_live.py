@@ -33,7 +33,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import shortened, visible
 from tessera.landing.dependencies.blocked import Monitor
 from tessera.library import Tessera
-from tessera.monitoring.triage.full_pages import full_page
+from tessera.monitoring.triage.paging import full_page
 from tessera.team.agents.agent_limits import approvals
 from tessera.team.open_session import open_session
 

@@ -482,7 +482,7 @@ def _confirmed_matches(
     yes: bool,
 ) -> list[str]:
     """Preview the matching and `extra` tasks, ask for confirmation in a terminal, and return their ids."""
-    from tessera.monitoring.triage.full_pages import full_page
+    from tessera.monitoring.triage.paging import full_page
 
     now = store.counts().as_of  # the user does not confirm tasks that change after this
     searches = [{"until": now, **search} for search in searches]

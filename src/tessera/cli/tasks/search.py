@@ -151,7 +151,7 @@ def _list_tasks(
     hits: list[models.SearchHit],
 ) -> None:
     """Print a page of matching tasks, except those that `hits` have already shown."""
-    from tessera.monitoring.triage.full_pages import full_page
+    from tessera.monitoring.triage.paging import full_page
 
     search = partial(full_page, store.find_tasks, **filters)
     if options.wants_json():

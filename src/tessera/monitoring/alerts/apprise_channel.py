@@ -12,11 +12,11 @@ from typing import Any, Final
 from tessera.core.errors import InvalidRequest
 from tessera.core.system.install_hints import HOW_TO_GET_APPRISE
 from tessera.monitoring.alerts import chat_text
+from tessera.monitoring.alerts.channels import NotDelivered
 from tessera.monitoring.alerts.messages import Message, Section, combine
 from tessera.monitoring.alerts.rules_file import Channel
-from tessera.monitoring.alerts.webhook_channel import NotDelivered
 
-TIMEOUT_SECONDS: Final = 60.0
+APPRISE_TIMEOUT_SECONDS: Final = 60.0
 _TITLE_MARGIN_CHARS: Final = 20  # for the line break and the counter that Apprise adds to a title
 
 
@@ -57,7 +57,7 @@ class AppriseTransport:
         is_closing = all(message.is_closing for message in messages)
         kind = self._types.SUCCESS if is_closing else self._types.WARNING
         try:
-            async with asyncio.timeout(TIMEOUT_SECONDS):
+            async with asyncio.timeout(APPRISE_TIMEOUT_SECONDS):
                 delivered = await _run_in_daemon_thread(lambda: self._notify(title, sections, kind))
         except TimeoutError as error:
             raise NotDelivered("the request timed out", is_unknown=True) from error

@@ -27,15 +27,15 @@ def closing_times(tx: Transaction, alert_ids: Iterable[str]) -> dict[str, int | 
     Call this before changing alerts. On PostgreSQL it also takes a lock, held until the transaction ends,
     that keeps other transactions from changing any alert.
     """
-    return {row.alert_id: row.closed_at for row in _read(tx, "alert_states", alert_ids)}
+    return {row.alert_id: row.closed_at for row in _read_by_ids(tx, "alert_states", alert_ids)}
 
 
 def deliveries(tx: Transaction, alert_ids: Iterable[str]) -> list[AlertMessageRow]:
     """Return the alerts' delivery states, one row for each alert and channel that was tried."""
-    return _read(tx, "alert_messages_of", alert_ids)
+    return _read_by_ids(tx, "alert_messages_of", alert_ids)
 
 
-def close(tx: Transaction, outcomes: Mapping[str, str], messages: Iterable[AlertMessageRow]) -> None:
+def close_alerts(tx: Transaction, outcomes: Mapping[str, str], messages: Iterable[AlertMessageRow]) -> None:
     """Close alerts. `outcomes` maps each alert id to the reason for closing it.
 
     `messages` must hold the delivery states of these alerts, as returned by `deliveries()`. Only the channels
@@ -47,7 +47,7 @@ def close(tx: Transaction, outcomes: Mapping[str, str], messages: Iterable[Alert
         tx.save_all("put_alert_message", undelivered)
 
 
-def _read(tx: Transaction, statement: str, alert_ids: Iterable[str]) -> list[Any]:
+def _read_by_ids(tx: Transaction, statement: str, alert_ids: Iterable[str]) -> list[Any]:
     ids = sorted(alert_ids)
     return [
         row

@@ -152,7 +152,7 @@ def detect(
         place=place,
         should_save_place=saved_place is None or place - saved_place.value >= ALERT_EVENTS_PER_CHECK,
         known=DetectorState(place, last_activity, since, has_more, next_key_check),
-        due={channel: older_alerts.redacted(tx, unsent) for channel, unsent in due.items()},
+        due={channel: older_alerts.redact_older_alerts(tx, unsent) for channel, unsent in due.items()},
         messages=messages,
     )
 

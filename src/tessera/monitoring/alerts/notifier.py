@@ -21,12 +21,12 @@ from tessera.core.runtime import Runtime
 from tessera.core.system.asyncio_waits import cancel_all, wait_until_set
 from tessera.monitoring.alerts import node_role, stored_alerts
 from tessera.monitoring.alerts.apprise_channel import AppriseTransport
+from tessera.monitoring.alerts.channels import NotDelivered, WebhookTransport
 from tessera.monitoring.alerts.detection import DetectorState, PollResult, detect
 from tessera.monitoring.alerts.messages import Message, combine, message_about, trial_message
 from tessera.monitoring.alerts.node_role import name_of_this_node
 from tessera.monitoring.alerts.rows import AlertRow
 from tessera.monitoring.alerts.rules_file import STALLED, Channel, Rules
-from tessera.monitoring.alerts.webhook_channel import NotDelivered, WebhookTransport
 from tessera.storage.port import AsyncEngine
 
 log = get_logger("tessera.alerts")

@@ -15,7 +15,7 @@ from tessera.queue.state import tasks, titles
 from tessera.storage.port import Transaction
 
 
-def redacted(tx: Transaction, alerts: Sequence[AlertRow]) -> list[AlertRow]:
+def redact_older_alerts(tx: Transaction, alerts: Sequence[AlertRow]) -> list[AlertRow]:
     """Return the alerts without the credentials in the inputs of their first tasks."""
     task_ids = [next(iter(details_of(alert).task_ids), None) for alert in alerts]
     ids_by_serial = {task.serial: task_id for task_id, task in tasks.named(tx, task_ids).items()}
@@ -24,12 +24,12 @@ def redacted(tx: Transaction, alerts: Sequence[AlertRow]) -> list[AlertRow]:
     inputs = handover.titled_inputs(tx, list(ids_by_serial))
     briefs = {ids_by_serial[serial]: brief for serial, _, brief in inputs}
     return [
-        _redacted(alert, briefs.get(task_id or "", ""))
+        _redact_alert(alert, briefs.get(task_id or "", ""))
         for alert, task_id in zip(alerts, task_ids, strict=True)
     ]
 
 
-def _redacted(alert: AlertRow, brief: str) -> AlertRow:
+def _redact_alert(alert: AlertRow, brief: str) -> AlertRow:
     details = details_of(alert)
     if isinstance(details, Dead):
         details = replace(

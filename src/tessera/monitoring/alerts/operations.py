@@ -32,7 +32,10 @@ def alerts(tx: Transaction, runtime: Runtime, caller: Caller, request: ListAlert
     for message in bulk.deliveries(tx, (row.alert_id for row in page)):
         messages[message.alert_id].append(message)
     return Alerts(
-        alerts=[_to_model(row, messages[row.alert_id], tx.now) for row in older_alerts.redacted(tx, page)],
+        alerts=[
+            _to_model(row, messages[row.alert_id], tx.now)
+            for row in older_alerts.redact_older_alerts(tx, page)
+        ],
         is_watched=role is not None and role.expires_at > tx.now,
         next=after,
     )
@@ -53,7 +56,7 @@ def dismiss_alert(tx: Transaction, runtime: Runtime, caller: Caller, request: Al
     outcome = f"dismissed by {caller.key_id or 'the owner of the store'}"
     runtime.reach("dismiss_alert.read")
 
-    bulk.close(tx, {alert.alert_id: outcome}, messages)
+    bulk.close_alerts(tx, {alert.alert_id: outcome}, messages)
     runtime.reach("dismiss_alert.written")
     return _to_model(replace(alert, closed_at=tx.now, outcome=outcome), messages, tx.now)
 

@@ -41,7 +41,7 @@ def quoting_survivor(tx: Transaction, alert_id: str, details: Dead) -> Dead:
     return replace(details, first=fresh.first, title=fresh.title, error=fresh.error)
 
 
-def of_tasks(tx: Transaction, serials: str, task_ids: Collection[str]) -> list[AlertRow]:
+def alerts_quoting(tx: Transaction, serials: str, task_ids: Collection[str]) -> list[AlertRow]:
     """Lock and return the alerts that quote some tasks. `serials` is a JSON array of their serials."""
     rows: list[AlertRow] = tx.all("alerts_of_tasks", serials=serials)
     return [row for row in rows if quoted_task(details_of(row)) in task_ids]

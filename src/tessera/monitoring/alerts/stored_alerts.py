@@ -62,7 +62,7 @@ def save_poll(tx: Transaction, runtime: Runtime, holder: str, found: PollResult)
     for statement, rows in (("add_alert", added), ("change_alert", changed), ("add_alert_task", members)):
         if rows:
             tx.save_all(statement, rows)
-    bulk.close(tx, found.closed, messages)
+    bulk.close_alerts(tx, found.closed, messages)
     tx.write("set_meta", name="alerts_place", value=found.place)
     runtime.reach("alerts.written")
     return True

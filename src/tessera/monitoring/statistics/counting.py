@@ -29,7 +29,7 @@ _JOB_TOKENS_MAX: Final = 10**15  # a worker can report any integer, and D1 holds
 _SUCCEEDED: Final = json_text({"ok": True})
 
 
-def _numbers(*names: str) -> frozenset[int]:
+def _event_numbers(*names: str) -> frozenset[int]:
     return frozenset(EVENT_NUMBER[name] for name in names)
 
 
@@ -39,15 +39,15 @@ _EXPIRED: Final = EVENT_NUMBER["lease_lapsed"]
 _RETRIED: Final = EVENT_NUMBER["retry_scheduled"]
 _DEAD: Final = EVENT_NUMBER["dead_lettered"]
 _CANCELLED: Final = EVENT_NUMBER["cancelled"]
-_CREATED: Final = _numbers("enqueued", "requeued")
-_READY: Final = _numbers(
+_CREATED: Final = _event_numbers("enqueued", "requeued")
+_READY: Final = _event_numbers(
     "retry_scheduled", "released", "parent_ready", "dependencies_met", "resumed", "park_expired"
 )
 # The event types that affect statistics, as a bit mask.
 EVENT_MASK: Final = sum(
     1 << number
     for number in {_CLAIMED, _SUBMITTED, _EXPIRED, _DEAD, _CANCELLED, *_CREATED, *_READY}
-    | _numbers("parked", "split")
+    | _event_numbers("parked", "split")
 )
 
 
@@ -112,8 +112,8 @@ class Counting:
                     tally.seen_at = at
                 marks[task_id] = at if kind in _READY else None
         for (start, queue, worker), (tally, waits, runs) in sources.items():
-            tally.waits = histograms.of_durations(waits)
-            tally.runs = histograms.of_durations(runs)
+            tally.waits = histograms.histogram_of(waits)
+            tally.runs = histograms.histogram_of(runs)
             self.tallies[start, queue, worker or "", ""].add(tally)
 
     def add_job(self, job: UncountedJob) -> int:

@@ -25,7 +25,7 @@ _BOUNDS_US: Final = [
 _bin_of: Final = partial(bisect_right, _BOUNDS_US)
 
 
-def of_durations(durations_us: Iterable[int]) -> str:
+def histogram_of(durations_us: Iterable[int]) -> str:
     """Return a histogram of durations in microseconds, encoded as text for storage."""
     counts: dict[int, int] = {}
     for index in map(_bin_of, durations_us):
@@ -33,12 +33,12 @@ def of_durations(durations_us: Iterable[int]) -> str:
     return _encode(counts)
 
 
-def compact(histogram: str) -> str:
+def compact_histogram(histogram: str) -> str:
     """Shorten an encoded histogram by adding up the counts of repeated bins."""
     return histogram and _encode(_decode(histogram))
 
 
-def without(histogram: str, part: str) -> str:
+def subtract_histogram(histogram: str, part: str) -> str:
     """Subtract the histogram `part` from `histogram`, bin by bin."""
     if not histogram:
         return histogram
@@ -65,7 +65,7 @@ def percentiles(histogram: str) -> tuple[float | None, float | None]:
     return median, _SECONDS[index]
 
 
-def longest(histogram: str) -> float:
+def longest_duration(histogram: str) -> float:
     """Return a histogram's longest duration in seconds, or 0 if it is empty."""
     index = max(_numbers(histogram)[::2], default=0)
     return _SECONDS[index]

@@ -15,7 +15,7 @@ from tessera.core.limits import DAY_SECONDS, SECOND_US
 from tessera.core.names import REMOVED_QUEUE_PREFIX
 from tessera.core.runtime import Runtime
 from tessera.core.times.timestamps import rfc3339
-from tessera.monitoring.statistics.histograms import longest, percentiles
+from tessera.monitoring.statistics.histograms import longest_duration, percentiles
 from tessera.monitoring.statistics.models import AskStatistics, Series, Statistics, Totals
 from tessera.monitoring.statistics.period import Period, period_of
 from tessera.monitoring.statistics.rows import UnfinishedTasks
@@ -143,7 +143,7 @@ def _ranks(totals: dict[Group, Tally], request: AskStatistics) -> dict[Group, tu
     if request.order != "slowest":
         return {group: rank(tally) for group, tally in totals.items()}
     ranks: dict[Group, tuple[float, ...]] = dict.fromkeys(totals, ())
-    bounds = {group: longest(tally.runs) for group, tally in totals.items()}
+    bounds = {group: longest_duration(tally.runs) for group, tally in totals.items()}
     medians: list[float] = []  # a heap of the highest so far
     for group in sorted(totals, key=bounds.__getitem__, reverse=True):
         is_full = len(medians) == request.limit

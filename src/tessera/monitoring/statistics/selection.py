@@ -57,7 +57,7 @@ class Selection:
         )
         counting = Counting()
         self.complete = _add_uncounted(tx, counting)
-        self.progress = 1.0 if self.complete else _progress(tx.one("rollup_position"), tx.now)
+        self.progress = 1.0 if self.complete else _counted_fraction(tx.one("rollup_position"), tx.now)
         allowed = None if queues is None else set(msgspec.json.decode(queues))
         self._uncounted: list[_Uncounted] = [
             (minute, {"queue": queue, "worker": worker, "model": model, None: ""}, tally)
@@ -155,7 +155,7 @@ def _add_uncounted(tx: Transaction, counting: Counting) -> bool:
     return True
 
 
-def _progress(cursor: RollupCursor, now: int) -> float:
+def _counted_fraction(cursor: RollupCursor, now: int) -> float:
     """Estimate the fraction of the event log, by time, that the stored statistics cover."""
     if cursor.first_at is None:
         return 0.0

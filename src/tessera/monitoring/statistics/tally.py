@@ -66,8 +66,8 @@ class Tally(Struct, gc=False):
 
     def compact(self) -> None:
         """Shrink the duration histograms by merging their duplicate bins."""
-        self.waits = histograms.compact(self.waits)
-        self.runs = histograms.compact(self.runs)
+        self.waits = histograms.compact_histogram(self.waits)
+        self.runs = histograms.compact_histogram(self.runs)
 
     def without(self, part: Tally) -> Tally:
         """Return these totals minus `part`.
@@ -82,8 +82,8 @@ class Tally(Struct, gc=False):
             unpriced=max(0, self.unpriced - part.unpriced),
             cost_usd=self.cost_usd - part.cost_usd,
             tokens=self.tokens - part.tokens,
-            waits=histograms.without(self.waits, part.waits),
-            runs=histograms.without(self.runs, part.runs),
+            waits=histograms.subtract_histogram(self.waits, part.waits),
+            runs=histograms.subtract_histogram(self.runs, part.runs),
         )
 
 

@@ -58,11 +58,11 @@ def joined_agents(tx: Transaction, runtime: Runtime, caller: Caller, request: No
         limit=AGENT_ROWS_MAX,
     )
     by_agent = group_by(rows, lambda row: (row.name, row.machine))
-    agents = [_view(by_agent[key], tx.now) for key in sorted(by_agent)]
-    return JoinedAgents(agents, workers.running(tx, queues) or UNSET)
+    agents = [_agent_view(by_agent[key], tx.now) for key in sorted(by_agent)]
+    return JoinedAgents(agents, workers._running_workers(tx, queues) or UNSET)
 
 
-def _view(rows: list[AgentReport], now_us: int) -> AgentView:
+def _agent_view(rows: list[AgentReport], now_us: int) -> AgentView:
     latest = rows[0]
     is_silent = now_us - latest.seen_at >= AGENT_GONE_SECONDS * SECOND_US
     return AgentView(

@@ -31,7 +31,7 @@ class Handled(Struct, frozen=True):
     dismissed: Counter[str] = field(default_factory=Counter)
 
 
-def replaced(tx: Transaction, serials: Collection[int]) -> set[int]:
+def _replaced_tries(tx: Transaction, serials: Collection[int]) -> set[int]:
     """Return those of the dead or cancelled tasks in `serials` that another try stands for."""
     lineages = Lineages(tx, serials)
     return {serial for serial in serials if _shown_try(lineages, serial) != serial}
@@ -40,7 +40,7 @@ def replaced(tx: Transaction, serials: Collection[int]) -> set[int]:
 def count_handled(tx: Transaction, **filters: object) -> Handled:
     """Count the replaced tries and dismissed tasks. `filters` are the parameters of `handled_tasks`."""
     rows: list[HandledTasks] = tx.all("handled_tasks", limit=TASKS_CHECKED_MAX, **filters)
-    hidden = replaced(tx, [row.undecided for row in rows if row.undecided is not None])
+    hidden = _replaced_tries(tx, [row.undecided for row in rows if row.undecided is not None])
     handled = Handled()
     for row in rows:
         if row.is_replaced or row.undecided in hidden:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from tessera.monitoring.triage.models import FailureGroup
 
 
-def merged(groups: Iterable[FailureGroup]) -> list[FailureGroup]:
+def merge_failure_groups(groups: Iterable[FailureGroup]) -> list[FailureGroup]:
     """Merge the failure groups that have the same cause, and return the merged groups, largest first.
 
     A merged group keeps the error text of the first group that had its cause. Pass the newest groups first,

@@ -186,7 +186,7 @@ class TaskScan:
             waiting = wait_reasons(self._tx, remaining)
             remaining = [row for row in remaining if (row.serial in waiting) == self._adds_suspended]
         if self._once:
-            hidden = earlier_tries.replaced(
+            hidden = earlier_tries._replaced_tries(
                 self._tx, [row.serial for row in remaining if row.state in FAILED]
             )
             remaining = [row for row in remaining if row.serial not in hidden]

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from tessera.monitoring.triage.models import HandledFailure
 
 
-class Summary(NamedTuple):
+class HandledSummary(NamedTuple):
     """A task, the number of others whose handlers did the same, and the names of those steps as text."""
 
     first: HandledFailure
@@ -17,15 +17,15 @@ class Summary(NamedTuple):
     steps: str
 
 
-def summarize(failures: Iterable[HandledFailure]) -> list[Summary]:
+def summarize_handled(failures: Iterable[HandledFailure]) -> list[HandledSummary]:
     """Group tasks by what their handlers did. No step's name is left out."""
     groups: defaultdict[tuple[str, str], list[HandledFailure]] = defaultdict(list)
     for failure in failures:
-        groups[failure.warning, _names(failure.steps)].append(failure)
-    return [Summary(group[0], len(group) - 1, steps) for (_, steps), group in groups.items()]
+        groups[failure.warning, _step_names(failure.steps)].append(failure)
+    return [HandledSummary(group[0], len(group) - 1, steps) for (_, steps), group in groups.items()]
 
 
-def _names(steps: list[str] | None) -> str:
+def _step_names(steps: list[str] | None) -> str:
     if steps is None:
         return "unknown"
     counts = Counter(steps).items()

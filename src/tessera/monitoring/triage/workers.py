@@ -57,7 +57,7 @@ def announce_worker(tx: Transaction, runtime: Runtime, caller: Caller, request: 
     if request.addresses:
         gone = SimpleNamespace(before=tx.now - WORKER_GONE_SECONDS * SECOND_US)
         tx.save_any("forget_worker_addresses", [gone])
-        worker_addresses.save(tx, request.worker, request.queues, request.addresses)
+        worker_addresses._save_addresses(tx, request.worker, request.queues, request.addresses)
     if warning:
         tx.write("note_key_use", key_id=caller.key_id, now=tx.now)
     runtime.reach("announce_worker.written")
@@ -119,10 +119,10 @@ def workers(tx: Transaction, runtime: Runtime, caller: Caller, request: AskWorke
     )
 
 
-def running(tx: Transaction, queues: str | None) -> list[RunningWorker]:
+def _running_workers(tx: Transaction, queues: str | None) -> list[RunningWorker]:
     """List the workers that are alive and serve one of `queues`, a JSON array or None for all."""
     after = tx.now - WORKER_GONE_SECONDS * SECOND_US
-    addresses_of = worker_addresses.by_announcement(tx, after)
+    addresses_of = worker_addresses._addresses_by_announcement(tx, after)
     served: dict[tuple[str, ...], list[str]] = {}  # workers that share a name may have different addresses
     for row in tx.all("running_workers", after=after, queues=queues, limit=LEASES_SCANNED_MAX):
         served.setdefault((row.worker, *addresses_of.get(row, ())), []).append(row.queue)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tessera.core.limits import SAMPLES_MAX, SECOND_US
-from tessera.monitoring.triage.queue_stats import RecentThroughput
+from tessera.monitoring.triage.activity import RecentThroughput
 
 MINUTE_US = 60 * SECOND_US
 

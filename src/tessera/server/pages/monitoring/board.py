@@ -14,7 +14,7 @@ from tessera.api.operations import SURFACE
 from tessera.core.limits import SECOND_US
 from tessera.core.models import Nothing
 from tessera.core.times.timestamps import rfc3339
-from tessera.monitoring.triage.queue_stats import recent_throughput
+from tessera.monitoring.triage.activity import recent_throughput
 from tessera.server.callers.key_cache import ANONYMOUS
 from tessera.server.http.responses import Response
 from tessera.server.pages.drawing.charts import CHART_HEIGHT, CHART_WIDTH, bars

@@ -8,7 +8,7 @@ from typing import Any
 
 from tessera import models
 from tessera.monitoring.triage.bulk_requeue import previews
-from tessera.monitoring.triage.handled_failures import summarize
+from tessera.monitoring.triage.handled_failures import summarize_handled
 from tessera.server.http.responses import Response
 from tessera.server.pages.handlers import Handlers
 from tessera.server.pages.page_request import PageRequest
@@ -34,7 +34,7 @@ class RetryHandlers(Handlers):
             request,
             "retry_choice.html",
             HTTPStatus.CONFLICT,
-            summaries=summarize(found.values()),
+            summaries=summarize_handled(found.values()),
             is_single=len(task_ids) == 1 and not downstream,
             action=request.path,
             fields=request.form,

@@ -18,7 +18,7 @@ from tessera.data.records import erased_versions
 from tessera.maintenance.entries import BUILT_IN_BUCKETS, BucketEntry, Entry, ObjectEntry, conflict_name
 from tessera.maintenance.import_plan import Conflict, LeftOut, Plan, instant, instant_or_none
 
-Name = tuple[str, str]  # bucket and key
+_ObjectName = tuple[str, str]  # bucket and key
 
 
 class Objects:
@@ -34,7 +34,7 @@ class Objects:
         self._buckets: dict[str, BucketRow] = {
             name: row for name in sorted(names) if (row := tx.one("bucket_named", name=name))
         }
-        self._read: dict[Name, ObjectRow] = {
+        self._read: dict[_ObjectName, ObjectRow] = {
             (name, key): row
             for name, key in sorted(
                 {(entry.bucket, entry.key) for entry in objects if entry.bucket in self._buckets}
@@ -43,7 +43,7 @@ class Objects:
         }
         missing = {(entry.bucket, entry.key) for entry in objects} - self._read.keys()
         self._erased = erased_versions.read(tx, "object", missing)
-        self._new: dict[Name, dict[int, ObjectRow]] = {}
+        self._new: dict[_ObjectName, dict[int, ObjectRow]] = {}
         self._blobs: dict[str, BlobRow | None] = {
             sha256: tx.one("blob_named", sha256=sha256)
             for sha256 in sorted({entry.sha256 for entry in objects})
@@ -111,12 +111,12 @@ class Objects:
         plan.add("import_object", row, bucket=entry.bucket)
         return True
 
-    def _head(self, name: Name) -> int:
+    def _head(self, name: _ObjectName) -> int:
         if name in self._new:
             return max(self._new[name])
         return self._read[name].version if name in self._read else 0
 
-    def _version(self, name: Name, version: int) -> ObjectRow | None:
+    def _version(self, name: _ObjectName, version: int) -> ObjectRow | None:
         for row in (self._new.get(name, {}).get(version), self._read.get(name)):
             if row is not None and row.version == version:
                 return row

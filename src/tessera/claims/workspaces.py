@@ -61,7 +61,7 @@ def define_workspace(
     )
     caller.record(tx, "workspace_defined", workspace_id=request.workspace_id)
     runtime.reach("define_workspace.written")
-    return workspace_views.workspace_model(
+    return workspace_views._workspace_model(
         WorkspaceRow(request.workspace_id, request.name, secret, created_at)
     )
 
@@ -90,16 +90,16 @@ def define_role(request: DefineRole, log: OrderedLog = LOCAL) -> Operation[Role]
 def define_role_at(tx: Transaction, runtime: Runtime, caller: Caller, definition: RoleDefinition) -> Role:
     """Validate and save an agent role, such as `reviewer`, within the transaction `tx`."""
     require_admin(caller)
-    role = _role(tx, caller, definition)
+    role = _role_row(tx, caller, definition)
     runtime.reach("define_role.read")
 
     tx.save("define_role", role)
     caller.record(tx, "role_defined", workspace_id=role.workspace_id, role_id=role.role_id)
     runtime.reach("define_role.written")
-    return workspace_views.role_model(role)
+    return workspace_views._role_model(role)
 
 
-def _role(tx: Transaction, caller: Caller, definition: RoleDefinition) -> RoleRow:
+def _role_row(tx: Transaction, caller: Caller, definition: RoleDefinition) -> RoleRow:
     """Validate a role definition and return the row to store."""
     request = definition.request
     workspace = workspace_views.require_workspace(tx, caller, request.workspace_id)
@@ -119,7 +119,7 @@ def _role(tx: Transaction, caller: Caller, definition: RoleDefinition) -> RoleRo
         )
     if before is None and definition.is_local != (topic_id == local_topic):
         raise InvalidRequest(f"topic_id: {_TOPIC_NOT_ALLOWED if definition.is_local else _TOPIC_REQUIRED}")
-    accounts = [] if before is None else workspace_views.names(before.accounts)
+    accounts = [] if before is None else workspace_views.decode_names(before.accounts)
     lease_seconds = None if before is None else before.lease_seconds
     return RoleRow(
         workspace_id=request.workspace_id,
@@ -170,7 +170,7 @@ def define_agent(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
     row: AgentRow | None = tx.one("agent_named", workspace_id=request.workspace_id, agent_id=request.agent_id)
     before = Agent(request.workspace_id, request.agent_id, [], [], active=True)
     if row is not None:
-        before = workspace_views.agent_model(row)
+        before = workspace_views._agent_model(row)
     role_ids = before.role_ids if request.role_ids is UNSET else request.role_ids
     capabilities = before.capabilities if request.capabilities is UNSET else request.capabilities
     agent = AgentRow(
@@ -185,7 +185,7 @@ def define_agent(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
     tx.save("define_agent", agent)
     caller.record(tx, "agent_defined", workspace_id=request.workspace_id, agent_id=request.agent_id)
     runtime.reach("define_agent.written")
-    return workspace_views.agent_model(agent)
+    return workspace_views._agent_model(agent)
 
 
 _DEFINE_ROLE: Final = Guarded(define_role_at)

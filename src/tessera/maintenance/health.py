@@ -10,12 +10,12 @@ from tessera.storage.port import Transaction
 from tessera.storage.sqlite import probe
 
 
-def of_files(path: str) -> FileFigures:
+def file_figures(path: str) -> FileFigures:
     """Measure the write-ahead log and the free disk space, without opening the store."""
     return FileFigures(wal_bytes=probe.wal_bytes(path), disk_free_bytes=probe.free_bytes(path))
 
 
-def of_time(tx: Transaction, runtime: Runtime) -> TimeFigures:
+def time_figures(tx: Transaction, runtime: Runtime) -> TimeFigures:
     """Measure clock skew and delays in the store's background processing.
 
     The result has:

@@ -30,7 +30,7 @@ _NOT_SETTINGS: Final = ("type", "instructions", "limits")
 _LOOKUPS_PER_BATCH_MAX: Final = 50
 
 
-def imported(store: Any, lines: Iterable[Line], on_progress: Callable[[int], None]) -> Imported:
+def import_lines(store: Any, lines: Iterable[Line], on_progress: Callable[[int], None]) -> Imported:
     """Import the lines of an export. An empty dict in `lines` stands for a blank line and is skipped."""
     numbered = ((number, line) for number, line in enumerate(lines, 1) if line != {})
     number, header = next(numbered, (1, {}))

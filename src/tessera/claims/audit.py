@@ -18,7 +18,7 @@ from tessera.claims.ordered_log import OrderedLog
 from tessera.claims.rows import PlacedClaim, RoleTopic, TopicRow
 from tessera.claims.topic_check import TopicCheck
 from tessera.claims.topic_location import is_local_topic, log_for
-from tessera.claims.workspace_views import names
+from tessera.claims.workspace_views import decode_names
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import NotFound
 from tessera.core.limits import INTEGER_MAX, PAGE_MAX
@@ -88,7 +88,7 @@ def _unread(topic: RoleTopic) -> TopicVerified:
 
 
 def _verify_topic(topic: RoleTopic, log: OrderedLog, progress: ProgressCallback) -> Operation[TopicVerified]:
-    trusted = names(topic.accounts) or [(yield from log.payer())]
+    trusted = decode_names(topic.accounts) or [(yield from log.payer())]
     check = TopicCheck(topic.topic_id, trusted)
     compared = 0
     unseen = 0
@@ -104,7 +104,7 @@ def _verify_topic(topic: RoleTopic, log: OrderedLog, progress: ProgressCallback)
             head: TopicRow = yield ReadStep(_HEAD, topic.topic_id)
             if (yield from log.read(topic.topic_id, after, 1)):
                 continue  # the topic grew in the meantime
-            unseen, finding = _beyond(beyond)
+            unseen, finding = _check_beyond_end(beyond)
             finding = finding or (
                 check.end(head.sequence_number or 0, head.running_hash) if log.is_local else None
             )
@@ -131,7 +131,7 @@ def _verify_topic(topic: RoleTopic, log: OrderedLog, progress: ProgressCallback)
     )
 
 
-def _beyond(claims: list[PlacedClaim]) -> tuple[int, str | None]:
+def _check_beyond_end(claims: list[PlacedClaim]) -> tuple[int, str | None]:
     """Decide whether `claims`, which point past the end of the audit log, indicate data loss.
 
     New claims can do so harmlessly, because reads lag behind writes. If all are new, return `(len(claims),

@@ -26,7 +26,7 @@ ERASURE_EVENTS_SCANNED: Final = 20_000  # per read
 ERASURE_EVENTS_PAGE: Final = 100  # rewritten per transaction
 
 
-class _Scan(msgspec.Struct, frozen=True):
+class _EventScan(msgspec.Struct, frozen=True):
     """The part of the event log that follows `after`, up to `until`."""
 
     keys: KeyRange
@@ -34,33 +34,33 @@ class _Scan(msgspec.Struct, frozen=True):
     until: int = INTEGER_MAX
 
 
-def blank(keys: KeyRange, after: int) -> Operation[tuple[int, bool]]:
+def _blank_event_keys(keys: KeyRange, after: int) -> Operation[tuple[int, bool]]:
     """Blank `keys` in some events that follow `after`. Return where to continue, and whether any are left."""
     for _ in range(ERASURE_TRANSACTIONS_MAX):
-        until, found = yield ReadStep(Guarded(_search), _Scan(keys, after))
+        until, found = yield ReadStep(Guarded(_search_events), _EventScan(keys, after))
         if found:
-            yield VerbStep(Guarded(_rewrite), _Scan(keys, found[0].seq - 1, found[-1].seq))
+            yield VerbStep(Guarded(_rewrite_events), _EventScan(keys, found[0].seq - 1, found[-1].seq))
         if until == INTEGER_MAX:
             return after, False
         after = until
     return after, True
 
 
-def _search(
-    tx: Transaction, runtime: Runtime, caller: Caller, scan: _Scan
+def _search_events(
+    tx: Transaction, runtime: Runtime, caller: Caller, scan: _EventScan
 ) -> tuple[int, list[EventWithKeys]]:
     """Return how far the log was searched, and the events that name one of the keys."""
     if end := tx.one("event_window_end", after=scan.after, events=ERASURE_EVENTS_SCANNED):
         scan = replace(scan, until=end.value)
-    events = _candidates(tx, scan)
+    events = _candidate_events(tx, scan)
     until = events[-1].seq if len(events) == ERASURE_EVENTS_PAGE else scan.until
     return until, [event for event in events if _blanked(event.data, scan.keys) != event.data]
 
 
-def _rewrite(tx: Transaction, runtime: Runtime, caller: Caller, scan: _Scan) -> None:
+def _rewrite_events(tx: Transaction, runtime: Runtime, caller: Caller, scan: _EventScan) -> None:
     rows = [
         SimpleNamespace(seq=event.seq, before=event.data, data=_blanked(event.data, scan.keys))
-        for event in _candidates(tx, scan)
+        for event in _candidate_events(tx, scan)
     ]
     runtime.reach("blank_event_keys.read")
 
@@ -69,7 +69,7 @@ def _rewrite(tx: Transaction, runtime: Runtime, caller: Caller, scan: _Scan) -> 
     runtime.reach("blank_event_keys.written")
 
 
-def _candidates(tx: Transaction, scan: _Scan) -> list[EventWithKeys]:
+def _candidate_events(tx: Transaction, scan: _EventScan) -> list[EventWithKeys]:
     return tx.all(
         "events_with_keys",
         after=scan.after,
