@@ -16,10 +16,10 @@ from collections.abc import Callable
 
 from benchmarks.lite_claims import claiming
 from tessera.claims.claim_message import Commitments, claim_message
-from tessera.claims.message_chain import Chain
 from tessera.claims.models import TopicMessage
 from tessera.claims.rules import winners
 from tessera.claims.running_hash import GENESIS, entity, running_hash, timestamp
+from tessera.claims.topic_check import Chain
 from tessera.core.times.timestamps import rfc3339
 
 TOPIC = "0.0.4711"

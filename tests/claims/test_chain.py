@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tessera.claims.message_chain import Break, Chain
 from tessera.claims.models import TopicMessage
 from tessera.claims.running_hash import nanoseconds, timestamp
+from tessera.claims.topic_check import Break, Chain
 from tests.claims.log_helpers import TOPIC, changed, rows
 
 Rows = list[TopicMessage]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tessera.claims.eligibility import eligible_roles, unmet_requirement
+from tessera.claims.rules import eligible_roles, unmet_requirement
 
 
 @pytest.mark.parametrize(

@@ -15,9 +15,9 @@ import pytest
 
 import tessera.claims
 from tessera.claims.claim_message import decode
-from tessera.claims.message_chain import Chain
 from tessera.claims.models import ChunkInfo, TopicMessage
 from tessera.claims.rules import winners
+from tessera.claims.topic_check import Chain
 from tessera.core.times.timestamps import rfc3339
 from tests.claims.log_helpers import IDS, NOON_US, PAYER, SECRET, TOPIC, changed, message, rows
 

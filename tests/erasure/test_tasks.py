@@ -10,7 +10,7 @@ import pytest
 
 import tessera
 from tessera.core.errors import InvalidState, NotFound
-from tessera.erasure import task_selection
+from tessera.erasure import tasks
 from tessera.erasure import tasks as erasure
 from tessera.monitoring.alerts import node_role, stored_alerts
 from tessera.monitoring.alerts.detection import DetectorState, detect
@@ -33,7 +33,7 @@ def verified(harness):
 @pytest.fixture
 def small_pages(monkeypatch):
     """Make each request erase two tasks."""
-    monkeypatch.setattr(task_selection, "REMOVED_TASKS_PAGE", 2)
+    monkeypatch.setattr(tasks, "REMOVED_TASKS_PAGE", 2)
     monkeypatch.setattr(erasure, "REMOVED_TASKS_PAGE", 2)
     monkeypatch.setattr(erasure, "_PAGES_PER_REQUEST", 1)
 
@@ -307,7 +307,7 @@ def test_a_task_cannot_be_retried_without_the_record_of_its_clean_up(harness, st
 
 
 def test_a_long_history_gets_a_transaction_of_its_own(harness, store, monkeypatch):
-    monkeypatch.setattr(task_selection, "REMOVED_STEPS_PAGE", 2)
+    monkeypatch.setattr(tasks, "REMOVED_STEPS_PAGE", 2)
     for _ in range(3):
         lease = harness.leased(labels=ACME)
         store.record_steps(lease.task_id, lease.fencing_token, [{"key": key, "name": key} for key in "abc"])

@@ -19,7 +19,7 @@ import tessera
 from tessera import Tessera
 from tessera.core.canonical_json import LEVELS_MAX
 from tessera.core.errors import IdempotencyConflict
-from tessera.maintenance import export_file, import_finish
+from tessera.maintenance import export_file, import_entries
 from tessera.maintenance.models import ExportEntries
 from tessera.testing import DEATH, World, serving
 from tessera.testing.postgres import database
@@ -198,7 +198,7 @@ def test_through_the_http_client(original: Original, tmp_path: Path) -> None:
 def crash_points(original: Original, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
     """The number of times an import reaches each crash point, with batches small enough to split tasks."""
     monkeypatch.setattr(export_file, "IMPORTED_TOGETHER_MAX", 11)
-    monkeypatch.setattr(import_finish, "TASKS_PER_CHANGE_MAX", 1)
+    monkeypatch.setattr(import_entries, "TASKS_PER_CHANGE_MAX", 1)
     world = original.world()
     with tessera.open(str(tmp_path / "counted.db"), runtime=world.runtime()) as store:
         world.reached.clear()

@@ -11,7 +11,7 @@ import pytest
 import tessera
 from benchmarks.recall import submit_results
 from tessera.errors import Unavailable
-from tessera.search import indexing, items
+from tessera.search import indexing
 from tessera.server import running
 from tests.mcp.store_urls import url  # noqa: F401
 from tests.search.scene import ANSWERS, MANY, end_next, fill, finish, index, indexed, refs, unindexed
@@ -77,7 +77,7 @@ def test_everything_is_found_if_the_store_takes_no_writes(opened, monkeypatch):
     def refuse(*_):
         raise Unavailable("the disk is full", definite=True)
 
-    monkeypatch.setattr(items, "PAGE_ITEMS_MAX", 2)
+    monkeypatch.setattr(indexing, "PAGE_ITEMS_MAX", 2)
     monkeypatch.setattr(indexing, "index_items", refuse)
     for number in range(7):
         finish(opened, f"t{number}", {}, "needle")

@@ -135,7 +135,7 @@ class MaintenanceMethods:
         Raises:
             NotFound: A queue does not exist.
         """
-        from tessera.maintenance.export_lines import export_lines
+        from tessera.maintenance.export_file import export_lines
 
         is_whole = queues is None
         return export_lines(

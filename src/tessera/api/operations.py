@@ -322,11 +322,11 @@ _ROWS: tuple[Row, ...] = (
         _QUEUE, "work", idempotent=True,
     ),
     Row(
-        "monitoring.triage.agents.joined_agents", "Nothing", "JoinedAgents", "/v1/agents", _ANY, "status",
+        "monitoring.triage.workers.joined_agents", "Nothing", "JoinedAgents", "/v1/agents", _ANY, "status",
         "GET",
     ),
     Row(
-        "monitoring.triage.agents.announce_agent", "AnnounceAgent", "Announced", "/v1/agents/announce",
+        "monitoring.triage.workers.announce_agent", "AnnounceAgent", "Announced", "/v1/agents/announce",
         _QUEUE, "mcp", idempotent=True,
     ),
     Row("monitoring.triage.costs.costs", "AskCosts", "Costs", "/v1/costs", _ANY, "costs", "GET"),
@@ -522,23 +522,23 @@ _ROWS: tuple[Row, ...] = (
         "retention run", is_multi_transaction=True,
     ),
     Row(
-        "retention.proofs.removed_task", "RemovedRef", "RemovedTaskView", "/v1/retention/tasks/{task_id}",
-        _QUEUE, "retention proof", "GET",
+        "retention.receipt_log.removed_task", "RemovedRef", "RemovedTaskView",
+        "/v1/retention/tasks/{task_id}", _QUEUE, "retention proof", "GET",
     ),
     Row(
         "erasure.tasks.erase_tasks", "EraseTasks", "ErasedTasks", "/v1/erase/tasks",
         "admin", "tasks erase", is_multi_transaction=True, idempotent=True, slow=True,
     ),
     Row(
-        "erasure.records.erase_records", "EraseRecords", "ErasedKeys", "/v1/erase/records",
+        "erasure.stored_data.erase_records", "EraseRecords", "ErasedKeys", "/v1/erase/records",
         "admin with store scope", "records erase", is_multi_transaction=True, idempotent=True, slow=True,
     ),
     Row(
-        "erasure.objects.erase_objects", "EraseObjects", "ErasedKeys", "/v1/erase/objects",
+        "erasure.stored_data.erase_objects", "EraseObjects", "ErasedKeys", "/v1/erase/objects",
         "admin with store scope", "objects erase", is_multi_transaction=True, idempotent=True, slow=True,
     ),
     Row(
-        "erasure.blobs.erase_blob", "EraseBlob", "ErasedBlob", "/v1/erase/blob",
+        "erasure.stored_data.erase_blob", "EraseBlob", "ErasedBlob", "/v1/erase/blob",
         "admin with store scope", "blobs erase", is_multi_transaction=True, idempotent=True, slow=True,
     ),
     Row(
@@ -713,17 +713,22 @@ _ROWS: tuple[Row, ...] = (
         "lite agent define", idempotent=True,
     ),
     Row(
-        "claims.define_task.define_lite_task", "LiteTaskSpec", "Enqueued", f"{_LITE}/tasks", "admin",
+        "claims.workspaces.define_lite_task", "LiteTaskSpec", "Enqueued", f"{_LITE}/tasks", "admin",
         "lite task define", status=201, idempotent_with="task_id",
     ),
-    Row("claims.queries.workspaces", "ListNames", "Workspaces", f"{_LITE}/workspaces",
+    Row("claims.workspaces.workspaces", "ListNames", "Workspaces", f"{_LITE}/workspaces",
         "any key; results are limited to its workspace", "lite workspace list", "GET"),
-    Row("claims.queries.workspace", "WorkspaceRef", "WorkspaceView", f"{_LITE}/workspaces/{{workspace_id}}",
-        _WORKSPACE, "lite workspace show", "GET"),
-    Row("claims.queries.claims", "ListClaims", "Claims", f"{_LITE}/claims", _WORKSPACE, "lite claims", "GET"),
-    Row("claims.export.topic_messages", "TopicRows", "TopicMessages", f"{_LITE}/topics/{{role_id}}/messages",
+    Row(
+        "claims.workspaces.workspace", "WorkspaceRef", "WorkspaceView",
+        f"{_LITE}/workspaces/{{workspace_id}}", _WORKSPACE, "lite workspace show", "GET",
+    ),
+    Row(
+        "claims.workspaces.claims", "ListClaims", "Claims", f"{_LITE}/claims", _WORKSPACE, "lite claims",
+        "GET",
+    ),
+    Row("claims.audit.topic_messages", "TopicRows", "TopicMessages", f"{_LITE}/topics/{{role_id}}/messages",
         _WORKSPACE, "lite export", "GET", is_multi_transaction=True),
-    Row("claims.export.workspace_secret", "WorkspaceRef", "WorkspaceSecret", None,
+    Row("claims.audit.workspace_secret", "WorkspaceRef", "WorkspaceSecret", None,
         "the owner, on the store's machine", "lite secret", "GET"),
     Row(
         "claims.recover_claims.recover_claims", "Nothing", "Recovered", f"{_LITE}/recover", "admin",

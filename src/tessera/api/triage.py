@@ -108,7 +108,7 @@ class TriageMethods:
         while part.next is not None:
             part = self._call("failures", queue=queue, beyond=part.next)
             groups += part.failures
-        from tessera.monitoring.triage.failure_groups import (
+        from tessera.monitoring.triage.paging import (
             merge_failure_groups,  # imported lazily: few programs need it
         )
 

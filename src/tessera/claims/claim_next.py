@@ -10,11 +10,10 @@ See docs/decisions/lite-claims.md#a-claim-has-three-steps.
 from __future__ import annotations
 
 from tessera.access.guard import Guarded
-from tessera.claims.idempotency import ClaimRequest, Pending
 from tessera.claims.local_log import LOCAL
 from tessera.claims.models import ClaimAnswer, ClaimNext, ClaimTask, Proof, Rejected
 from tessera.claims.ordered_log import OrderedLog
-from tessera.claims.reserve_claim import Reserve, Reserved, Unchecked, reserve_claim
+from tessera.claims.reserve_claim import ClaimRequest, Pending, Reserve, Reserved, Unchecked, reserve_claim
 from tessera.claims.rules import winner
 from tessera.claims.settle_claim import Settle, Settled, settle_claim
 from tessera.core.errors import TesseraError, Unauthorized, Unavailable

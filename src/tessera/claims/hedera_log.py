@@ -19,10 +19,9 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from tessera.claims import mirror_state
-from tessera.claims.hedera_mirror import Mirror, MirrorError, rows_of
+from tessera.claims import hedera_mirror
+from tessera.claims.hedera_mirror import Mirror, MirrorBackoff, MirrorError, rows_of
 from tessera.claims.hedera_network import Network, Placed, SendOutcome, Signed, rejection
-from tessera.claims.mirror_backoff import MirrorBackoff
 from tessera.claims.models import Proof, TopicMessage
 from tessera.claims.ordered_log import AppendResult, check_appendable
 from tessera.core.errors import TesseraError, Unavailable
@@ -71,7 +70,7 @@ class HederaLog:
 
         Raises `Unavailable` if the mirror fails, or shows another network's messages.
         """
-        owed = yield from mirror_state.load_state(f"owes {topic_id}", Placed)
+        owed = yield from hedera_mirror.load_state(f"owes {topic_id}", Placed)
         return (yield from self._backoff.shared(partial(self._is_current, topic_id, after, owed)))
 
     def append(self, topic_id: str, message: bytes) -> Operation[Proof]:
@@ -233,7 +232,7 @@ class HederaLog:
 def _record_owed(topic_id: str, placed: Placed) -> Operation[None]:
     """Record a message that the mirror must show before any process sends another to its topic."""
     try:
-        yield from mirror_state.save_state(f"owes {topic_id}", placed)
+        yield from hedera_mirror.save_state(f"owes {topic_id}", placed)
     except TesseraError as error:  # it must not pass for a failure to append
         log.warning("could not record that the mirror node lacks a message: %s", error.detail)
 

@@ -1,4 +1,8 @@
-"""Access to a Hedera network through its SDK, which is optional."""
+"""Access to a Hedera network through its SDK, which is optional.
+
+A raw key has 32 bytes for both Ed25519 and ECDSA, so its text does not reveal the algorithm. The public key
+that the ledger holds for the account or topic does.
+"""
 
 from __future__ import annotations
 
@@ -7,6 +11,7 @@ import logging
 import threading
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -16,6 +21,7 @@ from hiero_sdk_python import (
     CustomFeeLimit,
     CustomFixedFee,
     Hbar,
+    PrivateKey,
     ResponseCode,
     TopicCreateTransaction,
     TopicId,
@@ -26,7 +32,6 @@ from hiero_sdk_python.exceptions import MaxAttemptsError, PrecheckError, Receipt
 from hiero_sdk_python.logger.log_level import LogLevel
 from msgspec import Struct
 
-from tessera.claims.hedera_keys import SigningKey
 from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.core.text.text_decoding import NotText, decoded
 
@@ -52,6 +57,9 @@ _ADVICE: Final = {
     "TRANSACTION_EXPIRED": "check this machine's clock, which is behind the network's",
     "PAYER_ACCOUNT_NOT_FOUND": "check TESSERA_HEDERA_ACCOUNT and TESSERA_HEDERA_NETWORK",
 }
+_RAW_KEY_DIGITS: Final = 64
+_RAW_KEY_PARSERS: Final = {"ed25519": PrivateKey.from_string_ed25519, "ecdsa": PrivateKey.from_string_ecdsa}
+
 
 logging.getLogger("hiero_sdk_python").addHandler(logging.NullHandler())  # keeps the SDK off standard output
 
@@ -300,3 +308,37 @@ def rejection(subject: str, status: str) -> Unavailable:
     """Return the error for a transaction that Hedera rejected with the response code `status`."""
     advice = f": {_ADVICE[status]}" if status in _ADVICE else ""
     return Unavailable(f"the Hedera network rejected {subject}: {status}{advice}", definite=True)
+
+
+class SigningKey:
+    """A private key in hex: DER, or raw with an optional `ecdsa:` or `ed25519:`. A `0x` is ignored."""
+
+    def __init__(self, text: str) -> None:
+        algorithm, _, digits = text.lower().rpartition(":")
+        digits = digits.strip().removeprefix("0x")
+        if len(digits) != _RAW_KEY_DIGITS:
+            parsers = [PrivateKey.from_string_der]
+        elif algorithm in _RAW_KEY_PARSERS:
+            parsers = [_RAW_KEY_PARSERS[algorithm]]
+        else:
+            parsers = list(_RAW_KEY_PARSERS.values())
+        self._candidates: list[Any] = []
+        for parse in parsers:
+            with suppress(Exception):  # the SDK's error message would contain the key
+                self._candidates.append(parse(digits))
+        if not self._candidates:
+            raise InvalidRequest("invalid private key: expected DER in hex, or 64 hex digits")
+        self._identified: dict[str, Any] = {}
+
+    def identify(self, entity: str, public_key_of: Callable[[str], str]) -> None:
+        """Look up which algorithm an account or topic uses, unless that is already known."""
+        if len(self._candidates) == 1 or entity in self._identified:
+            return
+        public = public_key_of(entity).lower()
+        for candidate in self._candidates:
+            if candidate.public_key().to_string_raw() in public:  # it may be one of a list of keys
+                self._identified[entity] = candidate
+
+    def for_entity(self, entity: str) -> Any:
+        """Return the SDK's key for an account or topic. A raw key that was not identified is Ed25519."""
+        return self._identified.get(entity, self._candidates[0])

@@ -3,6 +3,9 @@
 The message format and hash chain match those of the public Hedera ledger, so the same tools verify both.
 Unlike on Hedera, the store's operator could rewrite the log. To detect that, an auditor must have saved an
 earlier hash.
+
+A topic is either in the store or on Hedera, a public ledger. The location is determined from the topic's id,
+so all processes agree on it even if their settings differ.
 """
 
 from __future__ import annotations
@@ -15,11 +18,13 @@ from typing import Final
 
 from tessera.access.grants import Caller
 from tessera.access.guard import Guarded
+from tessera.access.rows import WorkspaceRow
+from tessera.claims.claim_message import Commitments
 from tessera.claims.models import AppendMessage, Proof, ReadTopic, TopicMessage
-from tessera.claims.ordered_log import AppendResult, check_appendable, wait_for_rows
+from tessera.claims.ordered_log import AppendResult, OrderedLog, check_appendable, wait_for_rows
 from tessera.claims.rows import TopicMessageRow, TopicRow
 from tessera.claims.running_hash import GENESIS, VERSION, entity, running_hash, timestamp
-from tessera.core.errors import InvalidRequest
+from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.core.limits import CONTESTS_PER_CLAIM, PAGE_MAX
 from tessera.core.models import Nothing
 from tessera.core.runtime import Runtime
@@ -28,6 +33,9 @@ from tessera.storage.port import Transaction
 
 ROWS_PER_APPEND_MAX: Final = 256  # topic messages returned with an append; older ones are read separately
 MICROSECOND_NS: Final = 1_000
+_NETWORK_NOT_CONFIGURED: Final = (
+    "the role's topic is on Hedera, but the local log is configured: set TESSERA_LITE_LOG=hedera"
+)
 
 
 class LocalLog:
@@ -229,3 +237,38 @@ _APPEND = Guarded(append_message, append_messages)
 _READ = Guarded(read_topic)
 _PAYER = Guarded(own_account)
 LOCAL: Final = LocalLog()  # stateless, so all stores share this instance
+
+
+def is_local_topic(tx: Transaction, workspace_id: str, role_id: str, topic_id: str) -> bool:
+    """Return True if the claim log `topic_id` is kept in the store, not on the public Hedera ledger.
+
+    A log is local if its id was derived from `role_id`, or if the store already holds messages for it.
+    """
+    workspace: WorkspaceRow = tx.one("workspace_named", workspace_id=workspace_id)
+    if topic_id == Commitments(bytes.fromhex(workspace.secret)).topic(role_id):
+        return True
+    head: TopicRow = tx.one("topic_head", topic_id=topic_id)
+    return head.sequence_number is not None
+
+
+def log_for(log: OrderedLog, topic_is_local: bool) -> OrderedLog | None:
+    """Return a client that can read a topic (message stream), or None if none is configured.
+
+    A local topic is read from the database. A topic on the Hedera ledger is read through `log`, which must
+    then be a Hedera client.
+    """
+    if topic_is_local:
+        return LOCAL
+    return None if log.is_local else log
+
+
+def require_log(log: OrderedLog, topic_is_local: bool) -> OrderedLog:
+    """Return a client that can read a topic (message stream).
+
+    A local topic is read from the database. A topic on the Hedera ledger is read through `log`. Raises
+    `Unavailable` if that requires Hedera and `log` is not a Hedera client.
+    """
+    found = log_for(log, topic_is_local)
+    if found is None:
+        raise Unavailable(_NETWORK_NOT_CONFIGURED, definite=True)
+    return found

@@ -1,4 +1,4 @@
-"""Determine which agent gets a task when several agents claim it.
+"""The rules of lite claims: which agents may claim a task, and which of them gets it.
 
 Agents append their claims to a shared log, and the earliest valid claim wins. Only the log is consulted, so
 every reader reaches the same result.
@@ -13,8 +13,8 @@ safely.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
-from typing import Final
+from collections.abc import Collection, Iterable, Sequence
+from typing import Final, Literal
 
 from msgspec import Struct
 
@@ -23,10 +23,28 @@ from tessera.claims.models import TopicMessage
 from tessera.claims.running_hash import SECOND_NS, nanoseconds
 from tessera.core.times.timestamps import instant_us
 
+RESERVED, CLAIMED, MISSED, VOID = range(4)
+CLAIM_STATES: Final = ("reserved", "claimed", "missed", "void")
 CLAIM_MESSAGE_SECONDS_MAX: Final = 180  # a claim message that takes longer to reach the log can never win
-
 Contest = tuple[str, int]  # the task's commitment, the fencing token
 _LATE_NS = CLAIM_MESSAGE_SECONDS_MAX * SECOND_NS
+
+
+def eligible_roles(assigned: Collection[str], requested: Sequence[str] | None) -> frozenset[str]:
+    """Return the roles under which an agent may claim tasks.
+
+    These are the `assigned` roles. If `requested` is not None, only roles that are in both are returned.
+    """
+    return frozenset(assigned) if requested is None else frozenset(assigned) & frozenset(requested)
+
+
+def unmet_requirement(
+    role_id: str, needed: Collection[str], roles: Collection[str], capabilities: Collection[str]
+) -> Literal["role_not_assigned", "missing_capability"] | None:
+    """Return the reason why an agent is not eligible for a task, or None if it is eligible."""
+    if role_id not in roles:
+        return "role_not_assigned"
+    return None if set(needed) <= set(capabilities) else "missing_capability"
 
 
 class Won(Struct, frozen=True, gc=False):

@@ -1,6 +1,9 @@
 """The last step of a claim: grant the lease, or record that the agent did not get the task.
 
 Competing agents have each written a claim to a shared log. The agent with the earliest entry gets the task.
+
+Only the agent that holds the lease may see the task's content. Never build this response before the lease is
+granted.
 """
 
 from __future__ import annotations
@@ -13,17 +16,18 @@ from msgspec.structs import replace
 
 from tessera.access import key_lookup
 from tessera.access.grants import Caller
-from tessera.claims.claim_details import claimed_response
-from tessera.claims.eligibility import CLAIMED, MISSED, RESERVED, VOID
 from tessera.claims.models import Claimed, Proof
 from tessera.claims.rows import AgentRow, ClaimRow, RequestRow
+from tessera.claims.rules import CLAIMED, MISSED, RESERVED, VOID
 from tessera.core.errors import Unauthorized
 from tessera.core.limits import CLAIM_REPLAY_SECONDS, SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.states import READY
-from tessera.queue.leasing import overdue
+from tessera.core.times.timestamps import rfc3339
+from tessera.queue.leasing import leases, overdue
 from tessera.queue.rows import QueueRow, TaskRow
-from tessera.queue.state import briefs, tasks, transitions
+from tessera.queue.state import brief_details, briefs, tasks, transitions
+from tessera.queue.state.briefs import Brief
 from tessera.storage.port import Overdue, Transaction
 
 WRITE = "claim_arbitration_write"
@@ -145,4 +149,47 @@ def _settled(claim: ClaimRow, state: int, now: int, proof: Proof | None, runtime
         running_hash=proof.running_hash,
         transaction_id=proof.transaction_id,
         proof_status=proof.status,
+    )
+
+
+def claimed_response(tx: Transaction, task: TaskRow, claim: ClaimRow, brief: Brief) -> Claimed:
+    """Build the response to a successful claim, with the lease and the task's content.
+
+    If the task's stored input is corrupt, the fields `title`, `brief` and `input` are left empty.
+    """
+    details = brief_details.of_stored_brief(brief.text)
+    contents = leases.contents(tx, task, brief)
+    proof = proof_of(claim)
+    assert task.expires_at is not None
+    assert proof is not None
+    assert claim.event_id is not None
+    return Claimed(
+        task_id=task.task_id,
+        claim_id=claim.claim_id,
+        event_id=claim.event_id,
+        title=details.title,
+        brief=details.brief,
+        input=details.input,
+        fencing_token=task.fencing_token,
+        lease_expires_at=rfc3339(task.expires_at),
+        proof=proof,
+        children=contents.children,
+        dependencies=contents.dependencies,
+        inputs=contents.inputs,
+    )
+
+
+def proof_of(claim: ClaimRow) -> Proof | None:
+    """Return the position and hash of the entry for `claim` in the audit log, or None if unknown."""
+    if claim.sequence_number is None:
+        return None
+    assert claim.running_hash is not None
+    assert claim.transaction_id is not None
+    return Proof(
+        status="verified" if claim.proof_status == "verified" else "pending",
+        topic_id=claim.topic_id,
+        sequence_number=claim.sequence_number,
+        consensus_timestamp=claim.consensus_timestamp,
+        running_hash=claim.running_hash,
+        transaction_id=claim.transaction_id,
     )

@@ -3778,7 +3778,7 @@ class AsyncVerbs:
         while part.next is not None:
             part = await self._call("failures", queue=queue, beyond=part.next)
             groups += part.failures
-        from tessera.monitoring.triage.failure_groups import merge_failure_groups
+        from tessera.monitoring.triage.paging import merge_failure_groups
 
         return merge_failure_groups(groups)
 

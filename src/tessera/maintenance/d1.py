@@ -14,11 +14,10 @@ from tessera.core.rows import Numbers
 from tessera.core.runtime import Runtime
 from tessera.core.times.timestamps import rfc3339_or_none
 from tessera.maintenance import health, migrate_store
-from tessera.maintenance.backup import BaseKeeper
+from tessera.maintenance.backup import BaseKeeper, store_restored
 from tessera.maintenance.doctor import contents, diagnosis, late, schema_advice
 from tessera.maintenance.migrate_store import rebuild_search_index
 from tessera.maintenance.models import Advice, BackedUp, Diagnosis, Epoch, Restored, Verified
-from tessera.maintenance.new_epoch import store_restored
 from tessera.maintenance.verify import require_sound, verify
 from tessera.storage import store_files
 from tessera.storage.d1 import copying

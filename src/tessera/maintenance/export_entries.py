@@ -1,8 +1,11 @@
-"""The `export_entries` operation, which reads a store page by page. `entries.py` defines the entry types."""
+"""The `export_entries` operation, which reads a store page by page.
+
+The contents of blobs and objects are fetched separately, with `get_blob`.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import groupby
 from typing import Any, Final, cast
 
@@ -12,6 +15,7 @@ from msgspec.structs import asdict
 
 from tessera.access.grants import Caller, require_admin, require_queue_access, require_store_scope, sees_queue
 from tessera.core.canonical_json import json_text
+from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_BYTES_MAX, PAGE_MAX
 from tessera.core.models import raw
 from tessera.core.names import TOMBSTONES
@@ -19,41 +23,55 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import STATES
 from tessera.core.text import label_text
 from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
-from tessera.maintenance import export_files, export_steps, export_tasks
+from tessera.data.files import stored_blobs
+from tessera.maintenance import export_tasks
 from tessera.maintenance.entries import (
+    BUILT_IN_BUCKETS,
+    BucketEntry,
     BudgetEntry,
     BudgetRuleEntry,
     CostEntry,
+    ErasedEntry,
+    FeedHeadEntry,
     GroupMember,
     GroupsEntry,
+    ItemEntry,
     MessageEntry,
     NamedBudgetEntry,
+    ObjectEntry,
     PauseEntry,
     RecordEntry,
     ScheduleEntry,
+    StepChunkEntry,
+    StepEntry,
     StepInputEntry,
     TranscriptLine,
 )
-from tessera.maintenance.export_files import Pages, _cursor_number
 from tessera.maintenance.export_tasks import TaskPage, note_entry
 from tessera.maintenance.import_plan import HELD
 from tessera.maintenance.models import Exported, ExportEntries
+from tessera.maintenance.rows import ExportedItem, ExportedObject, StepOfTask
 from tessera.queue import define_queue
 from tessera.queue.limits import label_budgets
 from tessera.queue.limits.shared_limits import matching_limits
 from tessera.queue.rows import QueueRow
 from tessera.queue.schedules.models import Missed, Overlap
 from tessera.queue.state import removed_tasks, tasks
+from tessera.queue.steps import stored_steps
 from tessera.storage.port import Transaction
 
 TASKS_PER_EXPORT_READ: Final = 20  # tasks that an export reads at a time, with all their related rows
-
 _encode = msgspec.json.Encoder().encode
 _ANY_STATE: Final = json_text(list(range(len(STATES))))
 _CURSORS_MAX: Final = 10_000  # rows scanned per page, in case most of them belong to other queues
 _TRANSCRIPT_ENTRIES_PER_READ: Final = 50
 _NUMBERED_ROWS_PER_READ: Final = 50  # messages, budgets or step inputs
 _STORE_WIDE: Final = ("records", "feeds", "buckets", "objects", "blobs", "erased")  # in no queue
+Pages = Iterator[tuple[str, Sequence[object]]]  # each cursor, with the entries that end at it
+_ROWS_PER_READ: Final = 250
+_INLINE_PAYLOAD_BYTES_MAX: Final = 16 << 10  # a larger payload is read on its own
+_STEPS_PER_READ: Final = 100
+_COPIED_STEP_FIELDS: Final = frozenset(StepEntry.__struct_fields__) - {"blobs", "recorded_at"}
 
 
 def export_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: ExportEntries) -> Exported:
@@ -101,11 +119,11 @@ class _Reader:
         """
         what = self._request.what
         read_shared_data = {
-            "feeds": export_files._feeds,
-            "buckets": export_files._buckets,
-            "objects": export_files._objects,
-            "blobs": export_files._blobs,
-            "erased": export_files._erased,
+            "feeds": _feeds,
+            "buckets": _buckets,
+            "objects": _objects,
+            "blobs": _blobs,
+            "erased": _erased,
         }.get(what)
         if read_shared_data is None:
             yield from getattr(self, what)()
@@ -242,7 +260,7 @@ class _Reader:
         """Yield the durable steps of all tasks, with their blobs."""
         after = self._request.after or ""
         limit = self._request.limit
-        return export_steps._steps(self._tx, self._numbers, after, limit, self.left_out)
+        return _steps(self._tx, self._numbers, after, limit, self.left_out)
 
     def groups(self) -> Pages:
         """Yield the grouped children of the tasks that use `update_waits`."""
@@ -396,3 +414,146 @@ def _budget_fields(entry: type[BudgetEntry | NamedBudgetEntry], row: dict[str, A
     """Return the fields of a budget's entry, from those of its row."""
     fields = {name: row[name] for name in entry.__struct_fields__}
     return fields | {"unpriced_tokens": row["unpriced_tokens"] or UNSET}
+
+
+def _feeds(tx: Transaction, after: str) -> Pages:
+    """Yield the items of each feed (an append-only stream) in order.
+
+    A feed's last item may be followed by a `FeedHeadEntry`, which says where the numbering continues. That is
+    needed if restoring a backup made the numbers skip ahead.
+    """
+    feed, _, last = after.partition("/")
+    number = _cursor_number(feed)
+    cursor = _cursor_number(last)
+    page = dict(bytes=_INLINE_PAYLOAD_BYTES_MAX, limit=_ROWS_PER_READ)
+    row: ExportedItem
+    while rows := tx.all("exported_items", feed=number, cursor=cursor, **page):
+        for row in rows:
+            previous = cursor if row.feed == number else 0
+            number = row.feed
+            cursor = row.cursor
+            payload = row.payload or tx.one("feed_items", feed=number, after=cursor - 1, limit=1).payload
+            follows = UNSET if previous == cursor - 1 else previous
+            item = ItemEntry(row.name, cursor, raw(payload), rfc3339(row.published_at), follows)
+            has_jumped = row.is_last and row.head > cursor
+            yield (
+                f"{number}/{cursor}",
+                [item, FeedHeadEntry(row.name, row.head, cursor)] if has_jumped else [item],
+            )
+
+
+def _buckets(tx: Transaction, after: str) -> Pages:
+    """Yield the buckets (named containers for files) to export.
+
+    Every store has the built-in buckets, so those are skipped unless their description was edited.
+    """
+    while rows := tx.all("buckets_page", after=after, limit=_ROWS_PER_READ):
+        for row in rows:
+            if row.name not in BUILT_IN_BUCKETS:
+                yield row.name, [BucketEntry(row.name, row.description, rfc3339(row.created_at))]
+            elif row.description != BUILT_IN_BUCKETS[row.name]:
+                yield row.name, [BucketEntry(row.name, row.description, None)]
+        after = rows[-1].name
+
+
+def _blobs(tx: Transaction, after: str) -> Pages:
+    """Yield the hashes of the blobs that were stored directly, rather than as files in a bucket.
+
+    Files in buckets are exported separately, with their content.
+    """
+    while rows := tx.all("blobs_to_check", after=after, limit=PAGE_MAX):
+        for row in rows:
+            yield row.sha256, [{"type": "blob", "sha256": row.sha256}] if row.stands_alone else []
+        after = rows[-1].sha256
+
+
+def _objects(tx: Transaction, after: str) -> Pages:
+    """Yield every version of every object."""
+    first, _, rest = after.partition("/")
+    key, _, last = rest.rpartition("/")
+    bucket = _cursor_number(first)
+    version = _cursor_number(last)
+    row: ExportedObject
+    while rows := tx.all("exported_objects", bucket=bucket, key=key, version=version, limit=_ROWS_PER_READ):
+        for row in rows:
+            oldest = (row.version > 1 and (row.bucket, row.key) != (bucket, key)) or UNSET
+            bucket = row.bucket
+            key = row.key
+            version = row.version
+            at = rfc3339(row.created_at)
+            entry = ObjectEntry(row.name, key, version, row.sha256, row.content_type, at, oldest)
+            yield f"{bucket}/{key}/{version}", [entry]
+
+
+def _erased(tx: Transaction, after: str) -> Pages:
+    """Yield the last version numbers of erased records and objects."""
+    while rows := tx.all("erased_versions_page", after=after, limit=PAGE_MAX):
+        for row in rows:
+            yield row.name_hash, [ErasedEntry(row.name_hash, row.version)]
+        after = rows[-1].name_hash
+
+
+def _cursor_number(cursor: str | None) -> int:
+    """Parse a cursor as an integer.
+
+    Return 0 for an empty cursor, and raise `NotFound` for an invalid cursor.
+    """
+    if not cursor:
+        return 0
+    if not (cursor.isascii() and cursor.isdigit() and len(cursor) < 19):
+        raise NotFound("after: invalid cursor: pass the `next` value of the previous page")
+    return int(cursor)
+
+
+def _steps(tx: Transaction, queues: str, after: str, limit: int, left_out: dict[str, str]) -> Pages:
+    """Yield `(paging cursor, entries)` pairs for the durable steps (recorded calls) of tasks.
+
+    If a step uses blobs, their content comes first, in chunks.
+
+    Args:
+        queues: The queues to export, as a JSON array of row numbers.
+        after: The cursor to resume from: `TASK_ROW/STEP_NUMBER/CHUNKS_EXPORTED`.
+    """
+    serial, number, done = map(_cursor_number, (*after.split("/", 2), "", "")[:3])
+    page = dict(queues=queues, limit=min(limit, _STEPS_PER_READ))
+    row: StepOfTask
+    while rows := tx.all("exported_steps", serial=serial, number=number, **page):
+        for row in rows:
+            skipped = done if (row.serial, row.number) == (serial, number) else 0
+            serial = row.serial
+            number = row.number + 1
+            done = 0
+            if not stored_steps.is_intact(row):
+                left_out[f"{row.task_id} step {row.number}"] = "it is damaged on disk: restore a backup"
+                continue
+            hashes = msgspec.json.decode(row.blobs)
+            for count, chunk in _blob_chunks(tx, row, hashes, skipped):
+                yield f"{serial}/{row.number}/{count}", [chunk]
+            entry = StepEntry(
+                **{name: value for name, value in asdict(row).items() if name in _COPIED_STEP_FIELDS},
+                output_json=row.output.decode(),
+                detail_json=row.detail.decode(),
+                blobs=hashes,
+                recorded_at=rfc3339(row.recorded_at),
+                inherited=bool(row.is_inherited),
+            )
+            yield f"{serial}/{number}/0", [entry]
+
+
+def _blob_chunks(
+    tx: Transaction, step: StepOfTask, hashes: list[str], skipped: int
+) -> Iterator[tuple[int, StepChunkEntry]]:
+    """Yield `(position, chunk)` for each chunk of the blobs that `step` uses.
+
+    The first position is 1. To resume an export, pass the number of chunks already exported as `skipped`.
+    Those chunks are left out, and the others keep their positions.
+    """
+    count = 0
+    for sha256 in dict.fromkeys(hashes):
+        blob = tx.one("step_blob_named", serial=step.serial, sha256=sha256)
+        for number in range(max(1, stored_blobs.chunks_in(blob.size)) if blob else 0):
+            count += 1
+            if count > skipped:
+                chunk = tx.one("chunk", upload=blob.upload, chunk=number) if blob.size else None
+                data = b"" if chunk is None else chunk.bytes
+                yield count, StepChunkEntry(step.task_id, sha256, blob.size, number, data)

@@ -1,8 +1,10 @@
-"""Store health measurements, shared by `tessera doctor` and `/metrics` so that the two always agree."""
+"""Measure a store's health, for `tessera doctor` and the service's monitoring endpoints."""
 
 from __future__ import annotations
 
+from tessera.access.grants import Caller
 from tessera.core.limits import SECOND_US
+from tessera.core.models import Nothing
 from tessera.core.runtime import Runtime
 from tessera.maintenance.models import FileFigures, LateQueue, TimeFigures
 from tessera.maintenance.rows import Late
@@ -39,3 +41,13 @@ def time_figures(tx: Transaction, runtime: Runtime) -> TimeFigures:
             for row in late
         },
     )
+
+
+def check_tables(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> None:
+    """Query the tables that workers need, and fail as their requests would. The queries match no row."""
+    tx.all("key_hashed", key_sha256="")
+    tx.all("queue_named", name="")
+    tx.all("task_named", task_id="")
+    tx.all("brief_of", serial=0)
+    tx.all("results_of", serial=0)
+    tx.all("steps_between", serial=0, after=0, last=0)

@@ -1,24 +1,135 @@
-"""Import buckets and versions of objects. The bytes of a version must already be stored as a blob."""
+"""Import the data that agents share: records, objects and feeds.
+
+A tombstone is a record that describes a task's failure, to warn agents about similar work.
+
+An item is appended only if it directly follows the last item of the store's feed. This check keeps the import
+from mixing two different feeds that have the same name.
+"""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
+from dataclasses import dataclass, field
 from functools import partial
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from tessera.access import grants
-from tessera.core.limits import DESCRIPTION_BYTES_MAX
+from tessera.core.canonical_json import canonical, json_text
+from tessera.core.limits import DESCRIPTION_BYTES_MAX, PAYLOAD_BYTES_MAX, RECORD_BYTES_MAX
+from tessera.core.names import TOMBSTONES
 from tessera.core.text.text_sizes import check_text_size
 from tessera.data.files.rows import BlobRow, BucketRow, ObjectRow
 from tessera.data.files.stored_blobs import Publication, Staged
 from tessera.data.recall import file_ends, index
-from tessera.data.records import erased_versions
-from tessera.maintenance.entries import BUILT_IN_BUCKETS, BucketEntry, Entry, ObjectEntry, conflict_name
+from tessera.data.records import erased_versions, versions
+from tessera.data.records.rows import FeedRow, RecordRow
+from tessera.maintenance.entries import (
+    BUILT_IN_BUCKETS,
+    BucketEntry,
+    Entry,
+    ErasedEntry,
+    FeedHeadEntry,
+    ItemEntry,
+    ObjectEntry,
+    RecordEntry,
+    conflict_name,
+)
 from tessera.maintenance.import_plan import Conflict, LeftOut, Plan, instant, instant_or_none
+from tessera.maintenance.rows import StoredVersion
 
 _ObjectName = tuple[str, str]  # bucket and key
+
+
+class Records:
+    """Imports records (versioned JSON documents) from one batch of export entries."""
+
+    def __init__(self, plan: Plan, entries: Sequence[Entry]) -> None:
+        self._plan = plan
+        given = [(item.store, item.key, item.version) for item in entries if isinstance(item, RecordEntry)]
+        names = sorted({(store, key) for store, key, _ in given})
+        self._read = versions.latest_numbers(plan.tx, names) if names else {}
+        self._erased = erased_versions.read(plan.tx, "record", set(names) - self._read.keys())
+        hashes = {item.name_hash for item in entries if isinstance(item, ErasedEntry)}
+        self._erased_hashes = erased_versions.read_hashed(plan.tx, hashes)
+        stored: list[StoredVersion] = (
+            plan.tx.all("stored_versions", versions=json_text(given)) if self._read else []
+        )
+        self._stored = {(item.store, item.key, item.version): (item.created_at, item.size) for item in stored}
+        self._latest: dict[tuple[str, str], RecordRow] = {}
+
+    def take(self, entry: RecordEntry) -> bool:
+        """Add one version of a record to the import plan.
+
+        Return False if the store already has that version, or had it until retention removed it.
+        """
+        grants.require_store_scope(self._plan.caller)
+        versions.reject_reserved_store(entry.store)
+        name = entry.store, entry.key
+        value = canonical(entry.value, "value", RECORD_BYTES_MAX)
+        row = RecordRow(*name, entry.version, value, instant(entry.created_at, "created_at"))
+        head = self._latest[name].version if name in self._latest else self._read.get(name, 0)
+        identity = row.created_at, len(value.encode())
+        if (
+            "/".join(name) in self._plan.conflicts
+            or self._stored.get((*name, row.version), identity) != identity
+        ):
+            raise Conflict(
+                "the store already has a different record with this key; "
+                "import the file into an empty store instead"
+            )
+        if row.version <= head:
+            return False
+        if row.version <= self._erased.get(name, 0):
+            raise LeftOut("the record was erased from this store: to recover it, import into a new store")
+        if head and (row.version != head + 1 or entry.oldest):
+            raise LeftOut(
+                f"cannot add version {row.version} of the record: the store is at version {head}, and "
+                "the history would be incomplete; import the file into an empty store instead"
+            )
+        if not head:
+            self._plan.count_removed("records", row.store, row.version - 1)
+        self._plan.add("insert_record", row)
+        self._latest[name] = row
+        self._stored[*name, row.version] = identity
+        return True
+
+    def take_erased(self, entry: ErasedEntry) -> bool:
+        """Add an erased version number to the import plan. Return False if the store already has it."""
+        grants.require_store_scope(self._plan.caller)
+        if entry.version <= self._erased_hashes.get(entry.name_hash, 0):
+            return False
+        self._plan.add("save_erased_version", entry)
+        self._erased_hashes[entry.name_hash] = entry.version
+        return True
+
+    def close(self) -> None:
+        """Queue the final writes: each record's latest version number and search index entry.
+
+        Call this after the last `take()`.
+        """
+        plan = self._plan
+        for (store, key), row in self._latest.items():
+            read = self._read.get((store, key))
+            if read is None:
+                plan.add("insert_record_head", row)
+            else:
+                plan.add("move_record_head", row, read_version=read)
+            plan.then(partial(index.index_record, plan.tx, row))
+
+
+def add_tombstone(plan: Plan, task_id: str, value: str, created_at: int, words: str) -> None:
+    """Add a dead task's tombstone to the import plan.
+
+    A tombstone is a searchable record of the failure, which warns agents who are about to try similar work.
+    `words` holds search terms from the task's input.
+    """
+    row = RecordRow(TOMBSTONES, task_id, 1, value, created_at)
+    plan.add("insert_record", row)
+    plan.add("insert_record_head", row)
+    plan.then(partial(index.index_record, plan.tx, row, words))
 
 
 class Objects:
@@ -151,3 +262,112 @@ class Objects:
             )
         for bucket in sorted(objects):
             plan.add("import_bucket_totals", bucket=bucket, objects=objects[bucket], bytes=sizes[bucket])
+
+
+@dataclass(slots=True)
+class _Feed:
+    """The items and latest position of one feed (an append-only stream) during an import."""
+
+    read_head: int = 0
+    head: int = 0
+    last: int = 0  # the cursor of its last item
+    updated_at: int = 0
+    items: dict[int, tuple[int, int]] = field(default_factory=dict)  # time and size, by cursor
+
+
+class Feeds:
+    """Imports the items of feeds (append-only streams) from one batch of export entries."""
+
+    def __init__(self, plan: Plan, entries: Sequence[Entry]) -> None:
+        self._plan = plan
+        cursors: dict[str, list[int]] = {}
+        for entry in entries:
+            if isinstance(entry, ItemEntry | FeedHeadEntry):
+                cursors.setdefault(entry.feed, []).append(entry.cursor)
+        self._feeds = {name: self._read(name, cursors[name]) for name in cursors}
+
+    def _read(self, name: str, cursors: list[int]) -> _Feed:
+        row: FeedRow | None = self._plan.tx.one("feed_named", name=name)
+        if row is None:
+            return _Feed()
+        stored = self._plan.tx.all("stored_items", feed=row.feed, cursors=json_text(cursors))
+        items = {item.cursor: (item.published_at, item.size) for item in stored}
+        return _Feed(row.head, row.head, max(items, default=0), row.updated_at, items)
+
+    def take(self, entry: ItemEntry | FeedHeadEntry) -> bool:
+        """Prepare to import one entry of a feed (an append-only stream).
+
+        An `ItemEntry` appends an item. A `FeedHeadEntry` only sets where the feed's numbering continues.
+        Returns False if the store already has the entry.
+        """
+        grants.require_store_scope(self._plan.caller)
+        feed = self._feeds[entry.feed]
+        if conflict_name(entry) in self._plan.conflicts:
+            raise _feed_conflict()
+        if isinstance(entry, FeedHeadEntry):
+            if feed.head >= entry.cursor:
+                return False
+            if not feed.last:
+                raise LeftOut(
+                    "cannot set the feed's next item number, because the store has no items in this feed: "
+                    "import the items first"
+                )
+            self._advance(entry, entry.cursor)
+            return True
+        payload = canonical(entry.payload, "payload", PAYLOAD_BYTES_MAX)
+        identity = instant(entry.published_at, "published_at"), len(payload.encode())
+        if feed.items.get(entry.cursor, identity) != identity:
+            raise _feed_conflict()
+        if entry.cursor in feed.items:
+            return False
+        if entry.cursor <= feed.head:
+            raise LeftOut(
+                "cannot add old items to a feed that already has newer ones; "
+                "import the file into an empty store instead"
+            )
+        self._advance(entry, entry.cursor - 1)
+        self._plan.add(
+            "add_feed_item", name=entry.feed, cursor=entry.cursor, payload=payload, now=identity[0]
+        )
+        feed.last = entry.cursor
+        feed.updated_at = identity[0]
+        feed.items[entry.cursor] = identity
+        return True
+
+    def _advance(self, entry: ItemEntry | FeedHeadEntry, unused_up_to: int) -> None:
+        """Move a feed's latest item number forward to `entry.cursor`.
+
+        Any skipped numbers up to `unused_up_to` are recorded as a gap, so that `tessera verify` does not
+        report them as missing items.
+        """
+        feed = self._feeds[entry.feed]
+        if (entry.cursor - 1 if entry.follows is UNSET else entry.follows) not in (feed.last, feed.head):
+            raise Conflict(
+                "cannot append to the feed: the exported item numbers do not follow the last one in the "
+                "store; import the file into an empty store instead"
+            )
+        if unused_up_to > feed.head:
+            self._plan.add("set_meta", name=f"feed_gap {entry.feed}/{unused_up_to}", value=1)
+        feed.head = entry.cursor
+
+    def close(self) -> None:
+        """Finish a batch of imported feed items. Call this once all have been added.
+
+        Adds two writes to the batch for each changed feed: the feed's latest item number, and a
+        `feed_published` event.
+        """
+        plan = self._plan
+        for name, feed in self._feeds.items():
+            if feed.head != feed.read_head:
+                plan.add(
+                    "import_feed",
+                    name=name,
+                    head=feed.head,
+                    updated_at=feed.updated_at,
+                    read_head=feed.read_head,
+                )
+                plan.record("feed_published", feed=name, cursor=feed.last)
+
+
+def _feed_conflict() -> Conflict:
+    return Conflict("the store already has a different feed with this name: import into a new store")

@@ -32,8 +32,8 @@ from tessera.core.states import (
 from tessera.core.text import label_text
 from tessera.data.recall import reflex_texts
 from tessera.maintenance.entries import Entry, RecordEntry, TaskEntry, TaskProgress, references
+from tessera.maintenance.import_data import add_tombstone
 from tessera.maintenance.import_plan import HELD, Conflict, LeftOut, Plan, instant, instant_or_none
-from tessera.maintenance.import_records import add_tombstone
 from tessera.monitoring.statistics.rows import UncountedChange
 from tessera.queue.creating import unique_tasks
 from tessera.queue.finishing import failures

@@ -21,7 +21,7 @@ from tessera.core.runtime import Runtime
 from tessera.data.recall import index
 from tessera.maintenance.models import Moved, Verified
 from tessera.maintenance.verify import require_sound, verify
-from tessera.search import indexing, items
+from tessera.search import indexing
 from tessera.search.rows import ItemKey
 from tessera.storage.port import Transaction
 from tessera.storage.transfer_tables import SMALL_TABLES, Row, Source, Table, Target, tables
@@ -125,12 +125,12 @@ def rebuild_search_index(target: Target) -> None:
             for _, kind, position, owner, part, size, *_ in page
             if not part
         ]
-        for some in items.pages_of(keys):
+        for some in indexing.pages_of(keys):
             target.write("index_search_entry", map(asdict, target.look(_search_entries, some)))
 
 
 def _search_entries(tx: Transaction, runtime: Runtime, keys: list[ItemKey]) -> list[indexing.Entry]:
-    return [entry for item in items.read_items(tx, keys) for entry in indexing.entries_of(item)]
+    return [entry for item in indexing.read_items(tx, keys) for entry in indexing.entries_of(item)]
 
 
 def _pages(rows: Iterable[Row]) -> Iterator[list[Row]]:

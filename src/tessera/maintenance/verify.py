@@ -28,7 +28,7 @@ from tessera.queue.leasing.leases import result_id
 from tessera.queue.rows import RemovedTask
 from tessera.queue.state import removed_tasks, stored_results
 from tessera.queue.steps import blobs, stored_steps
-from tessera.retention import receipt_check
+from tessera.retention import receipt_log
 from tessera.storage.port import Transaction
 
 FINDINGS_PER_CHECK_MAX: Final = 20  # problems reported per check
@@ -109,7 +109,7 @@ def _check_contents(tx: Transaction, report: _Report, roots: Sequence[str]) -> N
     report.check("nouns", sizes.records + files.objects, _check_search_index(tx))
     report.query("feeds", files.feeds, "feeds_wrong", restored=EVENT_NUMBER["store_restored"])
     report.query("topics", files.topics, "topics_wrong")
-    report.check("removed", sizes.removed, receipt_check.receipt_problems(tx, roots, report.advance))
+    report.check("removed", sizes.removed, receipt_log.receipt_problems(tx, roots, report.advance))
     report.query("removed", sizes.removed, "removed_keys_wrong")
     report.check("steps", files.steps, chain(_check_steps(tx, report), _check_step_blobs(tx)))
     report.query("steps", files.steps, "steps_wrong")

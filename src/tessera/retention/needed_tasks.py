@@ -1,6 +1,8 @@
 """Decide which expired tasks and outputs must be kept because a workflow still needs them.
 
 See docs/decisions/retention.md#retention-never-changes-what-a-requeue-does
+
+The user knows the task by the id of its first round, and its budget counts the costs of every round.
 """
 
 from __future__ import annotations
@@ -10,7 +12,7 @@ from contextlib import suppress
 
 from msgspec import DecodeError, Struct, json
 
-from tessera.changes.names import with_landings
+from tessera.changes.names import derived_id, next_round_id, with_landings
 from tessera.core.canonical_json import json_text
 from tessera.core.names import CLEANUP_PREFIX
 from tessera.core.states import CANCELLED, DEAD, ENDED
@@ -18,7 +20,7 @@ from tessera.queue.state import duplicates
 from tessera.queue.state.lineages import Lineages
 from tessera.queue.state.tasks import named, numbered
 from tessera.queue.waits.cleanup import id_for
-from tessera.retention import earlier_rounds, sweeps
+from tessera.retention import sweeps
 from tessera.retention.rows import EndedTask, WaiterRow
 from tessera.storage.port import Transaction
 
@@ -67,9 +69,7 @@ class NeededTasks:
         if not tasks:
             return set()
         needed = self.outputs(tasks)
-        needed |= earlier_rounds._continued_in_later_round(
-            self._tx, [task for task in tasks if task.queue in self._teams]
-        )
+        needed |= _continued_in_later_round(self._tx, [task for task in tasks if task.queue in self._teams])
         cancelled = numbered(self._tx, (task.serial for task in tasks if task.state == CANCELLED))
         needed.update(duplicates.survivors(self._tx, cancelled.values()))  # their ids still lead somewhere
         serials = json_text([task.serial for task in tasks])
@@ -127,3 +127,15 @@ def crashed_originals(tx: Transaction, tasks: Sequence[EndedTask]) -> dict[str, 
             task_ids.add(json.decode(row.value, type=_CleanupMarker).task_id)
     originals = named(tx, task_ids).values()
     return {id_for(row.task_id): row.serial for row in originals if row.state == DEAD}
+
+
+def _continued_in_later_round(tx: Transaction, tasks: Sequence[EndedTask]) -> set[int]:
+    """Return the serials of the tasks whose work continues in a later round."""
+    serials = set()
+    later = {next_round_id(task.task_id): task.serial for task in tasks}
+    while later:
+        owners = later | {derived_id("land", task_id): serial for task_id, serial in later.items()}
+        found = named(tx, owners.keys())
+        serials |= {owners[task_id] for task_id, row in found.items() if row.state not in ENDED}
+        later = {next_round_id(task_id): serial for task_id, serial in later.items() if task_id in found}
+    return serials

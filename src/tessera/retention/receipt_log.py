@@ -1,5 +1,9 @@
 """A tamper-evident record of the results of deleted tasks, stored as a Merkle tree.
 
+Each hash (receipt) comes with a Merkle inclusion proof, which shows that it has not changed.
+
+The check recomputes their Merkle tree, and compares it with root hashes that the user saved earlier.
+
 Each leaf holds one receipt, which is the hash of a result. Leaves are only ever appended.
 
 See docs/decisions/retention.md#receipts-form-a-signed-merkle-tree
@@ -7,24 +11,135 @@ See docs/decisions/retention.md#receipts-form-a-signed-merkle-tree
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from tessera.access.grants import Caller, require_queue_access
+from tessera.core.errors import InvalidRequest, NotFound
+from tessera.core.limits import VERIFY_ROWS_PAGE
 from tessera.core.rows import Text
+from tessera.core.runtime import Runtime
 from tessera.core.states import STATES
 from tessera.core.times.timestamps import rfc3339
 from tessera.queue.rows import LeafRow
 from tessera.queue.state import removed_tasks
-from tessera.retention import merkle, signed_roots
-from tessera.retention.merkle import LEVEL_BITS, Tree
+from tessera.retention import merkle
+from tessera.retention.merkle import LEVEL_BITS, Root, Tree
+from tessera.retention.models import KeptReceipt, RemovedRef, RemovedTaskView
 from tessera.retention.rows import NodeRow, ReceiptLog
-from tessera.retention.signed_roots import Root
 from tessera.storage.port import Transaction
 
+_ROOT: Final = "signed root"
 _NO_RECEIPT: Final = "-"  # replaces the receipt of a task that ended without a result
+
+
+def removed_task(tx: Transaction, runtime: Runtime, caller: Caller, request: RemovedRef) -> RemovedTaskView:
+    """Return the receipts of a task that retention has removed.
+
+    Each receipt comes with a Merkle proof that it has not changed. Anyone can check the proofs offline with
+    the script that `tessera retention verifier` prints.
+    """
+    rows = removed_tasks.visible(tx, caller, request.task_id)
+    if not rows:
+        raise NotFound(
+            "cannot create a proof: proofs exist only for tasks that retention has removed; check the task id"
+        )
+    require_queue_access(caller, rows[-1].queue_name)
+    log: ReceiptLog = tx.one("receipt_log")
+    nodes = _NodeReader(tx, log.size)
+    if request.size is not None:
+        if request.size > log.size:
+            raise NotFound(
+                f"size: exceeds the {log.size} entries in this store's log of removed tasks. Check that "
+                "this is the right store and not an old copy, or omit `size` (`--root` on the command line)"
+            )
+        rows = [row for row in rows if row.leaf < request.size]
+        if not rows:
+            raise NotFound(
+                "size: you asked for a proof from an earlier version of the log of removed tasks, but this "
+                "task was removed later. To use the current log, omit `size` (`--root` on the command line)"
+            )
+        peaks = b"".join(nodes.node(*peak) for peak in merkle.peaks_of(request.size))
+        log = replace(log, size=request.size, peaks=peaks)
+    root, key = sign_root(tx, log)
+    return RemovedTaskView(
+        task_id=request.task_id,
+        queue=rows[-1].queue_name,
+        kind=rows[-1].kind,
+        removed_on=removed_tasks.day_text(rows[-1].removed_on),
+        receipts=[
+            KeptReceipt(
+                fencing_token=row.fencing_token,
+                state=STATES[row.state],
+                at=rfc3339(row.at),
+                sha256=None if row.sha256 is None else row.sha256.hex(),
+                leaf=row.leaf,
+                proof=[digest.hex() for digest in merkle.proof(row.leaf, log.size, nodes.node)],
+            )
+            for row in rows
+        ],
+        size=log.size,
+        signed_root=root,
+        public_key=key,
+    )
+
+
+def receipt_problems(
+    tx: Transaction, roots: Sequence[str], on_progress: Callable[[int], None]
+) -> Iterator[tuple[str, str]]:
+    """Yield the inconsistencies in the Merkle tree of receipts, including any mismatch with `roots`.
+
+    Each of `roots` is an earlier output of `tessera retention root` that the user saved. Raises
+    `InvalidRequest` if one of them was not signed by this store. `on_progress` receives the number of leaves
+    checked so far.
+    """
+    log: ReceiptLog | None = tx.one("receipt_log")
+    if log is None:
+        if roots:
+            raise InvalidRequest(
+                "cannot check the saved root hash: it is a hash of removed tasks, but this store has never "
+                "removed any. Check that this is the right store and not an old copy"
+            )
+        return
+    saved_roots = sorted(
+        (merkle.verified_root(note, log.secret) for note in roots), key=lambda root: root.size
+    )
+    tree = Tree()
+    while rows := tx.all("receipt_leaves", first=tree.size, until=tree.size + VERIFY_ROWS_PAGE):
+        nodes: list[NodeRow] = []
+        for row in rows:
+            if row.leaf != tree.size:
+                yield f"leaf {tree.size}", "is missing"
+                return
+            nodes += [NodeRow(*node) for node in tree.add(entry_of(row))]
+            while saved_roots and saved_roots[0].size == tree.size:
+                if saved_roots.pop(0).hash != tree.root():
+                    yield (
+                        _ROOT,
+                        f"of {tree.size} leaves does not match: receipts have changed since it was signed",
+                    )
+        yield from _check_nodes(tx, nodes)
+        on_progress(tree.size)
+    if (tree.size, b"".join(tree.peaks)) != (log.size, log.peaks):
+        yield "tree", f"has {tree.size} leaves that do not match its stored root of {log.size} leaves"
+    for root in saved_roots:
+        yield (
+            _ROOT,
+            f"covers {root.size} leaves, but the store has {tree.size}: it is an old copy or lost data",
+        )
+
+
+def _check_nodes(tx: Transaction, nodes: Sequence[NodeRow]) -> Iterator[tuple[str, str]]:
+    for level in sorted({node.level for node in nodes}):
+        computed = {node.place: node.hash for node in nodes if node.level == level}
+        stored: list[NodeRow] = tx.all(
+            "receipt_nodes", level=level, first=min(computed), until=max(computed) + 1
+        )
+        if {node.place: node.hash for node in stored} != computed:
+            yield f"nodes of level {level}", f"from index {min(computed)} do not match their leaves"
 
 
 class KeptTask(Struct, frozen=True):
@@ -123,7 +238,7 @@ class ReceiptWriter:
             return
         self._drop_taken_keys(tx)
         if self._log is None:
-            tx.write("begin_receipt_log", peaks=b"", secret=signed_roots.new_secret())
+            tx.write("begin_receipt_log", peaks=b"", secret=merkle.new_secret())
         tx.write(
             "move_receipt_log", before=self._before, size=self._tree.size, peaks=b"".join(self._tree.peaks)
         )
@@ -174,7 +289,7 @@ def sign_root(tx: Transaction, log: ReceiptLog) -> tuple[str, str]:
     """Sign the root hash of the Merkle tree of receipts, and return `(signed text, public key)`."""
     origin = _origin_of(tx)
     root = Root(origin, log.size, Tree(log.size, log.peaks).root())
-    return signed_roots.signed_note(root, log.secret), signed_roots.public_key(log.secret, origin)
+    return merkle.signed_note(root, log.secret), merkle.public_key(log.secret, origin)
 
 
 class _NodeReader:

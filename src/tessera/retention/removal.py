@@ -1,4 +1,7 @@
-"""Remove expired data, either on request (`remove_expired`) or in the background, one page at a time."""
+"""Remove expired data, either on request (`remove_expired`) or in the background, one page at a time.
+
+See docs/decisions/retention.md#what-is-removed-with-a-task
+"""
 
 from __future__ import annotations
 
@@ -6,22 +9,26 @@ from typing import Final
 
 from tessera.access.grants import Caller, require_admin
 from tessera.access.guard import Guarded
+from tessera.core.canonical_json import json_text
+from tessera.core.limits import REMOVED_ROWS_PAGE, REMOVED_STEPS_PAGE, REMOVED_TASKS_PAGE
 from tessera.core.models import Nothing
+from tessera.core.names import EVENT_NUMBER, TOMBSTONES
 from tessera.core.runtime import Runtime
-from tessera.retention import sweeps
+from tessera.core.states import DEAD
+from tessera.data.records import dead_end_removal
+from tessera.monitoring.statistics import rollup
+from tessera.retention import owners, sweeps, task_deletion
 from tessera.retention.models import Removed
-from tessera.retention.other_removal import (
-    remove_dead_end_inputs,
-    remove_events,
-    remove_items,
-    remove_objects,
-    remove_records,
-)
-from tessera.retention.task_removal import remove_outputs, remove_tasks, remove_transcripts
+from tessera.retention.needed_tasks import NeededTasks, crashed_originals
+from tessera.retention.receipt_log import ReceiptWriter
+from tessera.retention.rows import EndedTask, KeptResult, OldEvent, OldFeed, UnreferencedBlob, VersionRange
+from tessera.retention.task_deletion import TaskDeletion, add_receipt, serials_of
 from tessera.storage.operations import Operation, VerbStep
 from tessera.storage.port import Transaction
 
 REMOVED_PER_CALL_MAX: Final = 20_000  # items removed per call; the response says if more remain
+REMOVED_TRANSCRIPTS_PAGE: Final = 10  # tasks per transaction
+KEPT_EVENT: Final = EVENT_NUMBER["store_restored"]  # `verify` needs it to explain the gap in sequence numbers
 
 
 def remove_expired(request: Nothing, log: object = None) -> Operation[Removed]:
@@ -86,3 +93,322 @@ def _remove_page(tx: Transaction, runtime: Runtime) -> int | None:
         "dead_ends": remove_dead_end_inputs,
     }[sweep.what]
     return remove(tx, runtime, sweep)
+
+
+def remove_tasks(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
+    """Remove one page of a queue's expired tasks, together with their descendants.
+
+    A task is only removed if all of its descendants can be removed too.
+    """
+    page, place, is_finished = _expired_page(tx, sweep)
+    roots = [task for task in page if task.parent is None]
+    needs = NeededTasks(tx, sweep)
+    needed = needs.tasks(roots)
+    crashed = crashed_originals(tx, roots)
+    to_remove: list[EndedTask] = []
+    removed: set[int] = set()
+    steps = (
+        {row.serial: row.steps for row in tx.all("step_counts", serials=serials_of(page))} if roots else {}
+    )
+    room = REMOVED_STEPS_PAGE
+    for root in roots:
+        if root.serial in needed or (root.task_id in crashed and crashed[root.task_id] not in removed):
+            continue
+        is_begun = sweep.place == _within_family(root)
+        family = _family(tx, needs, root, is_begun) if root.children else [root]
+        removed_after = removed | {task.serial for task in family}
+        if any(needs.resolves_remaining_task(task.serial, removed_after) for task in family):
+            continue
+        room -= sum(steps.get(task.serial, 0) for task in family)
+        if to_remove and (len(to_remove) + len(family) > REMOVED_TASKS_PAGE or room < 0):
+            place = str(root.serial - 1)  # start the next page with this task
+            is_finished = False
+            break
+        to_remove += family
+        removed = removed_after
+        if root not in family and family:
+            place = _within_family(root)  # continue this large family on the next page
+            is_finished = False
+            break
+    if task_deletion.is_uncounted(tx, to_remove):
+        rollup.count_page(tx, runtime)  # the sweep stays due, and tries again
+        return 0
+    deletion = TaskDeletion(tx, to_remove, needs.lineages) if to_remove else None
+    kept_owners = owners.plan(tx, to_remove, needs.lineages)
+    dead_ends = dead_end_removal.find_inputs(tx, [task.task_id for task in to_remove if task.state == DEAD])
+    runtime.reach("remove_tasks.read")
+
+    if deletion is not None:
+        deletion.write(tx)
+        dead_end_removal.remove_inputs(tx, dead_ends)
+        if kept_owners:
+            tx.save_all("add_owner", kept_owners)
+        sweeps.log_removal(tx, sweep, len(to_remove), **deletion.receipts.event_data)
+    sweeps.save_progress(tx, sweep, place, len(to_remove), is_finished=is_finished)
+    runtime.reach("remove_tasks.written")
+    return len(to_remove)
+
+
+def remove_outputs(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
+    """Delete expired task outputs, examining one page of tasks per call.
+
+    An output is kept if another task may still need it. The tasks and their receipts are always kept.
+    """
+    page, place, is_finished = _expired_page(tx, sweep)
+    needed = NeededTasks(tx, sweep).outputs(page)
+    removable = {task.serial: task for task in page if task.serial not in needed}
+    found: list[KeptResult] = (
+        tx.all("results_to_remove", serials=serials_of(removable.values())) if removable else []
+    )
+    results = [result for result in found if not result.is_empty]
+    receipts = ReceiptWriter(tx)
+    for result in results:
+        add_receipt(receipts, removable[result.serial], result)
+    runtime.reach("remove_outputs.read")
+
+    if results:
+        receipts.write(tx)
+        tx.write("empty_results", results=json_text([result.result for result in results]))
+        sweeps.log_removal(tx, sweep, len(results), **receipts.event_data)
+    sweeps.save_progress(tx, sweep, place, len(results), is_finished=is_finished)
+    runtime.reach("remove_outputs.written")
+    return len(results)
+
+
+def _expired_page(tx: Transaction, sweep: sweeps.Sweep) -> tuple[list[EndedTask], str, bool]:
+    """Read the next page of a queue's finished tasks.
+
+    Return `(expired tasks, next cursor, True if the scan is finished)`.
+    """
+    cutoff = sweep.cutoff(tx.now)
+    page: list[EndedTask] = tx.all(
+        "ended_tasks", queue=sweep.number, after=int(sweep.place or 0), limit=REMOVED_TASKS_PAGE
+    )
+    old = [task for task in page if task.created_at <= cutoff]
+    place = str(old[-1].serial) if old else sweep.place
+    return [task for task in old if task.updated_at <= cutoff], place, len(old) < REMOVED_TASKS_PAGE
+
+
+def _within_family(root: EndedTask) -> str:
+    """Return a scan cursor that means "the task `root` is partly deleted, so continue there".
+
+    A task with many descendants takes several transactions to delete. The cursor tells the next transaction
+    that the descendants have already been checked and are safe to delete.
+    """
+    return f"+{root.serial - 1}"
+
+
+def _family(tx: Transaction, needs: NeededTasks, root: EndedTask, is_begun: bool) -> list[EndedTask]:
+    """Return the tasks to remove with `root`: its descendants, deepest first, then `root` itself.
+
+    Return an empty list if any descendant must be kept.
+
+    A large tree is removed in several transactions, so the list may hold only some descendants, without
+    `root`. Pass `is_begun=True` in every transaction but the first, to avoid checking the whole tree again.
+    """
+    cutoffs = json_text(sorted(needs.cutoffs.items()))
+    if not is_begun and tx.one("family_to_keep", serial=root.serial, cutoffs=cutoffs).value:
+        return []
+    descendants = _descendants(tx, root, REMOVED_TASKS_PAGE)
+    descendants.sort(key=lambda task: (-task.generation, task.serial))
+    if not all(needs.has_expired(task.queue, task.updated_at) for task in descendants) or needs.tasks(
+        descendants
+    ):
+        return []
+    return descendants if len(descendants) == REMOVED_TASKS_PAGE else [*descendants, root]
+
+
+def _descendants(tx: Transaction, parent: EndedTask, limit: int) -> list[EndedTask]:
+    """Return up to `limit` descendants of a task, children before their parents.
+
+    A task is included only if all of its own descendants are, so the result can be removed safely.
+    """
+    found: list[EndedTask] = []
+    children: list[EndedTask] = tx.all(
+        "children_to_remove", serial=parent.serial, generation=parent.generation + 1, limit=limit
+    )
+    for child in children:
+        if child.children and len(found) < limit:
+            found += _descendants(tx, child, limit - len(found))
+        if len(found) < limit:
+            found.append(child)
+    return found
+
+
+def remove_transcripts(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
+    """Delete a batch of one queue's expired transcripts.
+
+    Return the number of tasks whose transcripts were deleted.
+    """
+    page, place, is_finished = _expired_page(tx, sweep)
+    candidates = json_text([task.serial for task in page])
+    serials = [row.value for row in tx.all("tasks_with_transcripts", serials=candidates)] if page else []
+    if len(serials) > REMOVED_TRANSCRIPTS_PAGE:
+        serials = serials[:REMOVED_TRANSCRIPTS_PAGE]
+        place = str(serials[-1])
+        is_finished = False
+    runtime.reach("remove_transcripts.read")
+
+    if serials:
+        tx.write("remove_transcripts", serials=json_text(serials))
+        sweeps.log_removal(tx, sweep, len(serials))
+    sweeps.save_progress(tx, sweep, place, len(serials), is_finished=is_finished)
+    runtime.reach("remove_transcripts.written")
+    return len(serials)
+
+
+def remove_events(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
+    """Scan one page of the event log, and remove the expired events of one queue. `sweep` names the queue.
+
+    The log's latest event is always kept, because the next sequence number is derived from that event.
+    """
+    cutoff = sweep.cutoff(tx.now)
+    page: list[OldEvent] = tx.all("old_events", after=int(sweep.place or 0), limit=REMOVED_ROWS_PAGE)
+    last: int = tx.one("last_seq").value or 0
+    old = [event for event in page if event.at <= cutoff and event.seq < last]
+    expired = [event.seq for event in old if (event.queue or 0) == sweep.number and event.type != KEPT_EVENT]
+    if expired and rollup.is_behind(tx, max(event.at for event in old)):
+        rollup.count_page(tx, runtime)  # the sweep stays due, and tries again
+        return 0
+    runtime.reach("remove_events.read")
+
+    if expired:
+        tx.write("remove_events", seqs=json_text(expired))
+        sweeps.log_removal(tx, sweep, len(expired))
+    place = str(old[-1].seq) if old else sweep.place
+    sweeps.save_progress(tx, sweep, place, len(expired), is_finished=len(old) < REMOVED_ROWS_PAGE)
+    runtime.reach("remove_events.written")
+    return len(expired)
+
+
+def remove_items(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
+    """Delete a batch of expired items from one feed (an append-only stream of JSON documents).
+
+    Return the number of items deleted. Successive calls work through all feeds. A feed's latest item is
+    always kept.
+    """
+    periods = sweeps.periods(tx)
+    place = int(sweep.place or 0)
+    page: list[OldFeed] = tx.all("feeds_by_age", after=place, limit=REMOVED_ROWS_PAGE)
+    cursors: list[int] = []
+    for feed in page:
+        place = feed.feed
+        keep_us = periods.period_us("items", feed.name)
+        if keep_us is None or feed.oldest_at is None or feed.oldest_at > tx.now - keep_us:
+            continue
+        rows = tx.all("old_items", feed=feed.feed, until=tx.now - keep_us, limit=REMOVED_ROWS_PAGE)
+        if rows:
+            cursors = [row.value for row in rows]
+            break
+    runtime.reach("remove_items.read")
+
+    if cursors:
+        tx.write("remove_items", feed=place, cursor=cursors[-1])
+        sweeps.log_removal(tx, sweep, len(cursors))
+        place -= len(cursors) == REMOVED_ROWS_PAGE  # revisit this feed, which may have more
+    is_finished = not cursors and len(page) < REMOVED_ROWS_PAGE
+    sweeps.save_progress(
+        tx, sweep, sweeps.START if is_finished else str(place), len(cursors), is_finished=is_finished
+    )
+    runtime.reach("remove_items.written")
+    return len(cursors)
+
+
+def remove_records(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
+    """Scan one page of a record store, and remove the old record versions that have expired."""
+    page: list[VersionRange] = tx.all(
+        "replaced_records",
+        store=sweep.name,
+        after=sweep.place,
+        until=sweep.cutoff(tx.now),
+        limit=REMOVED_TASKS_PAGE,
+    )
+    selected = _select_removable(page)
+    runtime.reach("remove_records.read")
+
+    for entry in selected:
+        tx.write("remove_record_versions", store=sweep.name, key=entry.key, version=entry.latest)
+    number = _save_version_progress(tx, sweep, page, selected)
+    runtime.reach("remove_records.written")
+    return number
+
+
+def remove_objects(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
+    """Scan one page of a bucket, and remove old object versions that have expired.
+
+    Each version's content is removed too, unless another version has the same content or a user also stored
+    that content with `put_blob`.
+    """
+    page: list[VersionRange] = tx.all(
+        "replaced_objects",
+        bucket=sweep.number,
+        after=sweep.place,
+        until=sweep.cutoff(tx.now),
+        limit=REMOVED_TASKS_PAGE,
+    )
+    selected = _select_removable(page)[:1]  # one object at a time, because two could share a blob
+    blobs: list[UnreferencedBlob] = []
+    for entry in selected:
+        params = dict(bucket=sweep.number, key=entry.key, version=entry.latest)
+        unreferenced: list[UnreferencedBlob] = tx.all("blobs_of_versions_only", **params)
+        blobs += [blob for blob in unreferenced if tx.one("blob_named", sha256=blob.sha256) is not None]
+    runtime.reach("remove_objects.read")
+
+    for entry in selected:
+        tx.write("remove_object_versions", bucket=sweep.number, key=entry.key, version=entry.latest)
+    for blob in blobs:
+        tx.write("remove_blob", sha256=blob.sha256)
+        if blob.upload is not None:
+            tx.write("begin_upload", upload=blob.upload, chunks=0, size=0, expires_at=tx.now)
+    number = _save_version_progress(tx, sweep, page, selected)
+    runtime.reach("remove_objects.written")
+    return number
+
+
+def remove_dead_end_inputs(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
+    """Scan one page of dead ends, and remove the copy of the input from those whose task is gone.
+
+    Version 0.5 leaves that copy when it removes a task. The dead ends stay, so this returns 0.
+    """
+    page = tx.all("dead_end_owners", store=TOMBSTONES, after=sweep.place, limit=REMOVED_TASKS_PAGE)
+    found = dead_end_removal.find_inputs(tx, [row.task_id for row in page if not row.has_task])
+
+    dead_end_removal.remove_inputs(tx, found)
+    place = page[-1].task_id if page else sweep.place
+    sweeps.save_progress(tx, sweep, place, 0, is_finished=len(page) < REMOVED_TASKS_PAGE)
+    return 0
+
+
+def _select_removable(page: list[VersionRange]) -> list[VersionRange]:
+    """Select the entries of `page` (records or objects) that have old versions to delete.
+
+    One transaction may remove only a limited number of versions, so the selection stops at that limit.
+    """
+    selected = []
+    number = 0
+    for entry in page:
+        if entry.latest is not None and entry.latest > entry.oldest and number < REMOVED_ROWS_PAGE:
+            selected.append(entry)
+            number += entry.latest - entry.oldest
+    return selected
+
+
+def _save_version_progress(
+    tx: Transaction, sweep: sweeps.Sweep, page: list[VersionRange], selected: list[VersionRange]
+) -> int:
+    """Save where the scan for old versions should resume, and return how many versions were deleted.
+
+    `page` lists the records or objects that were examined, and `selected` those whose old versions were
+    deleted.
+    """
+    number = sum(entry.latest - entry.oldest for entry in selected if entry.latest is not None)
+    if selected:
+        # Examine the last selected entry again next time, because it may have more versions to remove.
+        before = page.index(selected[-1]) - 1
+        place = page[before].key if before >= 0 else sweep.place
+        sweeps.log_removal(tx, sweep, number, name=sweep.name)
+    else:
+        place = page[-1].key if page else sweeps.START
+    is_finished = not selected and len(page) < REMOVED_TASKS_PAGE
+    sweeps.save_progress(tx, sweep, sweeps.START if is_finished else place, number, is_finished=is_finished)
+    return number

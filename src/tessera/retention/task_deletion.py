@@ -13,7 +13,7 @@ from types import SimpleNamespace
 from tessera.core.canonical_json import json_text
 from tessera.core.grouping import group_by
 from tessera.core.states import ENDED
-from tessera.monitoring.alerts import removed_tasks as alerts
+from tessera.monitoring.alerts import details as alerts
 from tessera.monitoring.statistics import rollup
 from tessera.queue.state import removed_tasks
 from tessera.queue.state.lineages import Lineages

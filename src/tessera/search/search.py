@@ -12,7 +12,7 @@ from tessera.core.limits import QUERY_CHARS_MAX
 from tessera.core.names import is_own_store
 from tessera.core.runtime import Runtime
 from tessera.search import document_hits, indexing, item_hits
-from tessera.search.item_candidates import ItemCandidates
+from tessera.search.item_hits import ItemCandidates
 from tessera.search.models import Search, SearchHit, SearchHits
 from tessera.storage.operations import Operation, ReadStep
 from tessera.storage.port import Transaction

@@ -9,7 +9,7 @@ import pytest
 
 import tessera
 from tessera import Tessera
-from tessera.erasure import purging, queues, stored_data, versioned
+from tessera.erasure import purging, queues, stored_data
 from tessera.testing import World
 from tests.support.harness import StoreHarness
 from tests.support.store_fixtures import *  # noqa: F403
@@ -34,9 +34,9 @@ def shared(request: pytest.FixtureRequest) -> Iterator[tuple[StoreHarness, Tesse
 @pytest.fixture
 def small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shrink the limits of a transaction and of a request."""
-    for module in (versioned, stored_data, purging, queues):
+    for module in (stored_data, stored_data, purging, queues):
         monkeypatch.setattr(module, "ERASURE_TRANSACTIONS_MAX", 2)
-    monkeypatch.setattr(versioned, "ERASED_VERSIONS_PAGE", 2)
+    monkeypatch.setattr(stored_data, "ERASED_VERSIONS_PAGE", 2)
     monkeypatch.setattr(queues, "REMOVED_ROWS_PAGE", 4)
     monkeypatch.setattr(stored_data, "ERASURE_EVENTS_PAGE", 2)
     monkeypatch.setattr(stored_data, "ERASURE_EVENTS_SCANNED", 9)

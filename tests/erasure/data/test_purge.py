@@ -13,7 +13,7 @@ from tessera import Tessera
 from tessera.access.grants import OWNER
 from tessera.core.errors import Unavailable
 from tessera.core.limits import CHUNK_BYTES_MAX
-from tessera.erasure import purging, records
+from tessera.erasure import purging, stored_data
 from tessera.models import EraseRecords
 from tessera.storage.operations_async import run_steps_async
 from tessera.storage.sqlite import purge
@@ -103,7 +103,7 @@ def test_on_the_engine_for_asgi(harness: StoreHarness, store: Tessera) -> None:
         with closing(
             GuestEngine(str(harness.path), harness.world.runtime(), asyncio.get_running_loop())
         ) as engine:
-            await run_steps_async(records.erase_records(EraseRecords("s", key="k")), engine, OWNER)
+            await run_steps_async(stored_data.erase_records(EraseRecords("s", key="k")), engine, OWNER)
             assert not has_marker(harness.path)
 
     store.put_record("s", "k", "walrus")

@@ -14,7 +14,7 @@ import pytest
 from markdown_it import MarkdownIt
 
 from tessera.library import Tessera
-from tessera.monitoring.alerts import chat_text
+from tessera.monitoring.alerts import channels
 from tessera.testing import World
 from tests.monitoring.alerts.mail_server import MailServer
 from tests.monitoring.alerts.polling import ManualNotifier, park_with
@@ -152,4 +152,4 @@ def test_apprise_knows_the_listed_chat_services() -> None:
     from apprise.plugins import N_MGR
 
     plugins: list[Any] = list(N_MGR.plugins())
-    assert chat_text.HAVE_MENTIONS - {str(plugin.service_name) for plugin in plugins} == set()
+    assert channels.HAVE_MENTIONS - {str(plugin.service_name) for plugin in plugins} == set()

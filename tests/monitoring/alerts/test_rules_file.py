@@ -9,7 +9,7 @@ import pytest
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.times.timestamps import instant_us
-from tessera.monitoring.alerts.due_messages import due_by_channel
+from tessera.monitoring.alerts.detection import due_by_channel
 from tessera.monitoring.alerts.quiet_hours import daily_hours, time_zone
 from tessera.monitoring.alerts.rows import AlertMessageRow, AlertRow
 from tessera.monitoring.alerts.rules_file import read_rules

@@ -11,7 +11,7 @@ from click.testing import CliRunner
 import tessera
 from tessera.cli.main import main
 from tessera.core.limits import DAY_SECONDS
-from tessera.monitoring.statistics import rollup, selection
+from tessera.monitoring.statistics import report, rollup
 from tessera.monitoring.statistics.tally import OTHER_WORKERS
 from tests.monitoring.statistics.recounting import catch_up
 from tests.support.harness import LAPSE, StoreHarness
@@ -169,7 +169,7 @@ def test_stats_counts_the_history_and_lists_the_slowest_worker_first(
     harness.world.pass_seconds(LAPSE)
     harness.store.reap()
     until = harness.now()
-    monkeypatch.setattr(selection, "STATISTICS_EVENTS_PAGE", 1)
+    monkeypatch.setattr(report, "STATISTICS_EVENTS_PAGE", 1)
     behind = harness.store.statistics()
     assert (behind.complete, behind.progress, behind.total.backlog[-1]) == (False, 0, None)
     monkeypatch.setattr("tessera.opening.real_runtime", harness.world.runtime)

@@ -7,7 +7,7 @@ from typing import Any
 from tessera.core.limits import DAY_SECONDS
 from tessera.library import Tessera
 from tessera.queue.transcripts.models import TranscriptEntry
-from tessera.retention.task_removal import REMOVED_TRANSCRIPTS_PAGE
+from tessera.retention.removal import REMOVED_TRANSCRIPTS_PAGE
 from tests.support.harness import LAPSE, StoreHarness
 from tests.support.refusals import refused, refused_after_lapse, unchanged
 

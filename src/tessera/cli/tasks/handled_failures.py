@@ -28,7 +28,7 @@ def announce(
     store: Tessera, task_ids: Sequence[str], *, downstream: bool, from_failure: bool, asks: bool
 ) -> None:
     """List the steps that a retry discards or replays. With `asks`, a terminal must confirm discarding."""
-    from tessera.monitoring.triage.handled_failures import summarize_handled
+    from tessera.monitoring.triage.bulk_requeue import summarize_handled
 
     for task_id in task_ids[:TASKS_CHECKED_MAX]:
         with suppress(TesseraError):  # the retry reports it

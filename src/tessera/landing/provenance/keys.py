@@ -18,7 +18,7 @@ from tessera.landing.provenance import dsse
 from tessera.repository.git.clone import content_of
 from tessera.repository.git.command import Git
 from tessera.repository.git.state_directory import signing_directory
-from tessera.retention.signed_roots import new_secret
+from tessera.retention.merkle import new_secret
 
 SETTING: Final = "tessera.trustedKey"  # in git's config, which a clone does not copy
 _PRIVATE: Final = "private-key"

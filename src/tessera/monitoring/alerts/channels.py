@@ -1,13 +1,23 @@
-"""Deliver alerts to webhooks, signed so that any Standard Webhooks library can verify them."""
+"""Deliver alerts to a channel: a signed webhook, or email, chat and other services through Apprise.
+
+In a chat message, `rm *.a *.b` can lose its asterisks, and `@channel` can notify everyone. Apprise, the
+library that sends the alerts, never disables mentions, and it escapes Markdown only for some services. For
+the other services that render Markdown, messages are sent in code blocks.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import base64
 import hmac
+import re
+import threading
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass
 from http import HTTPStatus
-from typing import Final
+from importlib.util import find_spec
+from typing import Any, Final
 
 import httpx
 
@@ -15,11 +25,24 @@ from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.names import VERSION
 from tessera.core.network.proxies import is_loopback, proxy_for
 from tessera.core.network.retry_after import delay_seconds
-from tessera.monitoring.alerts.messages import Message
+from tessera.core.system.install_hints import HOW_TO_GET_APPRISE
+from tessera.monitoring.alerts.messages import Message, Section, combine
 from tessera.monitoring.alerts.rules_file import Channel
 
 TIMEOUT_SECONDS: Final = 20.0  # Standard Webhooks recommends 15 to 30
 RETRY_AFTER_SECONDS_MAX: Final = 86_400
+APPRISE_TIMEOUT_SECONDS: Final = 60.0
+_TITLE_MARGIN_CHARS: Final = 20  # for the line break and the counter that Apprise adds to a title
+# Services are identified by Apprise's `service_name`.
+RENDER_MARKDOWN: Final = frozenset(
+    {"Discord", "Fluxer", "Guilded", "Mattermost", "Nextcloud Talk", "Ryver", "Stoat", "Zulip"}
+)
+HAVE_MENTIONS: Final = RENDER_MARKDOWN | {"Matrix", "Rocket.Chat", "Slack", "Telegram"}
+_ZERO_WIDTH_SPACE: Final = "\u200b"
+# does not match most email addresses
+_MENTION: Final = re.compile(r"(?<![^\W_])@(?=\S)|@(?=everyone|here|room)")
+_FENCE: Final = "```"
+_INSIDE_FENCE: Final = re.compile(r"`(?=``)")
 
 
 @dataclass(eq=False)
@@ -145,3 +168,136 @@ def signature(secret: bytes, message_id: str, at_seconds: int, body: bytes) -> s
     """Return the Standard Webhooks signature of a message's id, timestamp and body."""
     signed = hmac.digest(secret, f"{message_id}.{at_seconds}.".encode() + body, "sha256")
     return f"v1,{base64.b64encode(signed).decode()}"
+
+
+class AppriseTransport:
+    """A transport that sends through Apprise. Alerts that are due together are combined into one message."""
+
+    concurrency = 1
+
+    def __init__(self, channel: Channel) -> None:
+        if find_spec("apprise") is None:
+            raise InvalidRequest(f"channel {channel.name} needs Apprise: {HOW_TO_GET_APPRISE}")
+        import apprise  # an optional dependency that is slow to import
+
+        # Async mode and service timeouts start threads that would delay the process's exit.
+        options = dict[str, Any](async_mode=False, service_timeout=0)
+        asset = apprise.AppriseAsset(app_id="Tessera", app_desc="Tessera", http_redirects=False, **options)
+        services = apprise.Apprise(asset=asset)
+        if not services.add(str(channel.apprise)):
+            raise InvalidRequest(
+                f"channel {channel.name}: Apprise does not recognize the URL. Run `apprise --details` to see "
+                "the URL format of each service"
+            )
+        self._types: Any = apprise.NotifyType
+        self._services: list[tuple[Any, Any]] = []  # each plugin, with an `Apprise` that notifies only it
+        for service in services:
+            # By default Apprise sends oversized messages, which the service then rejects at every retry.
+            if service.overflow_mode == "upstream" and "overflow_mode" not in vars(service):
+                service.overflow_mode = apprise.OverflowMode.SPLIT
+            self._services.append((service, apprise.Apprise(service, asset=asset)))
+
+    async def is_reachable(self) -> bool:
+        """Return True, because there is no cheap way to probe the services that Apprise sends to."""
+        return True
+
+    async def send(self, messages: list[Message], now_seconds: int) -> None:
+        """Send the messages as one notification. Raise `NotDelivered` if that fails."""
+        title, sections = combine(messages)
+        is_closing = all(message.is_closing for message in messages)
+        kind = self._types.SUCCESS if is_closing else self._types.WARNING
+        try:
+            async with asyncio.timeout(APPRISE_TIMEOUT_SECONDS):
+                delivered = await _run_in_daemon_thread(lambda: self._notify(title, sections, kind))
+        except TimeoutError as error:
+            raise NotDelivered("the request timed out", is_unknown=True) from error
+        if not delivered:  # Apprise logs the reason, but together with the URL, which may be secret
+            raise NotDelivered("delivery failed: run `apprise -vv -b test URL` to see why")
+
+    async def close(self) -> None:
+        """Do nothing, because no connections are kept open."""
+
+    def _notify(self, title: str, sections: list[Section], kind: Any) -> bool:
+        """Send to every service of the channel. Return True if all of them accepted the message."""
+        accepted = [
+            all(
+                sender.notify(body=body, title=title, notify_type=kind, body_format="text")
+                for body in _bodies(service, title, sections)
+            )
+            for service, sender in self._services
+        ]
+        return all(accepted)
+
+
+def _bodies(service: Any, title: str, sections: list[Section]) -> list[str]:
+    """Format an alert for one notification service, such as Slack, and return the texts to send.
+
+    A long alert may be split into several texts to fit a chat service's length limit.
+    """
+    name = str(service.service_name)
+    sent_as = service.resolve_format("text")
+    if name in HAVE_MENTIONS or sent_as == "markdown":
+        sections = [Section(without_mentions(section.text), section.link) for section in sections]
+    if name not in RENDER_MARKDOWN or sent_as != "text":
+        return [
+            "\n\n".join(
+                section.text if section.link is None else f"{section.text}\n{section.link}"
+                for section in sections
+            )
+        ]
+    posts = code_block_posts(sections, service.body_maxlen - len(title) - _TITLE_MARGIN_CHARS)
+    if service.overflow_mode == "upstream":
+        return ["\n".join(posts)]
+    return posts[:1] if service.overflow_mode == "truncate" else posts
+
+
+async def _run_in_daemon_thread(work: Callable[[], bool]) -> bool:
+    """Run `work` in a daemon thread, which cannot delay the process's exit.
+
+    Return the result of `work`, or False if it raises an exception.
+    """
+    loop = asyncio.get_running_loop()
+    outcome: asyncio.Future[bool] = loop.create_future()
+
+    def resolve(delivered: bool) -> None:
+        if not outcome.done():
+            outcome.set_result(delivered)
+
+    def run() -> None:
+        try:
+            delivered = work()
+        except Exception:  # not logged, because the message may contain a secret URL
+            delivered = False
+        with suppress(RuntimeError):  # the event loop has already closed
+            loop.call_soon_threadsafe(resolve, delivered)
+
+    threading.Thread(target=run, name="tessera-apprise", daemon=True).start()
+    return await outcome
+
+
+def without_mentions(text: str) -> str:
+    """Put an invisible character after each `@` that would notify a person or a channel."""
+    return _MENTION.sub(f"@{_ZERO_WIDTH_SPACE}", text)
+
+
+def code_block_posts(sections: Iterable[Section], chars_max: int) -> list[str]:
+    """Format sections as code blocks, in posts of at most `chars_max` characters.
+
+    A code block never spans two posts. Links stay outside the blocks, so that they remain clickable.
+    """
+    posts: list[str] = []
+    for block in _blocks(sections, chars_max - 2 * len(f"{_FENCE}\n")):
+        if posts and len(posts[-1]) + 1 + len(block) <= chars_max:
+            posts[-1] += f"\n{block}"
+        else:
+            posts.append(block)
+    return posts
+
+
+def _blocks(sections: Iterable[Section], chars_max: int) -> Iterator[str]:
+    for section in sections:
+        text = _INSIDE_FENCE.sub(f"`{_ZERO_WIDTH_SPACE}", section.text)
+        for start in range(0, len(text), chars_max):
+            yield f"{_FENCE}\n{text[start : start + chars_max]}\n{_FENCE}"
+        if section.link is not None:
+            yield section.link

@@ -1,4 +1,4 @@
-"""The details that each type of alert stores.
+"""The details that each type of alert stores, including the text that it quotes from a task.
 
 This module also builds an alert's subject: a string that identifies what the alert is about.
 """
@@ -6,20 +6,27 @@ This module also builds an alert's subject: a string that identifies what the al
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Collection, Sequence
 from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
 from tessera.changes.reviews import questions as review_questions
+from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import Redactor, excerpt, redact
 from tessera.core.failures.causes import headline
 from tessera.core.limits import ALERT_CHARS_MAX, ALERT_TASKS_NAMED
 from tessera.core.purposes import meaning_of
 from tessera.monitoring.alerts.rows import AlertRow, TaskDied, UnalertedQuestion
 from tessera.monitoring.alerts.rules_file import KEY
+from tessera.queue.leasing import handover
+from tessera.queue.leasing.handover import titles_of
 from tessera.queue.parking.input_schema import template
-from tessera.queue.state import titles
+from tessera.queue.state import tasks, titles
+from tessera.storage.port import Transaction
+
+REMOVED_TEXT: Final = "(removed with its task)"
 
 
 class Question(msgspec.Struct, frozen=True, tag="question"):
@@ -191,3 +198,66 @@ def dead_subject(cause: str) -> str:
 def stalled_subject(queue: str) -> str:
     """Return the string that identifies the alert for a stalled queue."""
     return f"stalled {queue}"
+
+
+def quoted_task(details: Details) -> str | None:
+    """Return the id of the task whose text an alert quotes."""
+    return next(iter(details.task_ids), None)
+
+
+def without_quotes(details: Details) -> Details:
+    """Return an alert's details without the text of its task."""
+    if isinstance(details, Question):
+        return replace(details, title="", text=REMOVED_TEXT, template="")
+    if isinstance(details, Dead):
+        return replace(details, title="", error=REMOVED_TEXT)
+    return details
+
+
+def quoting_survivor(tx: Transaction, alert_id: str, details: Dead) -> Dead:
+    """Make an alert name and quote the tasks that are left after others were erased."""
+    rows = tx.all("first_tasks_of_alert", alert_id=alert_id, limit=ALERT_TASKS_NAMED)
+    if not rows:
+        return details
+    title = titles_of(tx, [rows[0].serial]).get(rows[0].serial, "")
+    fresh = with_deaths(None, details.cause, rows, title)
+    return replace(details, first=fresh.first, title=fresh.title, error=fresh.error)
+
+
+def alerts_quoting(tx: Transaction, serials: str, task_ids: Collection[str]) -> list[AlertRow]:
+    """Lock and return the alerts that quote some tasks. `serials` is a JSON array of their serials."""
+    rows: list[AlertRow] = tx.all("alerts_of_tasks", serials=serials)
+    return [row for row in rows if quoted_task(details_of(row)) in task_ids]
+
+
+def remove_quotes(tx: Transaction, alerts: Sequence[AlertRow]) -> None:
+    """Save `alerts` without the text of their tasks."""
+    for row in alerts:
+        tx.write("rewrite_alert", alert_id=row.alert_id, details=json_text(without_quotes(details_of(row))))
+
+
+def redact_older_alerts(tx: Transaction, alerts: Sequence[AlertRow]) -> list[AlertRow]:
+    """Return the alerts without the credentials in the inputs of their first tasks."""
+    task_ids = [next(iter(details_of(alert).task_ids), None) for alert in alerts]
+    ids_by_serial = {task.serial: task_id for task_id, task in tasks.named(tx, task_ids).items()}
+    if not ids_by_serial:
+        return list(alerts)
+    inputs = handover.titled_inputs(tx, list(ids_by_serial))
+    briefs = {ids_by_serial[serial]: brief for serial, _, brief in inputs}
+    return [
+        _redact_alert(alert, briefs.get(task_id or "", ""))
+        for alert, task_id in zip(alerts, task_ids, strict=True)
+    ]
+
+
+def _redact_alert(alert: AlertRow, brief: str) -> AlertRow:
+    details = details_of(alert)
+    if isinstance(details, Dead):
+        details = replace(
+            details, title=titles.displayed(details.title, brief), error=redact(details.error, brief)
+        )
+    elif isinstance(details, Question):
+        details = replace(
+            details, title=titles.displayed(details.title, brief), text=redact(details.text, brief)
+        )
+    return replace(alert, details=json_text(details))

@@ -1,9 +1,10 @@
-"""Poll the store for alerts to open, update or close."""
+"""Poll the store for alerts to open, update or close, and for the messages that are due."""
 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from functools import cache, partial
 from typing import Final
 
 from msgspec import Struct
@@ -17,7 +18,7 @@ from tessera.core.names import EVENT_NUMBER
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED, STATE_WORDS
 from tessera.core.times.timestamps import instant_us
-from tessera.monitoring.alerts import older_alerts
+from tessera.monitoring.alerts import details
 from tessera.monitoring.alerts.details import (
     Dead,
     Details,
@@ -27,11 +28,10 @@ from tessera.monitoring.alerts.details import (
     details_of,
     question_details,
     question_subject,
+    quoting_survivor,
     stalled_subject,
     with_deaths,
 )
-from tessera.monitoring.alerts.due_messages import Messages, due_by_channel
-from tessera.monitoring.alerts.removed_tasks import quoting_survivor
 from tessera.monitoring.alerts.rows import (
     AlertMessageRow,
     AlertRow,
@@ -40,8 +40,8 @@ from tessera.monitoring.alerts.rows import (
     QueueActivity,
     TaskDied,
 )
-from tessera.monitoring.alerts.rules_file import DEAD, KEY, QUESTION, STALLED, Rules
-from tessera.monitoring.triage.task_causes import causes_of
+from tessera.monitoring.alerts.rules_file import DEAD, KEY, QUESTION, STALLED, Rule, Rules
+from tessera.monitoring.triage.causes import causes_of
 from tessera.queue.leasing.handover import titled_inputs
 from tessera.queue.limits import stalled
 from tessera.queue.rows import HealthRow
@@ -51,7 +51,6 @@ from tessera.storage.port import Transaction
 
 ALERTS_PER_CHECK: Final = 1_000  # questions turned into alerts per check; the rest follow in later checks
 ALERT_EVENTS_PER_CHECK: Final = 20_000  # event log entries scanned per check
-
 # Events that may resolve an alert about tasks.
 _RESOLVING_EVENTS: Final = frozenset(EVENT_NUMBER[name] for name in ("requeued", "dismissed", "removed"))
 _WATCHED_EVENTS: Final = json_text(sorted({*stalled.ACTIVITY, *_RESOLVING_EVENTS}))
@@ -59,6 +58,7 @@ _WATCHED_EVENTS: Final = json_text(sorted({*stalled.ACTIVITY, *_RESOLVING_EVENTS
 _GRACE_US: Final = 60 * SECOND_US
 _KEY_CHECK_US: Final = 60 * SECOND_US
 _WITHDRAWN: Final = "no longer needed"  # such a question gets a new alert if it is reopened
+Messages = Mapping[tuple[str, str], AlertMessageRow]  # delivery state by (alert id, channel)
 
 
 class AlertTask(Struct, frozen=True):
@@ -152,7 +152,7 @@ def detect(
         place=place,
         should_save_place=saved_place is None or place - saved_place.value >= ALERT_EVENTS_PER_CHECK,
         known=DetectorState(place, last_activity, since, has_more, next_key_check),
-        due={channel: older_alerts.redact_older_alerts(tx, unsent) for channel, unsent in due.items()},
+        due={channel: details.redact_older_alerts(tx, unsent) for channel, unsent in due.items()},
         messages=messages,
     )
 
@@ -362,3 +362,44 @@ def _check_keys(
         if has_rule and tx.one("alert_last_opened", subject=subject).value is None:
             details = KeyExpiry(key.key_id, key.name, instant_us(key.expires_at), tx.now)
             changes.append(AlertChange(None, subject, KEY, details))
+
+
+def due_by_channel(
+    rules: Rules, alerts: Iterable[AlertRow], messages: Messages, now: int
+) -> dict[str, list[AlertRow]]:
+    """Return the alerts that are due to be sent, keyed by channel name.
+
+    Each list starts with the alerts that were never delivered, followed by those delivered longest ago. Ties
+    go to the alert with fewer attempts, so that an alert that keeps failing cannot block the others.
+    """
+    due: dict[str, list[AlertRow]] = {name: [] for name in rules.channels}
+    rule_for = cache(rules.rule_for)
+    for alert in alerts:
+        details = details_of(alert)
+        for name, alerts_due in due.items():
+            rule = rule_for(name, alert.about, details.queues)
+            sent = messages.get((alert.alert_id, name))
+            if rule is not None and _is_due(alert, details, rule, sent, now):
+                alerts_due.append(alert)
+    for name, alerts_due in due.items():
+        alerts_due.sort(key=partial(_delivery_order, messages, name))
+    return due
+
+
+def _delivery_order(messages: Messages, channel: str, alert: AlertRow) -> tuple[int, int]:
+    sent = messages.get((alert.alert_id, channel))
+    return (0, 0) if sent is None else (sent.told_at or 0, sent.sends + sent.ends)
+
+
+def _is_due(alert: AlertRow, details: Details, rule: Rule, sent: AlertMessageRow | None, now: int) -> bool:
+    if rule.quiet is not None and rule.quiet.contains(now):
+        return False
+    if alert.closed_at is not None:
+        return sent is not None  # the closing message is still pending
+    if sent is None:
+        since = details.since if isinstance(details, Stalled) else alert.opened_at
+        return now >= since + rule.after_us
+    # the last attempt failed or its result is unknown
+    if sent.told_at is None or (sent.sent_at or 0) > sent.told_at:
+        return True
+    return rule.repeat_us is not None and now >= sent.told_at + rule.repeat_us

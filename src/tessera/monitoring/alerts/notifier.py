@@ -20,8 +20,7 @@ from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
 from tessera.core.system.asyncio_waits import cancel_all, wait_until_set
 from tessera.monitoring.alerts import node_role, stored_alerts
-from tessera.monitoring.alerts.apprise_channel import AppriseTransport
-from tessera.monitoring.alerts.channels import NotDelivered, WebhookTransport
+from tessera.monitoring.alerts.channels import AppriseTransport, NotDelivered, WebhookTransport
 from tessera.monitoring.alerts.detection import DetectorState, PollResult, detect
 from tessera.monitoring.alerts.messages import Message, combine, message_about, trial_message
 from tessera.monitoring.alerts.node_role import name_of_this_node

@@ -1,18 +1,21 @@
-"""The operations that list and dismiss alerts."""
+"""List and close alerts."""
 
 from __future__ import annotations
 
 from collections import defaultdict
-from typing import Final
+from collections.abc import Iterable, Mapping
+from typing import Any, Final
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera.access.grants import Caller, require_admin
+from tessera.core.canonical_json import json_text
 from tessera.core.errors import NotFound
 from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
-from tessera.monitoring.alerts import bulk, older_alerts
+from tessera.monitoring.alerts import details
 from tessera.monitoring.alerts.details import details_of
 from tessera.monitoring.alerts.messages import task_count, text_of, title_of
 from tessera.monitoring.alerts.models import Alert, AlertRef, Alerts, AlertSent, ListAlerts
@@ -20,6 +23,7 @@ from tessera.monitoring.alerts.rows import AlertMessageRow, AlertRow, NodeRole
 from tessera.storage.port import Transaction
 
 ROLE: Final = "alerts"  # the role held by the one node that sends alerts
+_IDS_PER_READ: Final = 1_000  # D1 compares each read as one value, which must stay under 2 MB
 
 
 def alerts(tx: Transaction, runtime: Runtime, caller: Caller, request: ListAlerts) -> Alerts:
@@ -29,12 +33,11 @@ def alerts(tx: Transaction, runtime: Runtime, caller: Caller, request: ListAlert
     page, after = page_of(rows, request.limit, "alert_id")
     role: NodeRole | None = tx.one("node_role", role=ROLE)
     messages: defaultdict[str, list[AlertMessageRow]] = defaultdict(list)
-    for message in bulk.deliveries(tx, (row.alert_id for row in page)):
+    for message in deliveries(tx, (row.alert_id for row in page)):
         messages[message.alert_id].append(message)
     return Alerts(
         alerts=[
-            _to_model(row, messages[row.alert_id], tx.now)
-            for row in older_alerts.redact_older_alerts(tx, page)
+            _to_model(row, messages[row.alert_id], tx.now) for row in details.redact_older_alerts(tx, page)
         ],
         is_watched=role is not None and role.expires_at > tx.now,
         next=after,
@@ -50,13 +53,13 @@ def dismiss_alert(tx: Transaction, runtime: Runtime, caller: Caller, request: Al
     alert: AlertRow | None = tx.one("alert_named", alert_id=request.alert_id)
     if alert is None:
         raise NotFound("the alert does not exist: run `tessera alerts list` to see open alerts")
-    messages = bulk.deliveries(tx, [request.alert_id])
+    messages = deliveries(tx, [request.alert_id])
     if alert.closed_at is not None:
         return _to_model(alert, messages, tx.now)
     outcome = f"dismissed by {caller.key_id or 'the owner of the store'}"
     runtime.reach("dismiss_alert.read")
 
-    bulk.close_alerts(tx, {alert.alert_id: outcome}, messages)
+    close_alerts(tx, {alert.alert_id: outcome}, messages)
     runtime.reach("dismiss_alert.written")
     return _to_model(replace(alert, closed_at=tx.now, outcome=outcome), messages, tx.now)
 
@@ -79,3 +82,44 @@ def _to_model(row: AlertRow, messages: list[AlertMessageRow], now: int) -> Alert
         closed_at=rfc3339_or_none(row.closed_at),
         outcome=row.outcome,
     )
+
+
+class _Closing(Struct, frozen=True):
+    alert_id: str
+    outcome: str
+    closed_at: int
+
+
+def closing_times(tx: Transaction, alert_ids: Iterable[str]) -> dict[str, int | None]:
+    """Return each alert's closing time, keyed by alert id. The time is None for an open alert.
+
+    Call this before changing alerts. On PostgreSQL it also takes a lock, held until the transaction ends,
+    that keeps other transactions from changing any alert.
+    """
+    return {row.alert_id: row.closed_at for row in _read_by_ids(tx, "alert_states", alert_ids)}
+
+
+def deliveries(tx: Transaction, alert_ids: Iterable[str]) -> list[AlertMessageRow]:
+    """Return the alerts' delivery states, one row for each alert and channel that was tried."""
+    return _read_by_ids(tx, "alert_messages_of", alert_ids)
+
+
+def close_alerts(tx: Transaction, outcomes: Mapping[str, str], messages: Iterable[AlertMessageRow]) -> None:
+    """Close alerts. `outcomes` maps each alert id to the reason for closing it.
+
+    `messages` must hold the delivery states of these alerts, as returned by `deliveries()`. Only the channels
+    that were sent an alert are later notified that it has closed.
+    """
+    if outcomes:
+        tx.save_all("close_alert", [_Closing(*item, tx.now) for item in outcomes.items()])
+    if undelivered := [replace(row, is_over=1) for row in messages if row.sent_at is row.told_at is None]:
+        tx.save_all("put_alert_message", undelivered)
+
+
+def _read_by_ids(tx: Transaction, statement: str, alert_ids: Iterable[str]) -> list[Any]:
+    ids = sorted(alert_ids)
+    return [
+        row
+        for start in range(0, len(ids), _IDS_PER_READ)
+        for row in tx.all(statement, alert_ids=json_text(ids[start : start + _IDS_PER_READ]))
+    ]

@@ -7,11 +7,10 @@ from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
 from tessera.core.runtime import Runtime
-from tessera.monitoring.alerts import bulk
-from tessera.monitoring.alerts.detection import AlertChange, AlertTask, PollResult
-from tessera.monitoring.alerts.due_messages import Messages
+from tessera.monitoring.alerts import operations
+from tessera.monitoring.alerts.details import quoted_task, without_quotes
+from tessera.monitoring.alerts.detection import AlertChange, AlertTask, Messages, PollResult
 from tessera.monitoring.alerts.node_role import holds_role
-from tessera.monitoring.alerts.removed_tasks import quoted_task, without_quotes
 from tessera.monitoring.alerts.rows import AlertMessageRow, AlertRow
 from tessera.queue.state import tasks
 from tessera.storage.port import Transaction
@@ -46,9 +45,9 @@ def save_poll(tx: Transaction, runtime: Runtime, holder: str, found: PollResult)
     alert_ids = {
         change.alert_id for change in found.changes if change.alert_id is not None
     } | found.closed.keys()
-    if any(closed_at is not None for closed_at in bulk.closing_times(tx, alert_ids).values()):
+    if any(closed_at is not None for closed_at in operations.closing_times(tx, alert_ids).values()):
         return False
-    messages = bulk.deliveries(tx, found.closed)
+    messages = operations.deliveries(tx, found.closed)
     runtime.reach("alerts.read")
 
     added: list[AlertRow] = []
@@ -62,7 +61,7 @@ def save_poll(tx: Transaction, runtime: Runtime, holder: str, found: PollResult)
     for statement, rows in (("add_alert", added), ("change_alert", changed), ("add_alert_task", members)):
         if rows:
             tx.save_all(statement, rows)
-    bulk.close_alerts(tx, found.closed, messages)
+    operations.close_alerts(tx, found.closed, messages)
     tx.write("set_meta", name="alerts_place", value=found.place)
     runtime.reach("alerts.written")
     return True
@@ -150,5 +149,7 @@ def _current(
     tx: Transaction, channel: str, alert_ids: list[str]
 ) -> tuple[dict[str, int | None], dict[str, AlertMessageRow]]:
     """Return the alerts' closing times and their delivery states for `channel`, both keyed by alert id."""
-    closed_at = bulk.closing_times(tx, alert_ids)
-    return closed_at, {row.alert_id: row for row in bulk.deliveries(tx, alert_ids) if row.channel == channel}
+    closed_at = operations.closing_times(tx, alert_ids)
+    return closed_at, {
+        row.alert_id: row for row in operations.deliveries(tx, alert_ids) if row.channel == channel
+    }

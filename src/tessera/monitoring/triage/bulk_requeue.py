@@ -1,4 +1,4 @@
-"""Split a requeue of many tasks into transactions, in an order that keeps their workflow intact.
+"""The client's side of a requeue of many tasks: preview it, and split it into transactions.
 
 A requeue replaces each failed task with a new task. If task A waits for task B (a child or dependency), B
 must be requeued before A or in the same transaction. If A came first, a worker could run the new A before the
@@ -7,15 +7,16 @@ new B exists.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Sequence
 from graphlib import TopologicalSorter
 from itertools import groupby
-from typing import Any
+from typing import Any, NamedTuple
 
 from msgspec import UNSET
 
 from tessera.core.limits import TASKS_PER_CHANGE_MAX
-from tessera.monitoring.triage.models import Requeued
+from tessera.monitoring.triage.models import HandledFailure, Requeued
 
 
 class BulkRequeue:
@@ -95,3 +96,26 @@ def previews(task_ids: Sequence[str], **options: bool) -> Iterator[dict[str, Any
 def _batches(task_ids: list[str], **options: bool) -> Iterator[dict[str, Any]]:
     for start in range(0, len(task_ids), TASKS_PER_CHANGE_MAX):
         yield {"task_ids": task_ids[start : start + TASKS_PER_CHANGE_MAX], **options}
+
+
+class HandledSummary(NamedTuple):
+    """A task, the number of others whose handlers did the same, and the names of those steps as text."""
+
+    first: HandledFailure
+    others: int
+    steps: str
+
+
+def summarize_handled(failures: Iterable[HandledFailure]) -> list[HandledSummary]:
+    """Group tasks by what their handlers did. No step's name is left out."""
+    groups: defaultdict[tuple[str, str], list[HandledFailure]] = defaultdict(list)
+    for failure in failures:
+        groups[failure.warning, _step_names(failure.steps)].append(failure)
+    return [HandledSummary(group[0], len(group) - 1, steps) for (_, steps), group in groups.items()]
+
+
+def _step_names(steps: list[str] | None) -> str:
+    if steps is None:
+        return "unknown"
+    counts = Counter(steps).items()
+    return ", ".join(name if count == 1 else f"{name} ({count:,} times)" for name, count in counts) or "none"

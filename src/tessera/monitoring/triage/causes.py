@@ -1,22 +1,36 @@
-"""Group failures by root cause, so that follow-on failures are listed under the original one."""
+"""Find the cause of each failed task, and group follow-on failures under their root cause."""
 
 from __future__ import annotations
 
+import re
+from collections.abc import Mapping
 from typing import Final
 
 from msgspec import Struct
 
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
+from tessera.core.names import ERROR_CAUSE
 from tessera.core.runtime import Runtime
 from tessera.monitoring.triage.models import FailureGroup
 from tessera.monitoring.triage.rows import FailedInput
-from tessera.monitoring.triage.task_causes import causes_of
 from tessera.queue.leasing import handover
 from tessera.queue.state import tasks
 from tessera.storage.port import Transaction
 
+_REPORTED: Final = re.compile(rb'"%b":"([0-9a-f]{12})"' % ERROR_CAUSE.encode())
 GROUPS_MAX: Final = 200  # smaller groups are not examined, and count as root causes
+
+
+def causes_of(tx: Transaction, errors: Mapping[int, str | None]) -> dict[int, str]:
+    """Return the cause id of each task in `errors`, which has their last errors by serial."""
+    if not errors:
+        return {}
+    from tessera.core.failures.causes import cause_of  # imported lazily: its patterns compile slowly
+
+    rows = tx.all("failure_outputs", serials=json_text(sorted(errors)))
+    reported = {row.serial: found[1].decode() for row in rows if (found := _REPORTED.search(row.text))}
+    return {serial: reported.get(serial) or cause_of(error) for serial, error in errors.items()}
 
 
 class Failure(Struct, frozen=True):

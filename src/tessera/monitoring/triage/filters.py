@@ -2,24 +2,31 @@
 
 The conditions on queue, kind, state, effect class, labels and id prefix use database indexes. The other
 conditions are checked by scanning a limited number of tasks.
+
+The latest try that was not cancelled stands for the task. Cancelling a retry therefore brings the failure
+back, as it does in `failures`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections import Counter
+from collections.abc import Collection, Iterator, Sequence
 from typing import Final
+
+from msgspec import Struct, field
 
 from tessera.access.grants import Caller
 from tessera.core.agent_names import agent_name
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import INTEGER_MAX, TASKS_SCANNED_MAX, VERIFY_BYTES_PAGE
 from tessera.core.names import CLEANUP_PREFIX, EFFECT_RANK
-from tessera.core.states import DEAD, FAILED, READY, STATE_NUMBER, STATES, WAITING
+from tessera.core.runtime import Runtime
+from tessera.core.states import CANCELLED, DEAD, FAILED, READY, STATE_NUMBER, STATES, WAITING
 from tessera.core.text import label_text
 from tessera.core.times.request_times import parse_time
-from tessera.monitoring.triage import earlier_tries
+from tessera.monitoring.triage.causes import causes_of
 from tessera.monitoring.triage.models import TaskFilter
-from tessera.monitoring.triage.task_causes import causes_of
+from tessera.monitoring.triage.rows import HandledTasks
 from tessera.queue.rows import TaskRow
 from tessera.queue.state import label_index, tasks
 from tessera.queue.state.lineages import Lineages, successors
@@ -27,11 +34,11 @@ from tessera.queue.waits.reasons import wait_reasons
 from tessera.storage.port import Transaction
 
 TEXT_SCANNED_BYTES_MAX: Final = 32 << 20  # briefs and outputs scanned by a text search
-
 # Rows per read; the first is small because it often fills the page.
 _FIRST_CHUNK = 200
 _CHUNK = 2_000
 _ID_PART = 8  # the shortest search word that is matched against task ids
+TASKS_CHECKED_MAX: Final = 20_000  # the newest of each lane and state; older tries count as tasks
 
 
 class TaskScan:
@@ -106,7 +113,7 @@ class TaskScan:
         elif self._omits_suspended:
             count -= self._tx.one("count_suspended", **lanes).value
         if self._once:
-            handled = earlier_tries.count_handled(self._tx, **lanes)
+            handled = count_handled(self._tx, **lanes)
             count -= handled.dead.total() + handled.cancelled.total()
         return count
 
@@ -186,9 +193,7 @@ class TaskScan:
             waiting = wait_reasons(self._tx, remaining)
             remaining = [row for row in remaining if (row.serial in waiting) == self._adds_suspended]
         if self._once:
-            hidden = earlier_tries._replaced_tries(
-                self._tx, [row.serial for row in remaining if row.state in FAILED]
-            )
+            hidden = _replaced_tries(self._tx, [row.serial for row in remaining if row.state in FAILED])
             remaining = [row for row in remaining if row.serial not in hidden]
         if self._request.runs:
             remaining = _runs(self._tx, [row for row in remaining if row.parent is None])
@@ -283,3 +288,43 @@ def _between(value: int, low: int | None, high: int | None) -> bool:
 def _dismissed(row: TaskRow) -> bool:
     """Return True if the task is dead and a user has marked it as needing no attention."""
     return row.state == DEAD and row.cancel_reason is not None
+
+
+class Handled(Struct, frozen=True):
+    """The numbers of replaced tries, dead or cancelled, and of dismissed tasks, by queue."""
+
+    dead: Counter[str] = field(default_factory=Counter)
+    cancelled: Counter[str] = field(default_factory=Counter)
+    dismissed: Counter[str] = field(default_factory=Counter)
+
+
+def _replaced_tries(tx: Transaction, serials: Collection[int]) -> set[int]:
+    """Return those of the dead or cancelled tasks in `serials` that another try stands for."""
+    lineages = Lineages(tx, serials)
+    return {serial for serial in serials if _shown_try(lineages, serial) != serial}
+
+
+def count_handled(tx: Transaction, **filters: object) -> Handled:
+    """Count the replaced tries and dismissed tasks. `filters` are the parameters of `handled_tasks`."""
+    rows: list[HandledTasks] = tx.all("handled_tasks", limit=TASKS_CHECKED_MAX, **filters)
+    hidden = _replaced_tries(tx, [row.undecided for row in rows if row.undecided is not None])
+    handled = Handled()
+    for row in rows:
+        if row.is_replaced or row.undecided in hidden:
+            counts = handled.dead if row.state == DEAD else handled.cancelled
+            counts[row.name] += row.number
+        elif row.is_dismissed:
+            handled.dismissed[row.name] += row.number
+    return handled
+
+
+def all_handled(tx: Transaction, runtime: Runtime, caller: Caller, request: None) -> Handled:
+    """Count the replaced tries and dismissed tasks of every queue."""
+    return count_handled(
+        tx, states=json_text(sorted(FAILED)), queues=None, kind=None, effect=None, label=None
+    )
+
+
+def _shown_try(lineages: Lineages, serial: int) -> int:
+    uncancelled = [member.serial for member in lineages.members(serial) if member.state != CANCELLED]
+    return max(uncancelled or lineages.serials(serial))

@@ -1,4 +1,4 @@
-"""Repeat a task search until a page of results is full.
+"""Combine the pages of a task search or of a list of failures, on the side of the client.
 
 One `find_tasks` call scans a bounded number of tasks, so it may return a short or empty page although more
 tasks match.
@@ -6,12 +6,12 @@ tasks match.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 from msgspec.structs import replace
 
-from tessera.monitoring.triage.models import FoundTasks
+from tessera.monitoring.triage.models import FailureGroup, FoundTasks
 
 
 def full_page(
@@ -32,3 +32,28 @@ def is_short(page: FoundTasks, limit: int) -> bool:
 def extended(page: FoundTasks, more: FoundTasks) -> FoundTasks:
     """Return a copy of `page` with the search results in `more` appended."""
     return replace(page, tasks=[*page.tasks, *more.tasks], looked=page.looked + more.looked, next=more.next)
+
+
+def merge_failure_groups(groups: Iterable[FailureGroup]) -> list[FailureGroup]:
+    """Merge the failure groups that have the same cause, and return the merged groups, largest first.
+
+    A merged group keeps the error text of the first group that had its cause. Pass the newest groups first,
+    so that the newest error is kept.
+    """
+    by_cause: dict[str, FailureGroup] = {}
+    for group in groups:
+        known = by_cause.get(group.cause)
+        if known is None:
+            by_cause[group.cause] = group
+            continue
+        queues = {**known.queues}
+        for name, count in group.queues.items():
+            queues[name] = queues.get(name, 0) + count
+        by_cause[group.cause] = replace(
+            known,
+            count=known.count + group.count,
+            queues=queues,
+            first_at=min(known.first_at, group.first_at),
+            last_at=max(known.last_at, group.last_at),
+        )
+    return sorted(by_cause.values(), key=lambda group: (-group.count, group.error))

@@ -18,6 +18,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import DONE, LEASED, STATES
 from tessera.core.text import label_text
 from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
+from tessera.monitoring.triage.causes import causes_of
 from tessera.monitoring.triage.filters import TaskScan, workers
 from tessera.monitoring.triage.models import (
     AskFailures,
@@ -30,7 +31,6 @@ from tessera.monitoring.triage.models import (
     TaskCount,
 )
 from tessera.monitoring.triage.rows import DeadTask
-from tessera.monitoring.triage.task_causes import causes_of
 from tessera.queue.handover.rows import OverviewRow
 from tessera.queue.leasing import handover
 from tessera.queue.rows import TaskRow

@@ -1,19 +1,33 @@
-"""Extra details for a task's page in the web UI."""
+"""Extra details about tasks for the web UI, such as costs, child counts and search excerpts."""
 
 from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from typing import Final
 
 from msgspec import Struct
 
 from tessera.access.grants import Caller
+from tessera.core.canonical_json import json_text
+from tessera.core.credentials.redaction import redact
 from tessera.core.runtime import Runtime
 from tessera.core.states import FAILED
+from tessera.monitoring.triage.rows import RunCost, TaskExtras
 from tessera.monitoring.triage.search import titles
 from tessera.queue.leasing import handover
 from tessera.queue.lineage.links import has_dead_waiter
 from tessera.queue.models import Progress, TaskRef
 from tessera.queue.state import tasks
-from tessera.queue.state.lineages import successors
+from tessera.queue.state.lineages import Lineages, successors
 from tessera.storage.port import Transaction
+
+_CHARS_BEFORE = 40
+_CHARS_AFTER = 90
+_WHITESPACE: Final = re.compile(r"(?:\s|\\n)+")  # documents are searched as JSON text
+_STRING: Final = re.compile(r'"((?:[^"\\]|\\.)*)"(:?)')
+_REDACTED_CHARS: Final = 4_000  # on each side of a match; a whole document would take too long
+_PARSED_CHARS_MAX: Final = 20_000  # a match beyond these is shown in its JSON text
 
 
 class About(Struct, frozen=True):
@@ -40,3 +54,103 @@ def about(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef) -
         progress=handover.progress(tx.one("progress_of", serial=task.serial)),
         died_downstream=task.state in FAILED and has_dead_waiter(tx, task),
     )
+
+
+class Details(Struct, frozen=True):
+    """Extra details for one task in a list: its total cost, and an excerpt that matches the search.
+
+    `source` names where the excerpt comes from, such as `output` or `note`.
+    """
+
+    cost: RunCost | None = None
+    in_workflow: bool = False
+    children: int = 0
+    source: str = ""
+    excerpt: str = ""
+    has_reason: bool = False  # it was cancelled or, if it is dead, dismissed
+
+
+def list_details(
+    tx: Transaction, runtime: Runtime, caller: Caller, words_by_task: dict[str, list[str]]
+) -> dict[str, Details]:
+    """Return the details of each task, keyed by its id.
+
+    `words_by_task` maps each task id to the search words that its excerpt should show. Access is not checked
+    again, so pass only tasks that the caller's own search returned.
+    """
+    rows: list[TaskExtras] = tx.all("extras_of_tasks", task_ids=json_text(list(words_by_task)))
+    texts = _texts(tx, caller, [row for row in rows if words_by_task[row.task_id]])
+    lineages = Lineages(tx, (row.serial for row in rows))
+    origins = json_text([lineages.origin(row.serial) for row in rows])
+    found = tx.all("run_costs", serials=origins, queues=tasks.covered(tx, caller, None))
+    costs = {cost.origin: cost for cost in found}
+    return {
+        row.task_id: Details(
+            costs.get(lineages.origin(row.serial)),
+            row.parent_id is not None or row.children > 0,
+            row.children,
+            *_excerpt(texts.get(row.serial, []), words_by_task[row.task_id]),
+            has_reason=row.cancel_reason is not None,
+        )
+        for row in rows
+    }
+
+
+def word_pattern(words: Sequence[str]) -> re.Pattern[str]:
+    """Return a regular expression that captures any of `words`, ignoring case.
+
+    If `words` is empty, the expression never matches.
+    """
+    choices = "|".join(map(re.escape, sorted(words, key=len, reverse=True)))
+    return re.compile(f"({choices or '(?!)'})", re.IGNORECASE)
+
+
+def _texts(
+    tx: Transaction, caller: Caller, rows: list[TaskExtras]
+) -> dict[int, list[tuple[str, str | None]]]:
+    texts = {
+        row.serial: [("error", row.last_error), ("question", row.park_reason), ("reason", row.cancel_reason)]
+        for row in rows
+    }
+    if not rows:
+        return texts
+    serials = json_text(list(texts))
+    for source, statement in (("output", "last_outputs"), ("note", "notes_of_tasks")):
+        for entry in tx.all(statement, serials=serials):
+            texts[entry.serial].append((source, (entry.text or b"").decode(errors="replace")))
+    if caller.workspace_id is None:  # a workspace's API keys may read a brief only under a lease
+        for entry in tx.all("briefs_of", serials=serials):
+            texts[entry.serial].append(("input", (entry.brief or b"").decode(errors="replace")))
+    return texts
+
+
+def _excerpt(texts: list[tuple[str, str | None]], words: list[str]) -> tuple[str, str]:
+    pattern = word_pattern(words)
+    for source, whole in texts:
+        if not whole or not (first := pattern.search(whole)):
+            continue
+        start = 0 if source == "error" else max(0, first.start() - _REDACTED_CHARS)
+        stop = first.end() + _REDACTED_CHARS
+        shown = whole[:start] + redact(whole[start:stop])
+        for text in _readable(shown) if source in ("output", "input") else [shown]:
+            match = pattern.search(text)
+            if match is None:
+                continue
+            begin = max(0, match.start() - _CHARS_BEFORE)
+            end = match.end() + _CHARS_AFTER
+            before, after = (
+                _WHITESPACE.sub(" ", part) for part in (text[begin : match.start()], text[match.end() : end])
+            )
+            return source, f"{'…' if begin else ''}{before}{match[0]}{after}{'…' if end < len(text) else ''}"
+    return "", ""
+
+
+def _readable(document: str) -> Iterator[str]:
+    """Yield each string value in a JSON document, and then the raw JSON.
+
+    The caller searches these texts in order for an excerpt to display, so the readable ones come first.
+    """
+    for string in _STRING.finditer(document, 0, _PARSED_CHARS_MAX):
+        if not string[2]:
+            yield string[1].replace('\\"', '"')
+    yield document

@@ -1,24 +1,52 @@
-"""Track which workers are alive, hold leases, or have recently lost leases."""
+"""Track the running workers and joined agents of a store.
+
+They are kept apart from announced workers, which report far more often, and whose slots affect claims.
+
+They are kept in `meta`, where every node that shares the store reads them. A row's
+name identifies a worker, a queue and an address, and its value is the time of the announcement. It counts
+only if that was the worker's latest, since a worker can restart under the same name without addresses.
+"""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from itertools import product
 from types import SimpleNamespace
 from typing import Final
 
+import msgspec
 from msgspec import UNSET
+from msgspec.structs import asdict
 
 from tessera.access import grants, key_expiry
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
-from tessera.core.limits import ANNOUNCE_SECONDS, PAGE_MAX, SECOND_US, WORKER_GONE_SECONDS
+from tessera.core.grouping import group_by
+from tessera.core.limits import (
+    AGENT_KEEP_ALIVE_SECONDS,
+    ANNOUNCE_SECONDS,
+    PAGE_MAX,
+    SECOND_US,
+    WORKER_GONE_SECONDS,
+)
+from tessera.core.models import Nothing
 from tessera.core.names import EVENT_NUMBER
 from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED
 from tessera.core.times.timestamps import rfc3339
-from tessera.monitoring.triage import worker_addresses
-from tessera.monitoring.triage.models import AskWorkers, HeldTask, RunningWorker, Workers, WorkerView
+from tessera.monitoring.triage.agent_list import GONE
+from tessera.monitoring.triage.models import (
+    AgentView,
+    AnnounceAgent,
+    AskWorkers,
+    HeldTask,
+    JoinedAgents,
+    RunningWorker,
+    Workers,
+    WorkerView,
+)
+from tessera.monitoring.triage.rows import AgentReport, Announcement
 from tessera.monitoring.triage.search import overview_rows, titles
 from tessera.queue.handover.rows import OverviewRow
 from tessera.queue.limits import resources
@@ -32,6 +60,10 @@ LEASES_SCANNED_MAX: Final = 5_000  # leases scanned for the list of workers
 WORKER_KEPT_SECONDS: Final = 86_400
 LAPSES_SHOWN_SECONDS: Final = 3_600
 LAPSES_SEARCHED_MAX: Final = 200_000  # event log entries scanned for expired leases
+AGENT_GONE_SECONDS: Final = 2 * AGENT_KEEP_ALIVE_SECONDS + 60
+AGENT_KEPT_SECONDS: Final = 7 * 86_400
+AGENT_ROWS_MAX: Final = 5_000  # one for each agent and queue
+_ADDRESS_PREFIX: Final = "worker_address "
 
 
 def announce_worker(tx: Transaction, runtime: Runtime, caller: Caller, request: AnnounceWorker) -> Announced:
@@ -57,7 +89,7 @@ def announce_worker(tx: Transaction, runtime: Runtime, caller: Caller, request: 
     if request.addresses:
         gone = SimpleNamespace(before=tx.now - WORKER_GONE_SECONDS * SECOND_US)
         tx.save_any("forget_worker_addresses", [gone])
-        worker_addresses._save_addresses(tx, request.worker, request.queues, request.addresses)
+        _save_addresses(tx, request.worker, request.queues, request.addresses)
     if warning:
         tx.write("note_key_use", key_id=caller.key_id, now=tx.now)
     runtime.reach("announce_worker.written")
@@ -122,7 +154,7 @@ def workers(tx: Transaction, runtime: Runtime, caller: Caller, request: AskWorke
 def _running_workers(tx: Transaction, queues: str | None) -> list[RunningWorker]:
     """List the workers that are alive and serve one of `queues`, a JSON array or None for all."""
     after = tx.now - WORKER_GONE_SECONDS * SECOND_US
-    addresses_of = worker_addresses._addresses_by_announcement(tx, after)
+    addresses_of = _addresses_by_announcement(tx, after)
     served: dict[tuple[str, ...], list[str]] = {}  # workers that share a name may have different addresses
     for row in tx.all("running_workers", after=after, queues=queues, limit=LEASES_SCANNED_MAX):
         served.setdefault((row.worker, *addresses_of.get(row, ())), []).append(row.queue)
@@ -167,3 +199,67 @@ def _held(tx: Transaction, row: TaskRow, title: str, overview: OverviewRow) -> H
         fraction=overview.fraction if current else None,
         alone=resources.named(row.uses, resources.ALONE),
     )
+
+
+def announce_agent(tx: Transaction, runtime: Runtime, caller: Caller, request: AnnounceAgent) -> Announced:
+    """Report the state of an agent that has joined queues.
+
+    Its MCP server calls this after each change, and every two minutes. It has no effect on claims.
+    """
+    fields = asdict(request) | {"takes_tasks": int(request.takes_tasks)}
+    queues = {tasks.accessible_queue(tx, caller, name).queue for name in fields.pop("queues")}
+    runtime.reach("announce_agent.read")
+
+    tx.save_any("forget_agents", [SimpleNamespace(before=tx.now - AGENT_KEPT_SECONDS * SECOND_US)])
+    for queue in sorted(queues):
+        tx.write("announce_agent", **fields, queue=queue, now=tx.now)
+    runtime.reach("announce_agent.written")
+    return Announced(AGENT_KEEP_ALIVE_SECONDS)
+
+
+def joined_agents(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> JoinedAgents:
+    """List the agents that have joined the caller's queues in the last week, sorted by name.
+
+    An agent that has not reported for five minutes has the state `gone`. The running workers are listed too.
+    """
+    queues = tasks.all_covered(tx, caller)
+    rows: list[AgentReport] = tx.all(
+        "joined_agents",
+        since=tx.now - AGENT_KEPT_SECONDS * SECOND_US,
+        queues=queues,
+        limit=AGENT_ROWS_MAX,
+    )
+    by_agent = group_by(rows, lambda row: (row.name, row.machine))
+    agents = [_agent_view(by_agent[key], tx.now) for key in sorted(by_agent)]
+    return JoinedAgents(agents, _running_workers(tx, queues) or UNSET)
+
+
+def _agent_view(rows: list[AgentReport], now_us: int) -> AgentView:
+    latest = rows[0]
+    is_silent = now_us - latest.seen_at >= AGENT_GONE_SECONDS * SECOND_US
+    return AgentView(
+        name=latest.name,
+        queues=sorted(row.queue for row in rows if row.seen_at == latest.seen_at),  # it has left the others
+        program=latest.program,
+        state=GONE if is_silent else latest.state,
+        machine=latest.machine,
+        pid=latest.pid,
+        directory=latest.directory,
+        takes_tasks=bool(latest.takes_tasks),
+        problem=latest.problem,
+    )
+
+
+def _save_addresses(tx: Transaction, worker: str, queues: Iterable[str], addresses: Iterable[str]) -> None:
+    """Record the addresses of the announcement that this transaction writes."""
+    for queue, address in product(sorted(set(queues)), sorted(set(addresses))):
+        tx.write("set_meta", name=_ADDRESS_PREFIX + json_text([worker, queue, address]), value=tx.now)
+
+
+def _addresses_by_announcement(tx: Transaction, after: int) -> dict[Announcement, list[str]]:
+    """Return the sorted addresses of the announcements after a time."""
+    found: dict[Announcement, list[str]] = {}
+    for row in tx.all("worker_addresses", after=after):
+        worker, queue, address = msgspec.json.decode(row.name.removeprefix(_ADDRESS_PREFIX))
+        found.setdefault(Announcement(worker, queue, row.seen_at), []).append(address)
+    return found

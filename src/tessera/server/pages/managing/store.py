@@ -16,7 +16,7 @@ from tessera.core.models import Model
 from tessera.core.names import APP_DECLARATIONS, APP_SIGNATURES, REFLEXES, TOMBSTONES
 from tessera.core.operations.paging import page_of
 from tessera.data import browsing
-from tessera.monitoring.triage.list_details import word_pattern
+from tessera.monitoring.triage.task_details import word_pattern
 from tessera.server.http.responses import Response
 from tessera.server.pages.handlers import Handlers
 from tessera.server.pages.monitoring.attention import TITLES

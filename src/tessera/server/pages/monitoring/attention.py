@@ -24,7 +24,7 @@ from tessera.monitoring import attention
 from tessera.monitoring.agent_reasons import AgentReasons
 from tessera.monitoring.triage.agent_list import AgentList
 from tessera.monitoring.triage.causes import root_causes
-from tessera.monitoring.triage.earlier_tries import Handled, all_handled
+from tessera.monitoring.triage.filters import Handled, all_handled
 from tessera.queue.reading import dashboard_queries
 from tessera.server.http.responses import Response
 from tessera.server.pages.access import user_mail

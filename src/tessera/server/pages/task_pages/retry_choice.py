@@ -7,8 +7,7 @@ from http import HTTPStatus
 from typing import Any
 
 from tessera import models
-from tessera.monitoring.triage.bulk_requeue import previews
-from tessera.monitoring.triage.handled_failures import summarize_handled
+from tessera.monitoring.triage.bulk_requeue import previews, summarize_handled
 from tessera.server.http.responses import Response
 from tessera.server.pages.handlers import Handlers
 from tessera.server.pages.page_request import PageRequest

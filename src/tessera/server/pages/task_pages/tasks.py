@@ -22,9 +22,9 @@ from tessera.core.times.request_times import parse_time
 from tessera.core.times.time_parsing import seconds
 from tessera.core.times.timestamps import rfc3339
 from tessera.monitoring.triage.causes import GROUPS_MAX
-from tessera.monitoring.triage.list_details import Details, list_details, word_pattern
 from tessera.monitoring.triage.paging import extended, is_short
 from tessera.monitoring.triage.search import count_once, find_top_level
+from tessera.monitoring.triage.task_details import Details, list_details, word_pattern
 from tessera.monitoring.triage.ui_changes import Progress
 from tessera.server.http.responses import Response
 from tessera.server.pages.monitoring.attention import totals_by_state
