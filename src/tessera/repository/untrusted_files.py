@@ -41,6 +41,20 @@ def parent_of(root: Path, relative: str | PurePath, *, create: bool = False) -> 
         os.close(descriptor)
 
 
+def make_parents(root: Path, relative: str) -> bool:
+    """Create the parent directories of `root/relative`. Return False if one is a link or a file.
+
+    A branch can contain symbolic links to anywhere, so nothing may be written through one.
+    """
+    try:
+        with parent_of(root, relative, create=True):
+            return True
+    except OSError as error:
+        if error.errno not in (errno.ENOTDIR, errno.ELOOP):
+            raise
+    return False
+
+
 def open_file(root: Path, relative: str | PurePath) -> BufferedReader:
     """Open the regular file `root/relative` for reading. Raise `OSError` if there is no such file.
 

@@ -11,7 +11,6 @@ from contextlib import suppress
 from pathlib import Path
 
 from tessera.repository import untrusted_files
-from tessera.repository.processes.included_files import make_parents
 
 
 def environment(state: Path, names: Iterable[str]) -> dict[str, str]:
@@ -34,7 +33,7 @@ def link(state: Path, caches: Mapping[str, str], worktree: Path) -> list[str]:
     for name, relative in caches.items():
         cache = _path(state, name)
         cache.mkdir(parents=True, exist_ok=True)
-        if relative and make_parents(worktree, relative):
+        if relative and untrusted_files.make_parents(worktree, relative):
             with untrusted_files.parent_of(worktree, relative) as (directory, link):
                 with suppress(FileExistsError):
                     os.symlink(cache, link, dir_fd=directory)

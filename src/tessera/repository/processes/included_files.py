@@ -7,7 +7,6 @@ searched only if a pattern names that directory. For example, the pattern `.env`
 
 from __future__ import annotations
 
-import errno
 import os
 import re
 import shutil
@@ -93,7 +92,7 @@ def copy(checkout: Checkout, worktree: Worktree, settings: Workspace) -> None:
     # First, so that no crash and no change to `.gitignore` can lead to a commit with the user's secrets.
     worktree.ignore(list(dict.fromkeys(selected[name] for name in names)))
     for name in names:
-        if make_parents(worktree.path, name):
+        if untrusted_files.make_parents(worktree.path, name):
             with suppress(FileNotFoundError):  # the user deleted it meanwhile
                 _copy_file(checkout, worktree, name, settings.copy, private)
 
@@ -102,20 +101,6 @@ def outside_links(worktree: Worktree) -> list[str]:
     """Return the copied files that are links to somewhere outside the worktree."""
     targets = {name: Path(os.path.realpath(worktree.path / name)) for name in worktree.copied_files()}
     return sorted(name for name, target in targets.items() if not target.is_relative_to(worktree.path))
-
-
-def make_parents(worktree: Path, name: str) -> bool:
-    """Create the parent directories of `name` in a worktree. Return False if one is a link or a file.
-
-    A branch can contain symbolic links to anywhere, so nothing may be written through one.
-    """
-    try:
-        with untrusted_files.parent_of(worktree, name, create=True):
-            return True
-    except OSError as error:
-        if error.errno not in (errno.ENOTDIR, errno.ELOOP):
-            raise
-    return False
 
 
 def _private_paths(root: Path) -> tuple[str, ...]:

@@ -23,7 +23,6 @@ from tessera.repository.git.checkout import Checkout
 from tessera.repository.git.clone import content_of
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree
-from tessera.repository.processes.included_files import make_parents
 from tessera.repository.sandbox import variables
 
 _SHARED_SETTINGS: Final = ".claude/settings.json"
@@ -90,7 +89,9 @@ def copy(repository: Repository, worktree: Worktree, sandbox: config.Sandbox | N
             passed = variables.inherited(own, (*_CLAUDE_VARIABLES, *sandbox.env))
             settings["env"] = {name: value for name, value in own.items() if name in passed}
         copies[_LOCAL_SETTINGS] = _json(settings)
-    copies = {name: content for name, content in copies.items() if make_parents(worktree.path, name)}
+    copies = {
+        name: content for name, content in copies.items() if untrusted_files.make_parents(worktree.path, name)
+    }
     worktree.ignore(list(copies))
     for name, content in copies.items():
         mode = 0o700 if os.access(checkout.root / name, os.X_OK) else 0o600

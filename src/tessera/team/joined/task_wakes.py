@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.library import Tessera
+from tessera.models import ClaimableTask
 from tessera.monitoring.triage import agent_list
-from tessera.queue.models import ClaimableTask
 from tessera.team.joined.leases.declines import NOTE_PREFIX
 from tessera.team.joined.sessions.conversation import Host
 from tessera.team.joined.task_choice import Situation, TaskChoice

@@ -31,16 +31,6 @@ class Search(Model, frozen=True):
     first: After = 0
 
 
-TOOL: Final = own_tool(
-    "search",
-    Search,
-    lambda session, request: Result(run(session.store(), request)),
-    "Find solutions and failures in earlier results, notes, records and files. To read a hit, pass its ref "
-    "and first.",
-    query="a question or error",
-)
-
-
 def run(store: Tessera, request: Search) -> str:
     """Carry out a call of the tool, and return its result. This blocks."""
     if request.ref:
@@ -68,3 +58,13 @@ def _read(store: Tessera, ref: str, first: int) -> str:
     part = hit_texts.read(store, ref, first)
     rest = [f"[For the rest, call search with ref {ref} and first {part.next}.]"] if part.next else []
     return "\n".join([_UNTRUSTED, part.text, *rest])
+
+
+TOOL: Final = own_tool(
+    "search",
+    Search,
+    lambda session, request: Result(run(session.store(), request)),
+    "Find solutions and failures in earlier results, notes, records and files. To read a hit, pass its ref "
+    "and first.",
+    query="a question or error",
+)
