@@ -125,5 +125,5 @@ def test_its_details_are_empty(start: Start, fail: Fail, tmp_path: Path) -> None
 def test_an_unreadable_parent_is_an_unknown_client(fail: Fail) -> None:
     fail(os.getppid())
 
-    assert own_agent.find("tessera", "instance") is None
+    assert own_agent.find_agent("tessera", "instance") is None
     assert codex_hook.own_variables({"TMUX": "socket"}) == {"TMUX": "socket"}

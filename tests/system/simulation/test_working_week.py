@@ -10,8 +10,8 @@ import pytest
 
 from tessera.cli.mcp.set_up_plans import CRASHES_MAX
 from tessera.core.task_addresses import recipient_of, sender_of
+from tessera.team.joined import joining
 from tessera.team.joined.leases import heartbeats
-from tessera.team.joined.sessions import joining
 from tessera.team.joined.task_wakes import JOINED_WAKES_MAX
 from tests.support import long_runs
 from tests.support.simulation.cluster import simulated

@@ -7,9 +7,8 @@ import pytest
 
 from tessera.monitoring import attention
 from tessera.monitoring.agent_reasons import AgentReasons
-from tessera.team.joined import known_agents
+from tessera.team.joined import joining, known_agents
 from tessera.team.joined.leases import heartbeats
-from tessera.team.joined.sessions import joining
 from tests.support.simulation.joined import STORE, Machine
 
 HOUR = 3_600

@@ -6,7 +6,7 @@ from itertools import count
 
 import pytest
 
-from tessera.team.joined.sessions import joining
+from tessera.team.joined import joining
 from tessera.wake.protocol import MCP_CLIENT_ID
 from tests.team.joined.joined_agents import enqueue, ignores, machine, store  # noqa: F401
 

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 
 from tessera.core.runtime import real_runtime
 from tessera.messages import Mail
-from tessera.team.joined.sessions import joining
+from tessera.team.joined import joining
+from tessera.team.joined.joined_session import Team
 from tessera.team.joined.sessions.conversation import Host
-from tessera.team.joined.sessions.joined_session import Team
 from tessera.team.joined.sessions.programs.claude import Claude
 from tessera.team.waking.recipients import recipients
 from tessera.wake import protocol
@@ -245,9 +245,7 @@ def test_an_interrupt_overtakes_a_wake_and_can_be_withdrawn(join):
 
 def test_an_older_wake_service_takes_no_interrupt(join, daemon, monkeypatch):
     server = join("a", status="busy")
-    monkeypatch.setattr(
-        "tessera.team.joined.sessions.joined_session.INTERRUPT", f"{protocol.INTERRUPT}_unknown"
-    )
+    monkeypatch.setattr("tessera.team.joined.joined_session.INTERRUPT", f"{protocol.INTERRUPT}_unknown")
 
     assert not server.own.interrupt("key", "Stop.")
     assert daemon.client.call("history")["messages"] == []

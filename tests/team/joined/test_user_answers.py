@@ -16,7 +16,7 @@ from tessera.changes.reviews.verdicts import review_in
 from tessera.core.system.user_name import user_name
 from tessera.mcp.answer_authors import attributed
 from tessera.mcp.declarations import Caller, FormReply
-from tessera.team.joined.sessions import joined_session
+from tessera.team.joined import joined_session
 from tessera.team.joined.tools.question_forms import QuestionForm
 from tessera.team.setup import ask_rules
 from tests.support.reviews import COMMIT, park_for_review

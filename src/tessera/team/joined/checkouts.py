@@ -20,7 +20,7 @@ from tessera.core.locations.repository_store import repository_of
 from tessera.core.task_addresses import origin_of, sender_of
 from tessera.library import Tessera
 from tessera.models import TaskView
-from tessera.team.joined.leases import lease_tokens
+from tessera.team.joined.leases import lease_files
 from tessera.team.joined.roster import Roster
 
 LABEL: Final = "checkout"
@@ -65,9 +65,7 @@ class Checkouts:
         """Record that the agent has sent or claimed a task."""
         others = [each for each in self._noted(task_id, role) if each.directory != self._root]
         with suppress(OSError):
-            lease_tokens.write(
-                self._file(task_id, role), [*others, Checkout(name, self._machine, self._root)]
-            )
+            lease_files.write(self._file(task_id, role), [*others, Checkout(name, self._machine, self._root)])
 
     def for_claim(self, store: Tessera, task: TaskView, earlier: list[str]) -> str:
         """Describe where a task's sender, its earlier attempts and the `earlier` tasks were, if elsewhere."""

@@ -17,11 +17,11 @@ from tessera.core.runtime import Runtime
 from tessera.mcp.declarations import Caller, Result
 from tessera.mcp.short_tools import error_result
 from tessera.mcp.tool_catalog import Execute
+from tessera.team.joined import joining
+from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.joined.launch import Launch
 from tessera.team.joined.leases.agent_session import AgentSession
-from tessera.team.joined.leases.lease_tokens import LeaseTokens
-from tessera.team.joined.sessions import joining
-from tessera.team.joined.sessions.joined_session import JoinedSession
+from tessera.team.joined.leases.lease_files import LeaseTokens
 from tessera.team.joined.sessions.own_sessions import OwnSessions
 from tessera.team.joined.teammate import Teammate
 from tessera.team.joined.tools import decisions, tool_sets

@@ -20,19 +20,18 @@ from tessera.mcp.declarations import Caller, Declaration, Result
 from tessera.mcp.short_tools import error_result
 from tessera.mcp.tool_catalog import Execute
 from tessera.mcp.tool_server import Form
-from tessera.team.joined import notices
+from tessera.team.joined import joining, notices
 from tessera.team.joined.claims.neighbours import Neighbours
-from tessera.team.joined.claims.store_tools import StoreTools
+from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.joined.leases.agent_session import AgentSession
 from tessera.team.joined.leases.heartbeats import Heartbeats
+from tessera.team.joined.leases.lease_files import LeaseTokens
 from tessera.team.joined.leases.lease_records import LeaseRecords
-from tessera.team.joined.leases.lease_tokens import LeaseTokens
 from tessera.team.joined.leases.own_leases import OwnLeases
-from tessera.team.joined.sessions import joining
-from tessera.team.joined.sessions.joined_session import JoinedSession
 from tessera.team.joined.tools import decisions, delegation_tools, identity, tool_sets, user_answers
 from tessera.team.joined.tools.next_task import NEXT_TASK, NextTask, NextTasks
 from tessera.team.joined.tools.settings_tool import ProposeSettings
+from tessera.team.joined.tools.store_tools import StoreTools
 from tessera.team.lead.reporter import Held
 from tessera.team.lead.sender import Sender
 
@@ -53,7 +52,7 @@ class Teammate:
     ) -> None:
         self._session = session
         self._form = form
-        named = partial(identity.execute, execute, session)
+        named = partial(identity.execute_as, execute, session)
         self._agent = AgentSession(named, session, LeaseTokens(directory), runtime, form)
         self._store_tools = StoreTools(form, partial(decisions.execute, self._agent, session), session)
         self._next_tasks = NextTasks(session, self._agent, self._store_tools.call, runtime)

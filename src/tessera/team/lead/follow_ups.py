@@ -16,7 +16,7 @@ from tessera.changes.names import Cause
 from tessera.changes.rounds import UNFINISHED, Round
 from tessera.core.errors import Forbidden, IdempotencyConflict, InvalidRequest, InvalidState
 from tessera.core.runtime import Runtime
-from tessera.team.joined.sessions.joined_session import JoinedSession
+from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.joined.tools.delegation_tools import Tell
 from tessera.team.lead import places, started_tasks
 from tessera.team.lead.blocking_delegation import title_of

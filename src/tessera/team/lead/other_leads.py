@@ -17,7 +17,7 @@ from tessera.core.operations.paging import all_items
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import DEPTH, ORIGIN, recipient_of, sender_of, team_of
 from tessera.models import SentTask, TaskView
-from tessera.team.joined.sessions.joined_session import JoinedSession
+from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.lead.reports import Reports
 from tessera.team.lead.started_tasks import is_started
 

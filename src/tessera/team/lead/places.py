@@ -10,7 +10,7 @@ from tessera.changes.calls import Change, call_in
 from tessera.changes.rounds import Round
 from tessera.changes.sent_rounds import chain_of
 from tessera.core.errors import InvalidRequest, NotFound
-from tessera.team.joined.sessions.joined_session import JoinedSession
+from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.joined.tools.delegation_tools import Delegate
 from tessera.team.lead.branches import Branches
 from tessera.team.started.records import Place

@@ -9,8 +9,8 @@ from tessera.core.errors import NotFound
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
 from tessera.models import Lease, SentTask, TaskView
+from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.joined.notices import BETWEEN_TURNS, Notice
-from tessera.team.joined.sessions.joined_session import JoinedSession
 from tessera.team.joined.tools.delegation_tools import Status
 from tessera.team.lead import attention
 from tessera.team.lead.attempts import Contests

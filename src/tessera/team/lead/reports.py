@@ -24,7 +24,7 @@ from tessera.core.task_addresses import recipient_of
 from tessera.core.text.safe_text import shortened
 from tessera.models import Handover, SentTask, TaskView
 from tessera.monitoring.attention import age
-from tessera.team.joined.sessions.joined_session import JoinedSession
+from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.lead import attempts, change_reports, pull_requests
 from tessera.team.lead.blocking_delegation import ANSWER_CHARS_MAX, TEXT_CHARS_MAX, Delegation, ask_user
 from tessera.team.lead.branches import Branches

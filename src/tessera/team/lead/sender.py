@@ -22,7 +22,7 @@ from tessera.mcp.declarations import Declaration
 from tessera.models import TaskView
 from tessera.queue.state import removed_tasks
 from tessera.team.joined.claims.neighbours import Neighbours
-from tessera.team.joined.sessions.joined_session import JoinedSession
+from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.joined.tools.delegation_tools import Cancel, Delegate, Request, Tell
 from tessera.team.lead import (
     attempts,

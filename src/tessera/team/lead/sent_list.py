@@ -21,8 +21,8 @@ from tessera.core.errors import Forbidden, NotFound
 from tessera.core.operations.paging import all_items
 from tessera.core.task_addresses import ORIGIN, origin_of
 from tessera.models import SentTask
-from tessera.team.joined.leases import lease_tokens
-from tessera.team.joined.sessions.joined_session import JoinedSession
+from tessera.team.joined.joined_session import JoinedSession
+from tessera.team.joined.leases import lease_files
 from tessera.team.lead.started_tasks import is_started
 
 TASKS_CACHED_MAX: Final = 20_000
@@ -144,7 +144,7 @@ class SentList:
     def _save(self, conversation: str, task_ids: list[str]) -> None:
         self._awaited = task_ids
         with suppress(OSError):
-            lease_tokens.write(self._file(conversation), task_ids)
+            lease_files.write(self._file(conversation), task_ids)
 
     def _file(self, conversation: str) -> Path:
         return self._directory / f"{origin_of(conversation)}.sent"

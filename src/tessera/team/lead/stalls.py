@@ -17,7 +17,7 @@ from tessera.core.task_addresses import barred_agent, recipient_of
 from tessera.core.text_tasks import DEFAULT_KIND
 from tessera.models import SentTask
 from tessera.monitoring.attention import Finding, pause_finding, paused_queue, timed_pauses
-from tessera.team.joined.sessions.joined_session import JoinedSession
+from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.lead import attention
 from tessera.team.lead.reports import Reports
 from tessera.team.lead.started_tasks import is_started

@@ -17,7 +17,7 @@ from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import is_reserved, recipient_of
 from tessera.models import SentTask, TaskView
-from tessera.team.joined.sessions.joined_session import JoinedSession
+from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.joined.tools.delegation_tools import Delegate
 from tessera.team.lead import places
 from tessera.team.lead.branches import Branches

@@ -15,7 +15,7 @@ LOOKUP_SECONDS_MAX: Final = 8
 
 
 @asynccontextmanager
-async def optional() -> AsyncIterator[None]:
+async def optional_lookup() -> AsyncIterator[None]:
     """Abandon the block if it fails or takes too long."""
     try:
         async with asyncio.timeout(LOOKUP_SECONDS_MAX):

@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Final
 
 from tessera.core.locations.repository_store import repository_of
+from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.joined.notices import IN_TURN, Notice
-from tessera.team.joined.sessions.joined_session import JoinedSession
 from tessera.wake.reporting.presence import Member
 
 _WARNING: Final = (

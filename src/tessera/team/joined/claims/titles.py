@@ -21,7 +21,7 @@ _OUTCOME: Final = re.compile(r'\{"task_id":"([^"]+)","kind":')
 async def titles_of(task_ids: Sequence[str], execute: Execute) -> dict[str, str]:
     """Return titles by task id, for as many of the tasks as can be read in time."""
     titles: dict[str, str] = {}
-    async with lookups.optional():
+    async with lookups.optional_lookup():
         for number, task_id in enumerate(task_ids, 1):
             if task_id in titles:
                 continue
@@ -33,7 +33,7 @@ async def titles_of(task_ids: Sequence[str], execute: Execute) -> dict[str, str]
     return titles
 
 
-async def in_chunk(chunk: str, execute: Execute) -> list[str]:
+async def titles_in_chunk(chunk: str, execute: Execute) -> list[str]:
     """Return lines with the titles of the children or dependencies that start in a chunk of their JSON."""
     task_ids = _OUTCOME.findall(chunk)
     titles = await titles_of(task_ids, execute)

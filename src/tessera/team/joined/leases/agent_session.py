@@ -13,14 +13,14 @@ from tessera.mcp.tool_catalog import Execute, Tool, WillBeWoken, internal
 from tessera.mcp.tool_server import Form
 from tessera.queue.models import Empty, Lease
 from tessera.team.joined import program_pauses
+from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.joined.leases import declines, losses
 from tessera.team.joined.leases.heartbeats import Heartbeats, is_passing
 from tessera.team.joined.leases.held_lease import HeldLease
-from tessera.team.joined.leases.lease_tokens import Chain, LeaseTokens
+from tessera.team.joined.leases.lease_files import Chain, LeaseTokens
 from tessera.team.joined.leases.news import News
 from tessera.team.joined.leases.own_questions import OwnQuestions
 from tessera.team.joined.sessions.holder import Holder
-from tessera.team.joined.sessions.joined_session import JoinedSession
 
 _PROGRESS: Final = ("progress", "fraction", "checkpoint")
 
@@ -74,7 +74,7 @@ class AgentSession:
             try:
                 return await self._under_lease(tool, arguments, task_id, token)
             except StaleLease as stale:
-                raise await losses.explained(self._execute, task_id, stale) from None
+                raise await losses._explained_loss(self._execute, task_id, stale) from None
         response = await self._execute(tool, arguments)
         match tool.row.name:
             case "claim":

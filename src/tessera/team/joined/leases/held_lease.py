@@ -12,7 +12,7 @@ from tessera.core.errors import StaleLease
 from tessera.mcp import late_calls
 from tessera.mcp.tool_catalog import Execute, Tool, internal
 from tessera.queue.models import Lease
-from tessera.team.joined.leases.lease_tokens import Chain, LeaseTokens
+from tessera.team.joined.leases.lease_files import Chain, LeaseTokens
 
 
 class HeldLease:

@@ -19,7 +19,7 @@ from tessera.queue.models import Question
 from tessera.team.joined.leases.held_lease import HeldLease
 from tessera.team.joined.sessions.holder import Holder
 
-_QUESTION: Final = (
+_INTERRUPTED_QUESTION: Final = (
     "{worker} was interrupted in its terminal, so this task waits for the user. To continue, prompt that "
     "agent, or answer this question. Otherwise cancel the task."
 )
@@ -66,7 +66,7 @@ class Interruptions:
         """Ask the user about a pending interruption. Return False if they have already been asked."""
         if self._asked_us > self._decided_us:
             return False
-        question = _QUESTION.format(worker=self._held.lease.worker)
+        question = _INTERRUPTED_QUESTION.format(worker=self._held.lease.worker)
         meaning = {"purpose": "session", "subject": {INTERRUPTED_AT: str(self._last_us)}}
         with suppress(InvalidRequest, InvalidState):  # the agent keeps its lease all the same
             await self._held.run(internal("ask"), {"question": question, **meaning})

@@ -9,7 +9,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from tessera.core.documents import lenient
-from tessera.team.joined.leases import lease_tokens
+from tessera.team.joined.leases import lease_files
 
 
 class Record(Struct, frozen=True):
@@ -41,7 +41,7 @@ class LeaseRecords:
     def save(self, record: Record) -> None:
         """Write a record."""
         with suppress(OSError):
-            lease_tokens.write(self._file(record), record)
+            lease_files.write(self._file(record), record)
 
     def remove(self, record: Record) -> None:
         """Delete a record."""

@@ -12,10 +12,10 @@ from tessera.mcp.tool_catalog import Execute, internal
 from tessera.queue.models import TaskView
 
 REASON_CHARS_MAX: Final = 500
-ADVICE: Final = "Stop working on it, and do not submit it."
+LOSS_ADVICE: Final = "Stop working on it, and do not submit it."
 
 
-async def task_of(execute: Execute, task_id: str) -> TaskView | None:
+async def readable_task(execute: Execute, task_id: str) -> TaskView | None:
     """Return a task, or None if it was removed or the API key cannot read it."""
     try:
         task: TaskView = await execute(internal("task"), {"task_id": task_id})
@@ -24,16 +24,16 @@ async def task_of(execute: Execute, task_id: str) -> TaskView | None:
     return task
 
 
-async def explained(execute: Execute, task_id: str, stale: StaleLease) -> StaleLease:
+async def _explained_loss(execute: Execute, task_id: str, stale: StaleLease) -> StaleLease:
     """Return the error for a call under a lost lease, with the reason if the task was cancelled."""
     with suppress(TesseraError):
-        task = await task_of(execute, task_id)
+        task = await readable_task(execute, task_id)
         if task is not None and task.state == "cancelled":
-            return StaleLease(describe(task), next=ADVICE)
+            return StaleLease(describe_loss(task), next=LOSS_ADVICE)
     return stale
 
 
-def describe(task: TaskView) -> str:
+def describe_loss(task: TaskView) -> str:
     """Return a sentence about a task that the agent has lost."""
     if task.state == "cancelled":
         reason = shortened(redact(task.cancel_reason or ""), REASON_CHARS_MAX)

@@ -101,14 +101,16 @@ class OwnLeases:
 
     async def _check_loss(self, task_id: str, kept: Heartbeats | None) -> bool:
         """Return True if the agent has lost a task. `kept` is None if the lease could not be adopted."""
-        task = await losses.task_of(self._session.execute, task_id)
+        task = await losses.readable_task(self._session.execute, task_id)
         if task is None:
             return False
         if task.state == "cancelled":
             self.cancelled.add(task_id)
         elif kept is not None and task.worker in (None, kept.held.lease.worker):
             return False
-        self.lost[task_id] = Notice(f"lost {task_id}", f"{losses.describe(task)} {losses.ADVICE}", _AT_WORK)
+        self.lost[task_id] = Notice(
+            f"lost {task_id}", f"{losses.describe_loss(task)} {losses.LOSS_ADVICE}", _AT_WORK
+        )
         return True
 
 

@@ -37,18 +37,18 @@ def switch_tasks(client: Client, name: str, *, is_on: bool) -> dict[str, Any]:
 def _set_mail_only(name: str, endpoint: dict[str, Any] | None, *, is_mail_only: bool) -> bool:
     """Change the setting of the joined session with this name or endpoint. Return False if there is none."""
     presence = Presence(paths.state_directory())
-    if _member(presence, name, endpoint) is None:  # locking would create the directory
+    if _find_member(presence, name, endpoint) is None:  # locking would create the directory
         return False
     with presence.lock():
-        if member := _member(presence, name, endpoint):
+        if member := _find_member(presence, name, endpoint):
             activity = "detached" if is_mail_only else "unknown"
             changed = replace(member, is_mail_only=is_mail_only, activity=activity)
             presence.save(changed)
-            identities.remember(presence, changed)
+            identities.remember_identity(presence, changed)
     return True
 
 
-def _member(presence: Presence, name: str, endpoint: dict[str, Any] | None) -> Member | None:
+def _find_member(presence: Presence, name: str, endpoint: dict[str, Any] | None) -> Member | None:
     members = presence.running(Member)
     found = [each for each in members if each.name == name]
     if endpoint is not None and endpoint["kind"] == states.FOUND_KIND:

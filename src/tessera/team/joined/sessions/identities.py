@@ -23,27 +23,27 @@ class Identity(msgspec.Struct, frozen=True):
     is_mail_only: bool
 
 
-def of(member: Member) -> Identity:
+def _identity_of(member: Member) -> Identity:
     """Return a member's identity."""
     return Identity(member.name, member.stake, member.is_mail_only)
 
 
-def recall(presence: Presence, conversation: str | None) -> Identity | None:
+def recall_identity(presence: Presence, conversation: str | None) -> Identity | None:
     """Return the identity that a conversation had last, or None."""
-    return lenient.read(_path(presence, conversation), Identity) if conversation else None
+    return lenient.read(_identity_path(presence, conversation), Identity) if conversation else None
 
 
-def remember(presence: Presence, member: Member) -> None:
+def remember_identity(presence: Presence, member: Member) -> None:
     """Record a member's identity under its conversation, if that is known."""
     if not member.conversation:
         return
-    path = _path(presence, member.conversation)
+    path = _identity_path(presence, member.conversation)
     path.parent.mkdir(exist_ok=True)
-    write_atomically(path, msgspec.json.encode(of(member)), sync=False)
+    write_atomically(path, msgspec.json.encode(_identity_of(member)), sync=False)
     by_age = sorted(path.parent.iterdir(), key=lambda each: each.stat().st_mtime_ns)
     for oldest in by_age[:-IDENTITIES_MAX]:
         oldest.unlink()
 
 
-def _path(presence: Presence, conversation: str) -> Path:
+def _identity_path(presence: Presence, conversation: str) -> Path:
     return presence.directory / "conversations" / hashlib.sha256(conversation.encode()).hexdigest()[:32]

@@ -11,7 +11,8 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from tessera.team.joined.sessions import identities, names
+from tessera.team.joined import membership
+from tessera.team.joined.sessions import identities
 from tessera.wake.reporting.presence import Member, Presence
 
 
@@ -36,7 +37,7 @@ class Membership:
             # The stored setting is newer, unless the entry has been overwritten.
             is_mail_only = self.member.is_mail_only and not self.has_name
             changed = replace(self.member, is_mail_only=is_mail_only, **changes)
-            self.member = names.take(self._presence, changed, self._stem, earlier, avoided)
+            self.member = membership.assign_name(self._presence, changed, self._stem, earlier, avoided)
             self.has_name = True
 
     def report(self, **changes: object) -> None:
@@ -49,13 +50,13 @@ class Membership:
                 return
             with presence.lock():
                 stored = presence.member(before.name)
-                is_own = stored is None or names.is_same_session(stored, before)
+                is_own = stored is None or membership.is_same_session(stored, before)
                 if stored is not None:
                     self._read(stored, is_own=is_own)
                 if is_own:
                     presence.save(self.member)
                 if is_own and self.member.stake != before.stake:
-                    identities.remember(presence, self.member)
+                    identities.remember_identity(presence, self.member)
 
     def _read(self, stored: Member, *, is_own: bool) -> None:
         # A session with two Tessera servers has one entry, which the later server writes.

@@ -20,7 +20,7 @@ from tessera.wake.system.program_names import program_name
 _LAUNCHERS: Final = frozenset({"sh", "bash", "dash", "zsh", "uv", "uvx"})
 
 
-def find(server: str, instance: str, *, joins: bool = False) -> Agent | None:
+def find_agent(server: str, instance: str, *, joins: bool = False) -> Agent | None:
     """Return the known agent program that started this process, or None.
 
     Args:

@@ -15,12 +15,13 @@ from tessera.core.runtime import Runtime
 from tessera.core.system.host_name import host_name
 from tessera.library import Tessera
 from tessera.messages import Mail
+from tessera.team.joined import membership
+from tessera.team.joined.joined_session import Team
+from tessera.team.joined.joining import Joining
 from tessera.team.joined.launch import Launch
-from tessera.team.joined.sessions import names, own_agent
+from tessera.team.joined.sessions import own_agent
 from tessera.team.joined.sessions.conversation import Conversation, Host
 from tessera.team.joined.sessions.holder import Holder
-from tessera.team.joined.sessions.joined_session import Team
-from tessera.team.joined.sessions.joining import Joining
 from tessera.team.joined.sessions.programs.agent import Agent
 from tessera.wake import paths
 from tessera.wake.client import Client
@@ -66,7 +67,9 @@ class OwnSessions:
         with self._finding:
             if self._host is not None:
                 return self._host
-            agent = own_agent.find(self._launch.name, self._launch.instance, joins=bool(self._launch.queues))
+            agent = own_agent.find_agent(
+                self._launch.name, self._launch.instance, joins=bool(self._launch.queues)
+            )
             if agent is None and not or_unknown:
                 return None
             host = self._host_of(agent or Agent())
@@ -101,7 +104,9 @@ class OwnSessions:
             source=url if "://" in url else os.path.realpath(url),
             open_store=open_store,
             mail=Mail(default_catalog(agent.environ), runtime=self._runtime),
-            stem=names.stem(host_name(agent.environ), registry.name_of(here) or here.name, agent.program),
+            stem=membership.name_stem(
+                host_name(agent.environ), registry.name_of(here) or here.name, agent.program
+            ),
             directory=str(here),
             start_wakes=ServiceStarter(agent.environ, self._runtime),
             store_log=f"{path_of(url)}-wal" if is_file(url) else "",

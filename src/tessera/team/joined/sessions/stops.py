@@ -13,7 +13,7 @@ from tessera.wake.reporting.presence import Problem
 from tessera.wake.sessions.claude import HOLDS_WAKE
 
 
-def limit(turn: Turn, now_us: int) -> Problem | None:
+def usage_limit_problem(turn: Turn, now_us: int) -> Problem | None:
     """Describe the usage limit that has ended an agent's last turn, unless it has reset."""
     if turn.resets_us > now_us:
         until = moment(rfc3339(turn.resets_us))
@@ -23,7 +23,9 @@ def limit(turn: Turn, now_us: int) -> Problem | None:
     return None
 
 
-def unresponsive(activity: str, troubles: list[str], holds_wake: Callable[[], bool]) -> Problem | None:
+def unresponsive_problem(
+    activity: str, troubles: list[str], holds_wake: Callable[[], bool]
+) -> Problem | None:
     """Describe an agent that waits at a dialog, or that has the `troubles` of being woken in vain."""
     if not (troubles or activity == "blocked"):
         return None

@@ -19,8 +19,8 @@ from tessera.core.task_addresses import sender_of
 from tessera.library import Tessera
 from tessera.mcp.tool_catalog import Tool, internal
 from tessera.models import Question
+from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.joined.leases.agent_session import AgentSession
-from tessera.team.joined.sessions.joined_session import JoinedSession
 
 
 async def execute(agent: AgentSession, session: JoinedSession, tool: Tool, arguments: dict[str, Any]) -> Any:

@@ -34,11 +34,11 @@ class Part(NamedTuple):
 
 
 def ref_of(hit: SearchHit) -> str:
-    """Return the name by which `read` finds a hit."""
+    """Return the name by which `read_hit` finds a hit."""
     return hit.ref if hit.kind in _RECORD_KINDS else f"{hit.kind}:{hit.ref}"
 
 
-def read(store: Tessera, ref: str, first: int) -> Part:
+def read_hit(store: Tessera, ref: str, first: int) -> Part:
     """Read one slice of a hit, from the byte offset `first`."""
     kind, _, name = ref.partition(":")
     match kind:
@@ -49,18 +49,18 @@ def read(store: Tessera, ref: str, first: int) -> Part:
         case "feed_item":
             return _slice(_feed_item(store, name), first)
         case "file":
-            return _noun(store, name, first, "bucket")
+            return _record_or_file(store, name, first, "bucket")
     if "/" not in kind:
         raise InvalidRequest("ref: copy the ref of a hit, such as result:TASK_ID or STORE/KEY")
     if ref.startswith(f"{TOMBSTONES}/"):
         return _slice(_dead_end(store, ref.partition("/")[2]), first)
     try:
-        return _noun(store, ref, first, "store")
+        return _record_or_file(store, ref, first, "store")
     except NotFound:
-        return _noun(store, ref, first, "bucket")
+        return _record_or_file(store, ref, first, "bucket")
 
 
-def _noun(store: Tessera, ref: str, first: int, home: str) -> Part:
+def _record_or_file(store: Tessera, ref: str, first: int, home: str) -> Part:
     """Read a slice with the text around it, so that a secret at either end is recognized."""
     before = _preceding(store, ref, first, home)
     rest = store.read_noun(ref, first, SLICE_BYTES_DEFAULT + _CONTEXT_BYTES, home=home).text

@@ -8,7 +8,7 @@ from typing import Any, Final
 from tessera.mcp.tool_catalog import Execute, Tool
 from tessera.queue.models import Empty
 from tessera.team.joined import program_pauses, task_wakes
-from tessera.team.joined.sessions.joined_session import JoinedSession
+from tessera.team.joined.joined_session import JoinedSession
 
 PAUSED_RETRY_SECONDS: Final = 60
 
@@ -27,7 +27,7 @@ def with_identity(tool: str, arguments: dict[str, Any], name: str, queues: list[
     return arguments
 
 
-async def execute(run: Execute, session: JoinedSession, tool: Tool, arguments: dict[str, Any]) -> Any:
+async def execute_as(run: Execute, session: JoinedSession, tool: Tool, arguments: dict[str, Any]) -> Any:
     """Run an operation with `run`, as the agent of `session`."""
     if tool.row.name != "claim":
         return await run(tool, arguments)

@@ -22,10 +22,10 @@ from tessera.core.system.asyncio_waits import cancel_all
 from tessera.mcp.declarations import Result
 from tessera.mcp.short_tools import own_tool
 from tessera.team.joined import task_wakes
+from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.joined.leases.agent_session import AgentSession
 from tessera.team.joined.leases.heartbeats import Heartbeats
 from tessera.team.joined.notices import BETWEEN_TURNS, Notice
-from tessera.team.joined.sessions.joined_session import JoinedSession
 
 NEXT_TASK: Final = "next_task"
 WATCH_SECONDS: Final = 0.1  # between two looks at the transcript's size

@@ -55,7 +55,7 @@ def _line(hit: SearchHit) -> str:
 
 
 def _read(store: Tessera, ref: str, first: int) -> str:
-    part = hit_texts.read(store, ref, first)
+    part = hit_texts.read_hit(store, ref, first)
     rest = [f"[For the rest, call search with ref {ref} and first {part.next}.]"] if part.next else []
     return "\n".join([_UNTRUSTED, part.text, *rest])
 

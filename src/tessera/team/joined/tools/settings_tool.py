@@ -12,7 +12,7 @@ from typing import Any, Final
 from tessera.core.models import Model
 from tessera.mcp.declarations import Caller, Result
 from tessera.mcp.short_tools import own_tool
-from tessera.team.joined.sessions.joined_session import JoinedSession
+from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.joined.sessions.terminal import Terminal
 from tessera.team.joined.tools.question_forms import LATER, MESSAGE_WIDTH_MIN
 from tessera.team.started.proposal import Proposal, Repair

@@ -23,7 +23,7 @@ from tessera.mcp.answer_authors import described
 from tessera.mcp.declarations import Caller, FormReply, Result
 from tessera.mcp.short_tools import error_result
 from tessera.models import Model, Question, decode
-from tessera.team.joined.sessions.joined_session import JoinedSession
+from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.joined.tools.question_forms import QuestionForm
 from tessera.team.setup import ask_rules
 

@@ -11,8 +11,8 @@ from typing import Final
 
 from tessera.core.limits import SECOND_US
 from tessera.core.loggers import get_logger
+from tessera.team.joined.joined_session import JoinedSession, Team
 from tessera.team.joined.sessions.conversation import Host
-from tessera.team.joined.sessions.joined_session import JoinedSession, Team
 from tessera.team.joined.sessions.programs.agent import SINGLE_RUN
 from tessera.wake.sessions.session import Session
 

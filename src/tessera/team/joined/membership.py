@@ -22,12 +22,12 @@ NO_PROCESS: Final = Process(0, "")
 _PART_CHARS_MAX: Final = 40  # a segment of a mail address has at most 63
 
 
-def stem(host: str, repository: str, program: str) -> str:
+def name_stem(host: str, repository: str, program: str) -> str:
     """Return the part of a name before its number."""
-    return f"{_part(host.partition('.')[0], 'host')}.{_part(repository, 'repo')}-{program}-"
+    return f"{_name_part(host.partition('.')[0], 'host')}.{_name_part(repository, 'repo')}-{program}-"
 
 
-def take(
+def assign_name(
     presence: Presence, member: Member, stem: str, earlier: Sequence[str] = (), avoided: Collection[str] = ()
 ) -> Member:
     """Name a member and save it. Any other name that it or its terminal had becomes free.
@@ -62,7 +62,7 @@ def take(
             if each.name != named.name:
                 presence.save(replace(each, terminal=None, process=NO_PROCESS))
         presence.save(named)
-        identities.remember(presence, named)
+        identities.remember_identity(presence, named)
         return named
 
 
@@ -74,13 +74,13 @@ def is_same_session(one: Member, other: Member) -> bool:
 def _resumed(presence: Presence, conversations: Sequence[str | None]) -> list[identities.Identity]:
     """Return the identity of the first of these conversations that has one, as a list."""
     for conversation in conversations:
-        if identity := identities.recall(presence, conversation):
+        if identity := identities.recall_identity(presence, conversation):
             return [_established(identity)]
     return []
 
 
 def _carried_over(before: Member, member: Member) -> identities.Identity:
-    identity = identities.of(before)
+    identity = identities._identity_of(before)
     return identity if before.conversation in ("", member.conversation) else _established(identity)
 
 
@@ -97,7 +97,7 @@ def _is_continued(presence: Presence, before: Member, member: Member, earlier: S
     if is_same_session(before, member):
         return True
     if before.conversation in earlier:  # after the move, the old id may have been resumed separately
-        return identities.recall(presence, member.conversation) is None
+        return identities.recall_identity(presence, member.conversation) is None
     is_same_conversation = bool(member.conversation) and before.conversation == member.conversation
     if member.terminal is not None and before.terminal == member.terminal:
         # Codex may start another MCP server when a terminal's conversation is cleared.
@@ -119,5 +119,5 @@ def _has_stem(name: str, stem: str) -> bool:
     return name.startswith(stem) and name.removeprefix(stem).isdigit()
 
 
-def _part(text: str, default: str) -> str:
+def _name_part(text: str, default: str) -> str:
     return re.sub(r"[^a-z0-9]+", "-", text.lower())[:_PART_CHARS_MAX].strip("-") or default

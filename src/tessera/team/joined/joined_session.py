@@ -16,10 +16,11 @@ from tessera.core.errors import TesseraError
 from tessera.core.system import machine_id
 from tessera.library import Tessera
 from tessera.messages import Mail
+from tessera.team.joined import membership
 from tessera.team.joined.checkouts import Checkouts
 from tessera.team.joined.mailbox import Mailbox
 from tessera.team.joined.roster import Roster
-from tessera.team.joined.sessions import names, stops
+from tessera.team.joined.sessions import stops
 from tessera.team.joined.sessions.conversation import Conversation, Host
 from tessera.team.joined.sessions.holder import Turn
 from tessera.team.joined.sessions.membership import Membership
@@ -112,7 +113,7 @@ class JoinedSession(Conversation):
     @property
     def is_present(self) -> bool:
         """False while the conversation is closed, or has moved to another process."""
-        return self.member.process != names.NO_PROCESS
+        return self.member.process != membership.NO_PROCESS
 
     @property
     def has_name(self) -> bool:
@@ -224,7 +225,7 @@ class JoinedSession(Conversation):
     def leave(self) -> None:
         """Stop listing the session. Its terminal, if it has one, keeps the name."""
         if self.is_present:
-            self._membership.report(process=names.NO_PROCESS)
+            self._membership.report(process=membership.NO_PROCESS)
 
     def step(self) -> None:
         """Wake the session if it is idle and has claimable tasks, and report its state."""
@@ -329,9 +330,9 @@ class JoinedSession(Conversation):
             return None
         troubles = self._task_wakes.troubles(self._endpoint["endpoint_id"])
         return (
-            stops.limit(turn, self._host.runtime.now_us())
+            stops.usage_limit_problem(turn, self._host.runtime.now_us())
             or self._task_wakes.obstacle()
-            or stops.unresponsive(activity, troubles, self._holds_wake)
+            or stops.unresponsive_problem(activity, troubles, self._holds_wake)
         )
 
     def _is_limited(self, turn: Turn) -> bool:

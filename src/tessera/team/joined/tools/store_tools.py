@@ -14,9 +14,9 @@ from tessera.mcp.tool_server import Form
 from tessera.models import Claimed, Lease
 from tessera.team.joined import checkouts, notices
 from tessera.team.joined.claims import lookups, titles
-from tessera.team.joined.claims.briefing import Briefing
-from tessera.team.joined.sessions.joined_session import JoinedSession
+from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.joined.tools import tool_sets
+from tessera.team.joined.tools.briefing import Briefing
 
 RESULT_BYTES_MAX: Final = 11_400  # Codex shows 12,000, and news may follow
 BRIEFING_BYTES_MAX: Final = 6_000
@@ -43,7 +43,9 @@ class StoreTools:
         if arguments["part"] == "notes":
             return notices.attach(name, result, self._to_read.get(arguments["task_id"], []))
         if arguments["part"] in ("children", "dependencies"):
-            return notices.attach(name, result, await titles.in_chunk(result.text or "", self._execute))
+            return notices.attach(
+                name, result, await titles.titles_in_chunk(result.text or "", self._execute)
+            )
         return result
 
     async def _claim(self, name: str, arguments: dict[str, Any]) -> Result:
@@ -69,7 +71,7 @@ class StoreTools:
 
     async def _briefing(self, claim: Lease | Claimed, shown: bytes) -> list[str]:
         briefing = Briefing(self._session.checkouts)
-        async with lookups.optional():
+        async with lookups.optional_lookup():
             omitted = msgspec.json.decode(shown).get("lease", {}).get("to_read", {})
             shows_notes = isinstance(claim, Lease) and "notes" not in omitted
             store = await asyncio.to_thread(self._session.store)
@@ -78,7 +80,7 @@ class StoreTools:
 
     async def _record_checkout(self, task_id: object, token: object) -> None:
         session = self._session
-        async with lookups.optional():
+        async with lookups.optional_lookup():
             if own := await asyncio.to_thread(session.checkouts.own, session.name):
                 append = internal("append_transcript")
                 request = {"task_id": task_id, "fencing_token": token, "first_number": 1, "entries": []}
