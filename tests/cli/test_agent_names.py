@@ -6,8 +6,7 @@ import tessera
 from tessera.core.errors import NotFound
 from tessera.core.locations.default_catalog import default_catalog
 from tessera.messages import Mail
-from tessera.team.joined.mailbox import Mailbox
-from tessera.team.joined.tools.peer_tools import ReadMail, SendMail
+from tessera.team.joined.mailbox import Mailbox, ReadMail, SendMail
 from tessera.wake.reporting.presence import Process
 from tests.cli.hints import suggested
 from tests.cli.team_commands import CODEX, LEAD, here  # noqa: F401

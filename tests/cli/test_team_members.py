@@ -17,8 +17,7 @@ from tessera.core.errors import NotFound
 from tessera.core.locations.default_catalog import default_catalog
 from tessera.messages import Mail
 from tessera.monitoring import team_report
-from tessera.team.joined.mailbox import Mailbox
-from tessera.team.joined.tools.peer_tools import ReadMail, SendMail
+from tessera.team.joined.mailbox import Mailbox, ReadMail, SendMail
 from tessera.wake.reporting.presence import Problem, Process
 from tessera.wake.system import processes
 from tests.cli.hints import suggested

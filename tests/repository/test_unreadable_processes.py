@@ -17,7 +17,7 @@ from tessera.repository.git import stale_locks
 from tessera.repository.processes import hidden_environments, strays
 from tessera.repository.sandbox import launcher
 from tessera.team.agents.turns.background import Background
-from tessera.team.joined.sessions import own_agent
+from tessera.team.joined import joining
 from tessera.wake.sessions import codex, codex_hook, running_programs
 from tessera.wake.system import process_table
 
@@ -125,5 +125,5 @@ def test_its_details_are_empty(start: Start, fail: Fail, tmp_path: Path) -> None
 def test_an_unreadable_parent_is_an_unknown_client(fail: Fail) -> None:
     fail(os.getppid())
 
-    assert own_agent.find_agent("tessera", "instance") is None
+    assert joining.find_agent("tessera", "instance") is None
     assert codex_hook.own_variables({"TMUX": "socket"}) == {"TMUX": "socket"}

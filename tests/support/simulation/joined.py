@@ -13,11 +13,11 @@ from itertools import count
 
 from tessera.core.limits import SECOND_US
 from tessera.messages import Mail
+from tessera.team.joined import joining
 from tessera.team.joined.joined_session import Team
 from tessera.team.joined.joining import Joining
 from tessera.team.joined.leases.agent_session import AgentSession
 from tessera.team.joined.leases.lease_files import LeaseTokens
-from tessera.team.joined.sessions import own_agent
 from tessera.team.joined.sessions.conversation import Conversation, Host
 from tessera.team.joined.teammate import Teammate
 from tessera.team.joined.tools import tool_sets
@@ -97,7 +97,7 @@ class Machine(WakeHost):
         super().wait_for_deliveries()
 
 
-class Program(Agent, own_agent.Agent):
+class Program(Agent, joining.Agent):
     """An agent program and its MCP server. Without `joins`, it has the tools of a plain `mcp install`.
 
     A turn that returns text has that as its final message. Other endings are written to `transcript`.

@@ -85,7 +85,7 @@ def believe_a_proxy(patch):
 
 def never_remind(patch):
     patch.setattr(
-        "tessera.team.waking.sent_wakes.Wake.allows_another",
+        "tessera.team.waking.ready_work.Wake.allows_another",
         lambda wake, tasks, _: not wake.undone(tasks) and wake.state != "pending",
     )
 

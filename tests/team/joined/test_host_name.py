@@ -7,8 +7,8 @@ import pytest
 from tessera.core.runtime import real_runtime
 from tessera.core.system import host_name
 from tessera.landing.lifecycle import other_clones
+from tessera.team.joined.joining import OwnSessions
 from tessera.team.joined.launch import Launch
-from tessera.team.joined.sessions.own_sessions import OwnSessions
 from tessera.team.joined.sessions.programs.agent import Agent
 
 

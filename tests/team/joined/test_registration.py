@@ -14,7 +14,7 @@ from tessera.team.joined import joining
 from tessera.team.joined.joined_session import Team
 from tessera.team.joined.sessions.conversation import Host
 from tessera.team.joined.sessions.programs.claude import Claude
-from tessera.team.waking.recipients import recipients
+from tessera.team.waking.rules import recipients
 from tessera.wake import protocol
 from tessera.wake.reporting.presence import Member, Presence, Process, store_id
 from tessera.wake.sessions import codex

@@ -12,7 +12,7 @@ from mcp.client.stdio import stdio_client
 
 import tessera
 from tessera.errors import InvalidRequest, NotFound
-from tessera.team.joined.tools import hit_texts, search_tool
+from tessera.team.joined.tools import search_tool
 from tests.search.scene import ANSWERS, fill, finish
 from tests.server.running import serving
 
@@ -84,8 +84,8 @@ def test_reading_hides_an_inputs_secret_and_one_that_a_slice_divides(tmp_path):
         note = store.note("login with hunter2hunter2 refused", task_id="t")
         store.put_object("nouns", "log", f"{'é' * 2_040} ghp_{'Zq7' * 12} end".encode())
 
-        assert hit_texts.read_hit(store, f"note:{note.note_id}", 0).text == "login with [redacted] refused"
-        start = hit_texts.read_hit(store, "file:nouns/log", 0)
-        rest = hit_texts.read_hit(store, "file:nouns/log", start.next)
+        assert search_tool.read_hit(store, f"note:{note.note_id}", 0).text == "login with [redacted] refused"
+        start = search_tool.read_hit(store, "file:nouns/log", 0)
+        rest = search_tool.read_hit(store, "file:nouns/log", start.next)
         assert "Zq7" not in start.text + rest.text
         assert (rest.text[-4:], rest.next) == (" end", None)

@@ -3,7 +3,7 @@
 import pytest
 
 from tessera.core import text_tasks
-from tessera.team.joined import task_choice
+from tessera.team.joined import task_wakes
 from tests.team.joined.joined_agents import (  # noqa: F401
     HOUR,
     coarse,
@@ -185,7 +185,7 @@ def test_workers_go_first_but_a_lead_gets_its_own_tasks(cluster, store, machine,
 
 @pytest.mark.parametrize(("status", "seconds"), [("gone", 5), ("blocked", 5), ("busy", 40)])
 def test_a_lead_gets_a_task_that_no_worker_takes(cluster, store, machine, monkeypatch, status, seconds):
-    monkeypatch.setattr(task_choice, "YIELD_SECONDS", 30)
+    monkeypatch.setattr(task_wakes, "YIELD_SECONDS", 30)
     lead_or_planner(cluster, machine, "lead")
     lead_or_planner(cluster, machine, "planner")
     worker = machine.start(ignores)

@@ -17,7 +17,7 @@ from tessera.core.system.user_name import user_name
 from tessera.mcp.answer_authors import attributed
 from tessera.mcp.declarations import Caller, FormReply
 from tessera.team.joined import joined_session
-from tessera.team.joined.tools.question_forms import QuestionForm
+from tessera.team.joined.tools.user_answers import QuestionForm
 from tessera.team.setup import ask_rules
 from tests.support.reviews import COMMIT, park_for_review
 from tests.team.joined.joined_agents import ignores, machine, store  # noqa: F401

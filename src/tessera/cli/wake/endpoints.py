@@ -228,13 +228,13 @@ def detach(
     Example:
       tessera wake detach e_0123456789abcdef
     """
-    from tessera.team.joined.sessions import detaching
+    from tessera.team.joined import membership
 
     endpoint_id = agent_names.endpoint(client, endpoint_id)
     if keep_mail or undo:
-        response = detaching.switch_tasks(client, endpoint_id, is_on=undo)
+        response = membership.switch_tasks(client, endpoint_id, is_on=undo)
     else:
-        response = detaching.detach(client, endpoint_id, reason)
+        response = membership.detach(client, endpoint_id, reason)
     emit(response, f"{response['state']}, {response['pending']} waiting")
 
 

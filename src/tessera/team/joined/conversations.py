@@ -19,10 +19,10 @@ from tessera.mcp.short_tools import error_result
 from tessera.mcp.tool_catalog import Execute
 from tessera.team.joined import joining
 from tessera.team.joined.joined_session import JoinedSession
+from tessera.team.joined.joining import OwnSessions
 from tessera.team.joined.launch import Launch
 from tessera.team.joined.leases.agent_session import AgentSession
 from tessera.team.joined.leases.lease_files import LeaseTokens
-from tessera.team.joined.sessions.own_sessions import OwnSessions
 from tessera.team.joined.teammate import Teammate
 from tessera.team.joined.tools import decisions, tool_sets
 from tessera.wake import paths

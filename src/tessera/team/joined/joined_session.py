@@ -1,5 +1,7 @@
 """A session that has joined queues. Its MCP server wakes it for tasks, and reports its state.
 
+The user's `status` and the agent's senders all show this one reason.
+
 Why: docs/decisions/messages.md#each-joined-session-has-its-own-bridge
 """
 
@@ -14,26 +16,26 @@ from typing import Final
 
 from tessera.core.errors import TesseraError
 from tessera.core.system import machine_id
+from tessera.core.times.timestamps import moment, rfc3339
 from tessera.library import Tessera
 from tessera.messages import Mail
 from tessera.team.joined import membership
 from tessera.team.joined.checkouts import Checkouts
 from tessera.team.joined.mailbox import Mailbox
+from tessera.team.joined.membership import Membership
 from tessera.team.joined.roster import Roster
-from tessera.team.joined.sessions import stops
 from tessera.team.joined.sessions.conversation import Conversation, Host
 from tessera.team.joined.sessions.holder import Turn
-from tessera.team.joined.sessions.membership import Membership
 from tessera.team.joined.sessions.terminal import Terminal, terminal_size
-from tessera.team.joined.task_choice import Situation
-from tessera.team.joined.task_wakes import TaskWakes
+from tessera.team.joined.task_wakes import Situation, TaskWakes
 from tessera.team.started.starter import Starter
-from tessera.team.waking.recipients import Endpoint
+from tessera.team.waking.rules import Endpoint
 from tessera.wake import delay_reasons
 from tessera.wake.errors import NoService, WakeError
 from tessera.wake.protocol import INTERRUPT, INTERRUPT_METADATA
 from tessera.wake.reporting.presence import Member, Problem, Process, Registration, Stake
 from tessera.wake.sessions import claude
+from tessera.wake.sessions.claude import HOLDS_WAKE
 from tessera.wake.sessions.session import Session
 
 _SHOWN: Final = {"background": "idle", "ended": "idle"}  # a turn can start
@@ -330,9 +332,9 @@ class JoinedSession(Conversation):
             return None
         troubles = self._task_wakes.troubles(self._endpoint["endpoint_id"])
         return (
-            stops.usage_limit_problem(turn, self._host.runtime.now_us())
+            usage_limit_problem(turn, self._host.runtime.now_us())
             or self._task_wakes.obstacle()
-            or stops.unresponsive_problem(activity, troubles, self._holds_wake)
+            or unresponsive_problem(activity, troubles, self._holds_wake)
         )
 
     def _is_limited(self, turn: Turn) -> bool:
@@ -344,3 +346,26 @@ class JoinedSession(Conversation):
 
 def _cannot_be_woken(reason: str) -> Problem:
     return Problem(f"cannot be woken: {reason}", "tessera wake doctor")
+
+
+def usage_limit_problem(turn: Turn, now_us: int) -> Problem | None:
+    """Describe the usage limit that has ended an agent's last turn, unless it has reset."""
+    if turn.resets_us > now_us:
+        until = moment(rfc3339(turn.resets_us))
+        return Problem(f"has reached its usage limit, until {until}. To continue sooner, prompt it")
+    if turn.stop == "limited" and not turn.resets_us:
+        return Problem("has reached a usage limit or a rate limit. To continue, prompt it")
+    return None
+
+
+def unresponsive_problem(
+    activity: str, troubles: list[str], holds_wake: Callable[[], bool]
+) -> Problem | None:
+    """Describe an agent that waits at a dialog, or that has the `troubles` of being woken in vain."""
+    if not (troubles or activity == "blocked"):
+        return None
+    if holds_wake():
+        return Problem(HOLDS_WAKE)
+    if activity == "blocked":
+        return Problem("is waiting for your answer to a dialog in its terminal")
+    return Problem(f"{troubles[0]}. Look for an error or a usage limit in its terminal, then prompt it")

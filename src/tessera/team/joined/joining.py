@@ -1,4 +1,4 @@
-"""Keep the sessions of one MCP server joined, for as long as it runs.
+"""Find the agent program that started this MCP server, and keep its sessions joined while the server runs.
 
 Why: docs/decisions/messages.md#an-idle-session-watches-files
 """
@@ -7,15 +7,42 @@ from __future__ import annotations
 
 import os
 import threading
+from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
-from tessera.core.limits import SECOND_US
-from tessera.core.loggers import get_logger
-from tessera.team.joined.joined_session import JoinedSession, Team
-from tessera.team.joined.sessions.conversation import Host
-from tessera.team.joined.sessions.programs.agent import SINGLE_RUN
-from tessera.wake.sessions.session import Session
+import psutil
 
+from tessera import opening
+from tessera.core.limits import SECOND_US
+from tessera.core.locations.default_catalog import default_catalog
+from tessera.core.locations.store_paths import is_file, path_of
+from tessera.core.locations.store_urls import is_service
+from tessera.core.loggers import get_logger
+from tessera.core.runtime import Runtime
+from tessera.core.system.host_name import host_name
+from tessera.core.system.process_errors import PROCESS_ERRORS
+from tessera.library import Tessera
+from tessera.messages import Mail
+from tessera.team.joined import membership
+from tessera.team.joined.joined_session import JoinedSession, Team
+from tessera.team.joined.launch import Launch
+from tessera.team.joined.sessions.conversation import Conversation, Host
+from tessera.team.joined.sessions.holder import Holder
+from tessera.team.joined.sessions.programs.agent import SINGLE_RUN, Agent
+from tessera.team.joined.sessions.programs.claude import Claude
+from tessera.team.joined.sessions.programs.codex import Codex
+from tessera.team.joined.sessions.programs.opencode import Opencode
+from tessera.wake import paths
+from tessera.wake.client import Client
+from tessera.wake.gita import gita_registry
+from tessera.wake.on_demand import ServiceStarter
+from tessera.wake.reporting import presence
+from tessera.wake.sessions import claude, running_programs
+from tessera.wake.sessions.session import Session
+from tessera.wake.system.program_names import program_name
+
+SEARCHES_MAX: Final = 15  # one per second; Claude Code may register itself after it has started its servers
 log = get_logger("tessera.wake")
 POLL_SECONDS: Final = 1.0
 QUIET_SECONDS: Final = 5  # between passes while nothing happens; a delayed task becomes due without a write
@@ -25,6 +52,93 @@ SEARCH_SECONDS: Final = 15  # between searches for sessions, which also keep the
 EAGER_PASSES: Final = 30  # in which an unattached server searches every time, as after its start
 SETTLING_PASSES: Final = 3  # in which it searches after a change, which a program makes in several steps
 UNLISTED_PASSES_MAX: Final = 10  # after which a server without any session lists itself, with the reason
+# Programs that may stand between an agent and its MCP server. Any other parent is itself the client.
+_LAUNCHERS: Final = frozenset({"sh", "bash", "dash", "zsh", "uv", "uvx"})
+
+
+class OwnSessions:
+    """The sessions of this MCP server's client. The methods may block."""
+
+    def __init__(self, launch: Launch, runtime: Runtime) -> None:
+        self._launch = launch
+        self._runtime = runtime
+        self._finding = threading.Lock()
+        self._host: Host | None = None
+        self._joining: Joining | None = None
+
+    def threads(self) -> list[str]:
+        """Return the threads that have joined, even if they have not called a tool yet."""
+        return [] if self._joining is None else self._joining.threads()
+
+    def keep_joined(self) -> None:
+        """Join the agent's sessions, and wake them until the process exits. Run this in a thread."""
+        for _ in range(SEARCHES_MAX):
+            if self._find_host(or_unknown=False) is not None:
+                break
+            self._runtime.sleep(1)
+        self._find_host(or_unknown=True)
+        assert self._joining is not None
+        self._joining.run()
+
+    def identify(self, thread: str) -> tuple[Host, Holder, str | None]:
+        """Return the surroundings, the conversation and the API key of a tool call."""
+        host = self._find_host(or_unknown=True)
+        assert host is not None
+        holder = Conversation(host, thread) if self._joining is None else self._joining.session(thread)
+        return host, holder, self._key(host.agent, thread)
+
+    def _find_host(self, *, or_unknown: bool) -> Host | None:
+        with self._finding:
+            if self._host is not None:
+                return self._host
+            agent = find_agent(self._launch.name, self._launch.instance, joins=bool(self._launch.queues))
+            if agent is None and not or_unknown:
+                return None
+            host = self._host_of(agent or Agent())
+            if self._launch.queues:
+                self._joining = Joining(host, self._team(host.agent))
+            self._host = host
+            return host
+
+    def _host_of(self, agent: Agent) -> Host:
+        environ = agent.environ
+        return Host(
+            agent=agent,
+            process=presence.this_process(),
+            store_id=presence.store_id(self._launch.url),
+            wakes=Client(environ.get("TESSERA_WAKE_SOCKET") or paths.socket_path(environ)),
+            presence=presence.Presence(paths.state_directory(environ)),
+            runtime=self._runtime,
+        )
+
+    def _team(self, agent: Agent) -> Team:
+        url = self._launch.url
+        here = Path.cwd()
+        registry = gita_registry.Registry(gita_registry.registry_path(agent.environ), self._runtime)
+
+        def open_store(thread: str) -> Tessera:
+            if not is_service(url):
+                opening.existing(url)
+            return opening.open(url, key=self._key(agent, thread))
+
+        return Team(
+            queues=self._launch.queues,
+            source=url if "://" in url else os.path.realpath(url),
+            open_store=open_store,
+            mail=Mail(default_catalog(agent.environ), runtime=self._runtime),
+            stem=membership.name_stem(
+                host_name(agent.environ), registry.name_of(here) or here.name, agent.program
+            ),
+            directory=str(here),
+            start_wakes=ServiceStarter(agent.environ, self._runtime),
+            store_log=f"{path_of(url)}-wal" if is_file(url) else "",
+        )
+
+    def _key(self, agent: Agent, thread: str) -> str | None:
+        """Return a conversation's API key: that of the key file, or else that of its own terminal."""
+        if self._launch.key or not is_service(self._launch.url):
+            return self._launch.key
+        return agent.terminal_variable(thread, "TESSERA_KEY") or None  # None uses this process's variable
 
 
 class Joining:
@@ -149,3 +263,27 @@ class Joining:
             placeholder.leave()  # it only stood for the threads that were not known yet
             del self._sessions[""]
         self._sessions[thread] = JoinedSession(self._host, self._team, thread, session)
+
+
+def find_agent(server: str, instance: str, *, joins: bool = False) -> Agent | None:
+    """Return the known agent program that started this process, or None.
+
+    Args:
+        server: This MCP server's name in the agent's configuration.
+        instance: The description that this MCP server gives of itself, which no other gives.
+        joins: The server joins a queue. Only then is opencode observed, which takes polling.
+    """
+    with suppress(*PROCESS_ERRORS):
+        parents = psutil.Process().parents()
+        clients = (each for each in parents if program_name(running_programs.name_of(each)) not in _LAUNCHERS)
+        parent = next(clients, None)
+        if parent is None:
+            return None
+        if running_programs.runs(parent, Codex.program):
+            return Codex(parent, server, instance)
+        if running_programs.runs(parent, Opencode.program) and joins:
+            return Opencode(parent)
+        has_record = claude.record(claude.home_of(os.environ), parent.pid) is not None
+        if has_record or running_programs.runs(parent, Claude.program):
+            return Claude(parent)
+    return None

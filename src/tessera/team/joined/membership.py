@@ -1,4 +1,6 @@
-"""Give each joined session one name: its worker name, wake endpoint and mail address.
+"""A joined session's entry in this machine's list of members: its name, its state, and whether it takes tasks.
+
+Others also write it: a resumed conversation may take back its name, and the user may turn off its tasks.
 
 A name such as `laptop.api-claude-1` is unique among the running sessions. A session gets the name that its
 conversation had, or else that of its terminal, or else one that is free, with its mail.
@@ -8,18 +10,80 @@ Why: docs/decisions/messages.md#a-name-follows-its-conversation
 
 from __future__ import annotations
 
+import hashlib
 import re
+import threading
 from collections.abc import Collection, Sequence
+from contextlib import suppress
 from itertools import chain, count
-from typing import Final
+from pathlib import Path
+from typing import Any, Final
 
+import msgspec
 from msgspec.structs import replace
 
-from tessera.team.joined.sessions import identities
+from tessera.core.documents import lenient
+from tessera.core.system.atomic_write import write_atomically
+from tessera.wake import addressing, paths, states
+from tessera.wake.client import Client
+from tessera.wake.errors import NotFound
+from tessera.wake.protocol import PROTOCOL
 from tessera.wake.reporting.presence import Member, Presence, Process, Stake
 
 NO_PROCESS: Final = Process(0, "")
 _PART_CHARS_MAX: Final = 40  # a segment of a mail address has at most 63
+IDENTITIES_MAX: Final = 2_000  # beyond this, those that have been unused for longest are forgotten
+
+
+class Membership:
+    """One session's entry. It is safe to use from several threads.
+
+    Attributes:
+        member: What the session last reported.
+        has_name: False until it takes a name, and after another session has taken that over.
+    """
+
+    def __init__(self, presence: Presence, unnamed: Member, stem: str) -> None:
+        self._presence = presence
+        self._stem = stem
+        self._lock = threading.Lock()
+        self.member = unnamed
+        self.has_name = False
+
+    def take_name(self, earlier: Sequence[str], avoided: Collection[str], **changes: object) -> None:
+        """Change fields of the entry, and name it as `names.take` does."""
+        with self._lock:
+            # The stored setting is newer, unless the entry has been overwritten.
+            is_mail_only = self.member.is_mail_only and not self.has_name
+            changed = replace(self.member, is_mail_only=is_mail_only, **changes)
+            self.member = assign_name(self._presence, changed, self._stem, earlier, avoided)
+            self.has_name = True
+
+    def report(self, **changes: object) -> None:
+        """Change fields of the entry, and read what others have changed."""
+        presence = self._presence
+        with self._lock, suppress(OSError):  # a full disk must not stop the wakes
+            before = self.member
+            self.member = replace(before, **changes)
+            if presence.member(before.name) == self.member:
+                return
+            with presence.lock():
+                stored = presence.member(before.name)
+                is_own = stored is None or is_same_session(stored, before)
+                if stored is not None:
+                    self._read(stored, is_own=is_own)
+                if is_own:
+                    presence.save(self.member)
+                if is_own and self.member.stake != before.stake:
+                    remember_identity(presence, self.member)
+
+    def _read(self, stored: Member, *, is_own: bool) -> None:
+        # A session with two Tessera servers has one entry, which the later server writes.
+        is_twin = (stored.terminal, stored.thread) == (self.member.terminal, self.member.thread)
+        is_shared = is_twin and stored.terminal is not None and self._presence.is_running(stored.process)
+        self.has_name = is_own or is_shared
+        if self.has_name:
+            self.member = replace(self.member, is_mail_only=stored.is_mail_only)
 
 
 def name_stem(host: str, repository: str, program: str) -> str:
@@ -46,11 +110,9 @@ def assign_name(
         resumed = _resumed(presence, [member.conversation, *earlier])
         cleared = [_carried_over(each, member) for each in own]
         nearby = [
-            identities.Identity(each.name, Stake.NONE, False)
-            for each in known
-            if each.directory == member.directory
+            Identity(each.name, Stake.NONE, False) for each in known if each.directory == member.directory
         ]
-        unused = (identities.Identity(f"{stem}{number}", Stake.NONE, False) for number in count(1))
+        unused = (Identity(f"{stem}{number}", Stake.NONE, False) for number in count(1))
         chosen = next(
             each
             for each in chain(resumed, cleared, nearby, unused)
@@ -62,7 +124,7 @@ def assign_name(
             if each.name != named.name:
                 presence.save(replace(each, terminal=None, process=NO_PROCESS))
         presence.save(named)
-        identities.remember_identity(presence, named)
+        remember_identity(presence, named)
         return named
 
 
@@ -71,24 +133,24 @@ def is_same_session(one: Member, other: Member) -> bool:
     return (one.process, one.thread) == (other.process, other.thread)
 
 
-def _resumed(presence: Presence, conversations: Sequence[str | None]) -> list[identities.Identity]:
+def _resumed(presence: Presence, conversations: Sequence[str | None]) -> list[Identity]:
     """Return the identity of the first of these conversations that has one, as a list."""
     for conversation in conversations:
-        if identity := identities.recall_identity(presence, conversation):
+        if identity := recall_identity(presence, conversation):
             return [_established(identity)]
     return []
 
 
-def _carried_over(before: Member, member: Member) -> identities.Identity:
-    identity = identities._identity_of(before)
+def _carried_over(before: Member, member: Member) -> Identity:
+    identity = _identity_of(before)
     return identity if before.conversation in ("", member.conversation) else _established(identity)
 
 
-def _established(identity: identities.Identity) -> identities.Identity:
+def _established(identity: Identity) -> Identity:
     return replace(identity, stake=max(identity.stake, Stake.KNOWN))
 
 
-def _wins(identity: identities.Identity, holder: Member | None) -> bool:
+def _wins(identity: Identity, holder: Member | None) -> bool:
     return holder is None or identity.stake > holder.stake
 
 
@@ -97,7 +159,7 @@ def _is_continued(presence: Presence, before: Member, member: Member, earlier: S
     if is_same_session(before, member):
         return True
     if before.conversation in earlier:  # after the move, the old id may have been resumed separately
-        return identities.recall_identity(presence, member.conversation) is None
+        return recall_identity(presence, member.conversation) is None
     is_same_conversation = bool(member.conversation) and before.conversation == member.conversation
     if member.terminal is not None and before.terminal == member.terminal:
         # Codex may start another MCP server when a terminal's conversation is cleared.
@@ -121,3 +183,79 @@ def _has_stem(name: str, stem: str) -> bool:
 
 def _name_part(text: str, default: str) -> str:
     return re.sub(r"[^a-z0-9]+", "-", text.lower())[:_PART_CHARS_MAX].strip("-") or default
+
+
+class Identity(msgspec.Struct, frozen=True):
+    """What follows a conversation from one process to the next."""
+
+    name: str
+    stake: Stake
+    is_mail_only: bool
+
+
+def _identity_of(member: Member) -> Identity:
+    """Return a member's identity."""
+    return Identity(member.name, member.stake, member.is_mail_only)
+
+
+def recall_identity(presence: Presence, conversation: str | None) -> Identity | None:
+    """Return the identity that a conversation had last, or None."""
+    return lenient.read(_identity_path(presence, conversation), Identity) if conversation else None
+
+
+def remember_identity(presence: Presence, member: Member) -> None:
+    """Record a member's identity under its conversation, if that is known."""
+    if not member.conversation:
+        return
+    path = _identity_path(presence, member.conversation)
+    path.parent.mkdir(exist_ok=True)
+    write_atomically(path, msgspec.json.encode(_identity_of(member)), sync=False)
+    by_age = sorted(path.parent.iterdir(), key=lambda each: each.stat().st_mtime_ns)
+    for oldest in by_age[:-IDENTITIES_MAX]:
+        oldest.unlink()
+
+
+def _identity_path(presence: Presence, conversation: str) -> Path:
+    return presence.directory / "conversations" / hashlib.sha256(conversation.encode()).hexdigest()[:32]
+
+
+def detach(client: Client, name: str, reason: str | None) -> dict[str, Any]:
+    """Unregister an endpoint. If it has joined a queue, its terminal's next conversation gets only mail."""
+    endpoint = addressing.find(client, name)
+    response = client.call("detach", endpoint_id=endpoint["endpoint_id"] if endpoint else name, reason=reason)
+    _set_mail_only(name, endpoint, is_mail_only=True)
+    return response
+
+
+def switch_tasks(client: Client, name: str, *, is_on: bool) -> dict[str, Any]:
+    """Turn a joined session's tasks on or off. Raise `NotFound` unless it can be woken."""
+    endpoint = addressing.find(client, name)
+    if not _set_mail_only(name, endpoint, is_mail_only=not is_on):
+        raise NotFound(f"no running agent has joined a queue as {name}: see `tessera status`")
+    if endpoint is None:
+        raise NotFound(f"the setting is saved, but {name} cannot be woken: start a new conversation in it")
+    client.call("sessions")  # makes the service read the new setting now
+    state = states.LIVE if is_on else states.DETACHED
+    return {"ok": True, "protocol": PROTOCOL, "op": "detach", "state": state, "pending": endpoint["pending"]}
+
+
+def _set_mail_only(name: str, endpoint: dict[str, Any] | None, *, is_mail_only: bool) -> bool:
+    """Change the setting of the joined session with this name or endpoint. Return False if there is none."""
+    presence = Presence(paths.state_directory())
+    if _find_member(presence, name, endpoint) is None:  # locking would create the directory
+        return False
+    with presence.lock():
+        if member := _find_member(presence, name, endpoint):
+            activity = "detached" if is_mail_only else "unknown"
+            changed = replace(member, is_mail_only=is_mail_only, activity=activity)
+            presence.save(changed)
+            remember_identity(presence, changed)
+    return True
+
+
+def _find_member(presence: Presence, name: str, endpoint: dict[str, Any] | None) -> Member | None:
+    members = presence.running(Member)
+    found = [each for each in members if each.name == name]
+    if endpoint is not None and endpoint["kind"] == states.FOUND_KIND:
+        found += [each for each in members if each.endpoint_id == endpoint["endpoint_id"]]
+    return found[0] if found else None

@@ -25,10 +25,9 @@ from tessera.team.joined.claims.neighbours import Neighbours
 from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.joined.leases.agent_session import AgentSession
 from tessera.team.joined.leases.heartbeats import Heartbeats
-from tessera.team.joined.leases.lease_files import LeaseTokens
-from tessera.team.joined.leases.lease_records import LeaseRecords
+from tessera.team.joined.leases.lease_files import LeaseRecords, LeaseTokens
 from tessera.team.joined.leases.own_leases import OwnLeases
-from tessera.team.joined.tools import decisions, delegation_tools, identity, tool_sets, user_answers
+from tessera.team.joined.tools import decisions, delegation_tools, store_tools, tool_sets, user_answers
 from tessera.team.joined.tools.next_task import NEXT_TASK, NextTask, NextTasks
 from tessera.team.joined.tools.settings_tool import ProposeSettings
 from tessera.team.joined.tools.store_tools import StoreTools
@@ -52,7 +51,7 @@ class Teammate:
     ) -> None:
         self._session = session
         self._form = form
-        named = partial(identity.execute_as, execute, session)
+        named = partial(store_tools.execute_as, execute, session)
         self._agent = AgentSession(named, session, LeaseTokens(directory), runtime, form)
         self._store_tools = StoreTools(form, partial(decisions.execute, self._agent, session), session)
         self._next_tasks = NextTasks(session, self._agent, self._store_tools.call, runtime)
@@ -109,7 +108,7 @@ class Teammate:
             return await asyncio.to_thread(user_answers.ask, session, arguments, caller)
         tool = tool_sets.own_tools(self._form).get(name)
         if tool is None:
-            arguments = identity.with_identity(name, arguments, session.name, session.member.queues)
+            arguments = store_tools.with_identity(name, arguments, session.name, session.member.queues)
             return await self._store_tools.call(name, arguments)
         try:
             request = decode(strict_json(arguments), tool.request)

@@ -19,8 +19,7 @@ from tessera.core.loggers import get_logger
 from tessera.core.system.atomic_write import write_atomically
 from tessera.library import Tessera
 from tessera.queue.models import Event
-from tessera.team.waking.recipients import recipients, reports_busy
-from tessera.team.waking.rules import SENDER, Rule
+from tessera.team.waking.rules import SENDER, Rule, recipients, reports_busy
 from tessera.wake.client import Client
 from tessera.wake.errors import (
     AmbiguousEndpoint,

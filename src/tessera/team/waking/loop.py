@@ -9,12 +9,12 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from tessera.core.errors import NotFound, RateLimited, Unavailable
+from tessera.core.errors import NotFound, RateLimited, TesseraError, Unavailable
+from tessera.core.limits import KEY_REMINDER_SECONDS, SECOND_US
 from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
 from tessera.library import Tessera
 from tessera.team.waking.events import EventWakes
-from tessera.team.waking.key_reminder import KeyReminder
 from tessera.team.waking.ready_work import ReadyWork
 from tessera.team.waking.rules import READY, Rule
 from tessera.wake.client import Client
@@ -130,3 +130,22 @@ def _collecting(problems: list[str], subject: str) -> Iterator[None]:
         yield
     except (WakeError, NotFound) as error:
         problems.append(f"{subject}: {error.code}: {error.detail}")
+
+
+class KeyReminder:
+    """Logs a warning once an hour while the key with which `store` was opened is about to expire."""
+
+    def __init__(self, store: Tessera, runtime: Runtime) -> None:
+        self._store = store
+        self._runtime = runtime
+        self._next_us = 0
+
+    def check(self) -> None:
+        """Query the store, if that is due."""
+        now_us = self._runtime.elapsed_us()
+        if now_us < self._next_us:
+            return
+        self._next_us = now_us + KEY_REMINDER_SECONDS * SECOND_US
+        with suppress(TesseraError):  # other requests will report it
+            for key in self._store.expiring_keys(own=True).keys:
+                log.warning("%s", key.warning)

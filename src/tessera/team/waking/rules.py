@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Annotated, Any, Final
 
 import msgspec
 
 from tessera.core.documents.toml_documents import parse_toml
 from tessera.core.names import EVENT_TYPES
 from tessera.core.text.text_decoding import decoded
-from tessera.wake.errors import InvalidRequest
+from tessera.wake import addressing, states
+from tessera.wake.errors import AmbiguousEndpoint, InvalidRequest, Unavailable
 from tessera.wake.limits import BODY_BYTES_MAX
 from tessera.wake.protocol import Name
 
@@ -22,6 +23,7 @@ _WORK_TEXT: Final = (
     "The Tessera queue {queue} has work for you, such as task {task_id}. Claim a task, do it and submit the "
     "result, and repeat until none is ready. Use your Tessera tools, or else run `tessera guide`."
 )
+Endpoint = dict[str, Any]  # as the wake service lists it
 
 
 class Rule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -80,3 +82,31 @@ def load_rules(path: Path) -> list[Rule]:
     if len({rule.name for rule in rules}) != len(rules):
         raise InvalidRequest(f"{path}: rule names must be unique")
     return rules
+
+
+def recipients(live: list[Endpoint], repo: str, wanted: str | None) -> list[Endpoint]:
+    """Return those of the `live` endpoints that match a rule's `wake` and `endpoint`.
+
+    Raises `Unavailable` if there are none, and `AmbiguousEndpoint` if the rule does not allow a choice.
+    """
+    found = [each for each in live if repo in each["repos"]]
+    if wanted in (None, ANY):
+        found = [each for each in found if states.MAIL_ONLY not in each.get("target", ())]
+    if wanted is None:
+        found = [each for each in found if each["kind"] != states.FOUND_KIND] or found
+    elif wanted != ANY:
+        found = addressing.named(found, wanted)
+    if not found:
+        agent = "agent" if wanted in (None, ANY) else f"agent named {wanted}"
+        raise Unavailable(f"no {agent} is running in the repository {repo} yet: start one there")
+    if len(found) > 1 and wanted != ANY:
+        raise AmbiguousEndpoint(
+            f'{len(found)} agents are running in the repository {repo}: set `endpoint = "any"` in the rule, '
+            f"or name one of them: {', '.join(each['name'] for each in found)}"
+        )
+    return found
+
+
+def reports_busy(endpoint: Endpoint) -> bool:
+    """Return True if an agent has last reported that it is working or waiting for its user."""
+    return endpoint["activity"] in ("busy", "blocked", "typing")

@@ -1,28 +1,35 @@
-"""Link the tool calls of one conversation with its leases and its agent."""
+"""Run one conversation's operations on the store, and keep the leases that they return.
+
+The store recognizes the asker by its API key, and exempts admins. An agent on a store file has no key, so the
+stdio server also remembers what its connection has asked.
+"""
 
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from typing import Any, Final
 
 from tessera.core import text_tasks
-from tessera.core.errors import InvalidState, StaleLease, TesseraError
+from tessera.core.credentials.redaction import redact
+from tessera.core.errors import Forbidden, InvalidState, NotFound, ScopeDenied, StaleLease, TesseraError
 from tessera.core.runtime import Runtime
+from tessera.core.text.safe_text import shortened
 from tessera.mcp import late_calls
 from tessera.mcp.tool_catalog import Execute, Tool, WillBeWoken, internal
 from tessera.mcp.tool_server import Form
-from tessera.queue.models import Empty, Lease
+from tessera.queue.models import Empty, Lease, TaskView
 from tessera.team.joined import program_pauses
 from tessera.team.joined.joined_session import JoinedSession
-from tessera.team.joined.leases import declines, losses
-from tessera.team.joined.leases.heartbeats import Heartbeats, is_passing
+from tessera.team.joined.leases import declines
+from tessera.team.joined.leases.heartbeats import Heartbeats, News, is_passing
 from tessera.team.joined.leases.held_lease import HeldLease
 from tessera.team.joined.leases.lease_files import Chain, LeaseTokens
-from tessera.team.joined.leases.news import News
-from tessera.team.joined.leases.own_questions import OwnQuestions
 from tessera.team.joined.sessions.holder import Holder
 
 _PROGRESS: Final = ("progress", "fraction", "checkpoint")
+REASON_CHARS_MAX: Final = 500
+LOSS_ADVICE: Final = "Stop working on it, and do not submit it."
 
 
 class AgentSession:
@@ -74,7 +81,7 @@ class AgentSession:
             try:
                 return await self._under_lease(tool, arguments, task_id, token)
             except StaleLease as stale:
-                raise await losses._explained_loss(self._execute, task_id, stale) from None
+                raise await _explained_loss(self._execute, task_id, stale) from None
         response = await self._execute(tool, arguments)
         match tool.row.name:
             case "claim":
@@ -187,3 +194,66 @@ async def _require_no_news(kept: Heartbeats) -> None:
             "nothing was submitted, because the task has a note or an answer that you have not seen",
             next="Call heartbeat to read it, take it into account, then submit again.",
         )
+
+
+class OwnQuestions:
+    """Runs one agent's operations, except answers to the questions that it asked."""
+
+    def __init__(self, execute: Execute) -> None:
+        self._execute = execute
+        self._asked: set[tuple[str, str]] = set()  # task ids and texts, known even if a response is lost
+        self._in_order = asyncio.Lock()  # or a `park` could run between a `resume` and its check
+
+    async def execute(self, tool: Tool, arguments: dict[str, Any]) -> Any:
+        """Run a tool's operation. Raise `Forbidden` if it answers one of this agent's questions."""
+        if tool.row.name not in ("ask", "park", "resume", "answer"):
+            return await self._execute(tool, arguments)
+        async with self._in_order:
+            await self._check(tool, arguments)
+            return await self._execute(tool, arguments)
+
+    async def _check(self, tool: Tool, arguments: dict[str, Any]) -> None:
+        match tool.row.name:
+            case "ask" | "park":
+                text = arguments.get("question") or arguments.get("reason")
+                self._asked.add((str(arguments.get("task_id")), str(text)))
+            case "resume" if self._asked and "task_id" in arguments:
+                task = await self._execute(internal("task"), {"task_id": arguments["task_id"]})
+                self._refuse_own(task.task_id, task.park_reason)
+            case "answer" if self._asked and "question_id" in arguments:
+                asked = await self._execute(internal("question"), {"question_id": arguments["question_id"]})
+                self._refuse_own(asked.task_id, asked.question)
+
+    def _refuse_own(self, task_id: str, question: str | None) -> None:
+        if (task_id, question) in self._asked:
+            raise Forbidden(
+                "you asked this question, so you cannot answer it",
+                next="Do not retry. Tell the user that the question needs an answer, and do other work.",
+            )
+
+
+async def readable_task(execute: Execute, task_id: str) -> TaskView | None:
+    """Return a task, or None if it was removed or the API key cannot read it."""
+    try:
+        task: TaskView = await execute(internal("task"), {"task_id": task_id})
+    except (Forbidden, NotFound, ScopeDenied):
+        return None
+    return task
+
+
+async def _explained_loss(execute: Execute, task_id: str, stale: StaleLease) -> StaleLease:
+    """Return the error for a call under a lost lease, with the reason if the task was cancelled."""
+    with suppress(TesseraError):
+        task = await readable_task(execute, task_id)
+        if task is not None and task.state == "cancelled":
+            return StaleLease(describe_loss(task), next=LOSS_ADVICE)
+    return stale
+
+
+def describe_loss(task: TaskView) -> str:
+    """Return a sentence about a task that the agent has lost."""
+    if task.state == "cancelled":
+        reason = shortened(redact(task.cancel_reason or ""), REASON_CHARS_MAX)
+        return f'Your Tessera task {task.task_id} was cancelled: "{reason}".'
+    now = f"{task.worker} has it now" if task.worker else f"it is now {task.state}"
+    return f"Your lease on the Tessera task {task.task_id} has ended, and {now}."

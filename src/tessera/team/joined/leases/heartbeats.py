@@ -1,26 +1,39 @@
 """Keep an agent's lease while it works, because it cannot call a tool during a long command.
 
 `lease_policy` decides, and this module acts: it sends heartbeats, renews, reminds and releases.
+
+The hold is a question in the store, so the user and the sender see it, and it outlasts the agent.
+
+Why: docs/decisions/clients-and-workers.md#stop-means-stop
 """
 
 from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Collection
+from collections.abc import Collection, Container
+from contextlib import suppress
 from typing import Final
 
-from tessera.core.errors import RateLimited, StaleLease, TesseraError, Unavailable
+from msgspec.structs import replace
+
+from tessera.core.errors import (
+    InvalidRequest,
+    InvalidState,
+    RateLimited,
+    StaleLease,
+    TesseraError,
+    Unavailable,
+)
 from tessera.core.limits import SECOND_US
 from tessera.core.loggers import get_logger
+from tessera.core.purposes import INTERRUPTED_AT
 from tessera.core.runtime import Runtime
 from tessera.core.times.timestamps import instant_us
 from tessera.mcp.tool_catalog import Execute, internal
-from tessera.queue.models import Handover, Question
+from tessera.queue.models import Handover, Lease, Note, Question
 from tessera.team.joined.leases import declines, lease_policy
 from tessera.team.joined.leases.held_lease import HeldLease
-from tessera.team.joined.leases.interruptions import Interruptions
-from tessera.team.joined.leases.news import News
 from tessera.team.joined.notices import BETWEEN_TURNS, Announcer, Notice
 from tessera.team.joined.sessions.holder import Activity, Holder
 
@@ -28,7 +41,6 @@ log = get_logger("tessera.mcp")
 CHECK_SECONDS: Final = 2.0
 RETRY_SECONDS_MAX: Final = 5
 RENEWAL_SECONDS_MAX: Final = 30  # before the first hard deadline, so that the agent's own token lasts long
-
 _NEWS: Final = (
     "Your Tessera task {task_id} has a new note or answer. Call heartbeat with task_id {task_id} and "
     "fencing_token {token} to read it, then continue the task."
@@ -37,6 +49,10 @@ _REMINDER: Final = (
     "You still hold the Tessera task {task_id} (fencing_token {token}). Finish it and call submit, or call "
     "ask if you need a person, or heartbeat with progress if you are waiting for a command. Otherwise the "
     "task returns to its queue."
+)
+_INTERRUPTED_QUESTION: Final = (
+    "{worker} was interrupted in its terminal, so this task waits for the user. To continue, prompt that "
+    "agent, or answer this question. Otherwise cancel the task."
 )
 
 
@@ -229,3 +245,101 @@ class Heartbeats:
 def is_passing(error: TesseraError) -> bool:
     """Return True if the same request may succeed later."""
     return not error.definite or isinstance(error, Unavailable | RateLimited)
+
+
+class News:
+    """The news for one lease. `own_notes` has the ids of the notes that the agent wrote."""
+
+    def __init__(self, lease: Lease, own_notes: Container[str], since: str | None = None) -> None:
+        self.since = since or lease.claimed_at
+        self._worker = lease.worker
+        self._own_notes = own_notes
+        self._seen: set[str] = set()
+
+    def show(self, handover: Handover) -> Handover:
+        """Return the handover with only its news, and mark those as seen."""
+        self._seen.update(self.unseen(handover))
+        return replace(handover, notes=self._notes(handover), questions=self._answers(handover))
+
+    def unseen(self, handover: Handover) -> list[str]:
+        """Return the ids of the task's own notes and answers that the agent has not seen."""
+        notes = [note.note_id for note in self._notes(handover) if note.task_id is not None]
+        answers = [question.question_id for question in self._answers(handover)]
+        return [each for each in notes + answers if each not in self._seen]
+
+    def open_question(self, handover: Handover) -> Question | None:
+        """Return the last question that the agent has asked and that has no answer yet."""
+        asked = [each for each in handover.questions if each.asked_at >= self.since and each.park is None]
+        return next((each for each in reversed(asked) if each.answered_at is None), None)
+
+    def _notes(self, handover: Handover) -> list[Note]:
+        # The store credits the holder with any unsigned note under its key, or without a key.
+        return [
+            replace(note, worker=None) if note.worker == self._worker else note
+            for note in handover.notes
+            if note.created_at > self.since and note.note_id not in self._own_notes
+        ]
+
+    def _answers(self, handover: Handover) -> list[Question]:
+        answered = (each for each in handover.questions if (each.answered_at or "") > self.since)
+        return [each for each in answered if not each.withdrawn_at]
+
+
+class Interruptions:
+    """The interruptions of one lease, which was claimed at `claimed_at`. Each is known by its time."""
+
+    def __init__(self, execute: Execute, held: HeldLease, holder: Holder, claimed_at: str) -> None:
+        self._execute = execute
+        self._held = held
+        self._holder = holder
+        self._claimed_us = instant_us(claimed_at)
+        self._last_us = 0
+        self._asked_us = 0
+        self._decided_us = 0
+        self._open: set[str] = set()  # the ids of the questions that have no answer
+
+    @property
+    def is_pending(self) -> bool:
+        """True if the user has not decided on the last interruption that is known."""
+        return max(self._last_us, self._asked_us) > self._decided_us
+
+    async def observe(self, conversation: str) -> bool:
+        """Look for a new interruption, and return `is_pending`."""
+        turn = await asyncio.to_thread(self._holder.last_turn, conversation)
+        # The store's clock may differ, but an idle holder's last turn cannot precede its claim.
+        is_last = turn.stop == "interrupted" and await self._is_idle(conversation)
+        if is_last or turn.interrupted_us > self._claimed_us:
+            self._last_us = turn.interrupted_us
+        return self.is_pending
+
+    def read(self, questions: list[Question]) -> None:
+        """Note which interruptions the task's questions are about, and which have an answer."""
+        own = [each for each in questions if INTERRUPTED_AT in each.subject]
+        self._open = {each.question_id for each in own if not each.answered_at}
+        for each in own:
+            at_us = int(each.subject[INTERRUPTED_AT])
+            self._asked_us = max(self._asked_us, at_us)
+            if each.answered_at:
+                self._decided_us = max(self._decided_us, at_us)
+
+    async def ask(self) -> bool:
+        """Ask the user about a pending interruption. Return False if they have already been asked."""
+        if self._asked_us > self._decided_us:
+            return False
+        question = _INTERRUPTED_QUESTION.format(worker=self._held.lease.worker)
+        meaning = {"purpose": "session", "subject": {INTERRUPTED_AT: str(self._last_us)}}
+        with suppress(InvalidRequest, InvalidState):  # the agent keeps its lease all the same
+            await self._held.run(internal("ask"), {"question": question, **meaning})
+        return True
+
+    async def end(self, conversation: str) -> None:
+        """Note that the agent has continued, which only the user can have made it do."""
+        if await self.observe(conversation):
+            self._decided_us = max(self._last_us, self._asked_us)
+            for question_id in self._open:
+                with suppress(TesseraError):  # a person may have answered it meanwhile
+                    request = {"question_id": question_id, "answer": None, "withdraw": True}
+                    await self._execute(internal("answer"), request)
+
+    async def _is_idle(self, conversation: str) -> bool:
+        return await asyncio.to_thread(self._holder.activity, conversation) not in ("busy", "blocked")

@@ -1,4 +1,4 @@
-"""Map the fencing token that an agent knows to the one that its lease has now.
+"""The files that let an agent keep its leases when its MCP server is restarted or replaced.
 
 A renewal replaces the token while the agent is busy, so the agent never learns the new one. The mapping is
 also kept in files, because the agent may continue after its MCP server has been restarted.
@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 import msgspec
+from msgspec import Struct
 
 from tessera.core.documents import lenient
 from tessera.core.system.atomic_write import write_atomically
@@ -77,3 +78,44 @@ def _remove_older(newest: Path) -> None:
     for file in newest.parent.iterdir():
         if file.stat().st_mtime < oldest:
             file.unlink()
+
+
+class Record(Struct, frozen=True):
+    """A conversation's lease, with the token that the agent knows."""
+
+    task_id: str
+    token: int
+    claimed_at: str
+    conversation: str
+    keeper: str  # identifies the MCP server that sends its heartbeats
+
+
+class LeaseRecords:
+    """The records of one store. Without a writable `directory`, a lease waits for the agent's next call."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+
+    def all(self) -> list[Record]:
+        """Return the records of all conversations."""
+        files = sorted(self._directory.glob("*.held"))
+        return [record for file in files if (record := lenient.read(file, Record))]
+
+    def is_taken_over(self, record: Record) -> bool:
+        """Return True if another MCP server has saved this lease since."""
+        stored = lenient.read(self._file(record), Record)
+        return stored is not None and stored.keeper != record.keeper
+
+    def save(self, record: Record) -> None:
+        """Write a record."""
+        with suppress(OSError):
+            write(self._file(record), record)
+
+    def remove(self, record: Record) -> None:
+        """Delete a record."""
+        with suppress(OSError):
+            self._file(record).unlink()
+
+    def _file(self, record: Record) -> Path:
+        name = hashlib.sha256(f"{record.task_id}:{record.token}".encode()).hexdigest()[:32]
+        return self._directory / f"{name}.held"

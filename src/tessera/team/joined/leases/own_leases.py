@@ -10,10 +10,10 @@ from contextlib import suppress
 from typing import Final
 
 from tessera.core.errors import TesseraError
-from tessera.team.joined.leases import losses
+from tessera.team.joined.leases import agent_session
 from tessera.team.joined.leases.agent_session import AgentSession
 from tessera.team.joined.leases.heartbeats import Heartbeats
-from tessera.team.joined.leases.lease_records import LeaseRecords, Record
+from tessera.team.joined.leases.lease_files import LeaseRecords, Record
 from tessera.team.joined.notices import IN_TURN, Notice
 from tessera.team.joined.sessions.holder import Activity, Holder
 
@@ -101,7 +101,7 @@ class OwnLeases:
 
     async def _check_loss(self, task_id: str, kept: Heartbeats | None) -> bool:
         """Return True if the agent has lost a task. `kept` is None if the lease could not be adopted."""
-        task = await losses.readable_task(self._session.execute, task_id)
+        task = await agent_session.readable_task(self._session.execute, task_id)
         if task is None:
             return False
         if task.state == "cancelled":
@@ -109,7 +109,7 @@ class OwnLeases:
         elif kept is not None and task.worker in (None, kept.held.lease.worker):
             return False
         self.lost[task_id] = Notice(
-            f"lost {task_id}", f"{losses.describe_loss(task)} {losses.LOSS_ADVICE}", _AT_WORK
+            f"lost {task_id}", f"{agent_session.describe_loss(task)} {agent_session.LOSS_ADVICE}", _AT_WORK
         )
         return True
 

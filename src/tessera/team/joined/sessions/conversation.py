@@ -10,8 +10,7 @@ from typing import Any
 from tessera.core.runtime import Runtime
 from tessera.team.joined.sessions.holder import Activity, Holder
 from tessera.team.joined.sessions.programs.agent import Agent
-from tessera.team.waking.recipients import Endpoint, recipients
-from tessera.team.waking.rules import SENDER
+from tessera.team.waking.rules import SENDER, Endpoint, recipients
 from tessera.wake.client import Client
 from tessera.wake.errors import WakeError
 from tessera.wake.protocol import MCP_CLIENT_ID

@@ -1,14 +1,25 @@
-"""Collect the failures, checkouts and lessons for one claim, and fit them into its result."""
+"""Look up the background of a task that a joined agent has claimed: failures, lessons, checkouts and titles."""
 
 from __future__ import annotations
 
+import asyncio
+import re
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, suppress
 from typing import Final
 
 import msgspec
 
 from tessera.api.briefing import failures, lessons
+from tessera.api.briefing.failures import UNREADABLE
 from tessera.api.briefing.untrusted import Entry
+from tessera.core.canonical_json import json_text
+from tessera.core.errors import TesseraError
+from tessera.core.limits import PAGE_MAX
+from tessera.core.loggers import get_logger
+from tessera.core.text import text_sizes
 from tessera.library import Tessera
+from tessera.mcp.tool_catalog import Execute, internal
 from tessera.models import Claimed, Lease
 from tessera.team.joined.checkouts import Checkouts
 from tessera.team.joined.leases import declines
@@ -17,6 +28,10 @@ CHECKOUTS_MAX: Final = 5  # of dependencies and children, each of which costs a 
 _READ: Final = "For a whole entry, call search with its ref."
 _SOLVE: Final = "Another task may have solved a failure: call search with its error as the query."
 _MORE: Final = "More failures did not fit. To see why a task failed, call status with its task_id."
+LISTED_BYTES_MAX: Final = 3_000  # beside a chunk, within the 12,000 that Codex shows
+_OUTCOME: Final = re.compile(r'\{"task_id":"([^"]+)","kind":')
+log = get_logger("tessera.mcp")
+LOOKUP_SECONDS_MAX: Final = 8
 
 
 class Briefing:
@@ -57,3 +72,39 @@ class Briefing:
             if len(msgspec.json.encode(notes)) <= bytes_max or not (entries or places or failed):
                 return notes
             (entries or places or failed).pop()
+
+
+async def titles_of(task_ids: Sequence[str], execute: Execute) -> dict[str, str]:
+    """Return titles by task id, for as many of the tasks as can be read in time."""
+    titles: dict[str, str] = {}
+    async with optional_lookup():
+        for number, task_id in enumerate(task_ids, 1):
+            if task_id in titles:
+                continue
+            with suppress(*UNREADABLE):
+                titles[task_id] = (await execute(internal("handover"), {"task_id": task_id})).title
+                if remaining := min(len(task_ids) - number, PAGE_MAX):  # siblings usually follow each other
+                    page = await execute(internal("overview"), {"after": task_id, "limit": remaining})
+                    titles |= {each.task_id: each.title for each in page.tasks}
+    return titles
+
+
+async def titles_in_chunk(chunk: str, execute: Execute) -> list[str]:
+    """Return lines with the titles of the children or dependencies that start in a chunk of their JSON."""
+    task_ids = _OUTCOME.findall(chunk)
+    titles = await titles_of(task_ids, execute)
+    lines = [f"Title of {each}: {json_text(titles[each])}" for each in task_ids if titles.get(each)]
+    shown = text_sizes.fitting((len(line.encode()) + 1 for line in lines), LISTED_BYTES_MAX)
+    return lines if shown == len(lines) else [*lines[:shown], "For all titles, read with a smaller length."]
+
+
+@asynccontextmanager
+async def optional_lookup() -> AsyncIterator[None]:
+    """Abandon the block if it fails or takes too long."""
+    try:
+        async with asyncio.timeout(LOOKUP_SECONDS_MAX):
+            yield
+    except (TesseraError, TimeoutError):
+        pass  # for example, the key lacks a scope
+    except Exception:
+        log.exception("cannot look up the background of a task; continuing without it")

@@ -14,7 +14,7 @@ from tessera.mcp.declarations import Caller, Result
 from tessera.mcp.short_tools import own_tool
 from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.joined.sessions.terminal import Terminal
-from tessera.team.joined.tools.question_forms import LATER, MESSAGE_WIDTH_MIN
+from tessera.team.joined.tools.user_answers import LATER, MESSAGE_WIDTH_MIN
 from tessera.team.started.proposal import Proposal, Repair
 
 ACCEPT: Final = "accept"

@@ -1,4 +1,4 @@
-"""Call a joined agent's tools on the store, and add a briefing to each task that it claims."""
+"""Call a joined agent's tools on the store, under its name, and add a briefing to each task that it claims."""
 
 from __future__ import annotations
 
@@ -12,14 +12,16 @@ from tessera.mcp.declarations import Result
 from tessera.mcp.tool_catalog import Execute, Tool, internal
 from tessera.mcp.tool_server import Form
 from tessera.models import Claimed, Lease
-from tessera.team.joined import checkouts, notices
-from tessera.team.joined.claims import lookups, titles
+from tessera.queue.models import Empty
+from tessera.team.joined import checkouts, notices, program_pauses, task_wakes
 from tessera.team.joined.joined_session import JoinedSession
-from tessera.team.joined.tools import tool_sets
+from tessera.team.joined.tools import briefing, tool_sets
+from tessera.team.joined.tools import briefing as lookups
 from tessera.team.joined.tools.briefing import Briefing
 
 RESULT_BYTES_MAX: Final = 11_400  # Codex shows 12,000, and news may follow
 BRIEFING_BYTES_MAX: Final = 6_000
+PAUSED_RETRY_SECONDS: Final = 60
 
 
 class StoreTools:
@@ -44,7 +46,7 @@ class StoreTools:
             return notices.attach(name, result, self._to_read.get(arguments["task_id"], []))
         if arguments["part"] in ("children", "dependencies"):
             return notices.attach(
-                name, result, await titles.titles_in_chunk(result.text or "", self._execute)
+                name, result, await briefing.titles_in_chunk(result.text or "", self._execute)
             )
         return result
 
@@ -98,3 +100,49 @@ class StoreTools:
         fields = msgspec.json.decode(msgspec.json.encode(result.structured), type=dict[str, msgspec.Raw])
         to_read = msgspec.json.decode(fields["to_read"]) | {"notes": len(msgspec.json.encode(notes))}
         return replace(result, structured=msgspec.Raw(msgspec.json.encode(fields | {"to_read": to_read})))
+
+
+def with_identity(tool: str, arguments: dict[str, Any], name: str, queues: list[str]) -> dict[str, Any]:
+    """Add a joined agent's name and queues to a tool's arguments."""
+    match tool:
+        case "claim" if arguments.get("queue") or arguments.get("queues"):
+            return {**arguments, "worker": name}
+        case "claim":
+            return {**arguments, "worker": name, "queues": queues}
+        case "note" | "answer":
+            return {**arguments, "worker": name}
+        case "get_record" | "put_record":
+            return {**arguments, "store": arguments.get("store") or queues[0]}
+    return arguments
+
+
+async def execute_as(run: Execute, session: JoinedSession, tool: Tool, arguments: dict[str, Any]) -> Any:
+    """Run an operation with `run`, as the agent of `session`."""
+    if tool.row.name != "claim":
+        return await run(tool, arguments)
+    requests = await asyncio.to_thread(_unpaused_claims, session, arguments)
+    response = Empty(PAUSED_RETRY_SECONDS)
+    if not requests:
+        await asyncio.sleep(arguments.get("wait_seconds") or 0)
+    for request in requests:
+        response = await run(tool, {**request, "addresses": task_wakes.addresses(session.member)})
+        if not isinstance(response, Empty):
+            break
+    return response
+
+
+def _unpaused_claims(session: JoinedSession, arguments: dict[str, Any]) -> list[dict[str, Any]]:
+    """Return the claims that leave out what the agent's program is paused for. Usually that is nothing."""
+    queues = arguments.get("queues") or [arguments["queue"]]
+    pauses = {
+        each: program_pauses.of_program(session.store(), each, session.member.program) for each in queues
+    }
+    if not any(pauses.values()):
+        return [arguments]
+    requests = []
+    for queue, pause in pauses.items():
+        wanted = arguments.get("kinds")
+        kinds = [each for each in pause.other_kinds if each in (wanted or [each])] if pause else wanted
+        if kinds or not pause:
+            requests.append({**arguments, "queue": queue, "queues": None, "kinds": kinds})
+    return requests
