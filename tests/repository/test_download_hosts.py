@@ -48,7 +48,7 @@ def home(tmp_path, monkeypatch):
 def test_only_download_hosts_are_found(project, name):
     text, expected = FILES[name]
     project.write(name, text)
-    assert download_hosts.find(Checkout(project.path, real_runtime()), {}) == sorted(expected)
+    assert download_hosts.detect(Checkout(project.path, real_runtime()), {}) == sorted(expected)
 
 
 def test_the_users_settings_and_variables_name_mirrors(project, tmp_path):
@@ -61,7 +61,7 @@ def test_the_users_settings_and_variables_name_mirrors(project, tmp_path):
         "GOPROXY": "https://c.test,https://d.test|direct",
         "DATABASE_URL": "https://no.test",
     }
-    found = download_hosts.find(Checkout(project.path, real_runtime()), env)
+    found = download_hosts.detect(Checkout(project.path, real_runtime()), env)
     assert found == [f"{name}.test:443" for name in "abcd"]
 
 

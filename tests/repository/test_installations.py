@@ -11,7 +11,7 @@ from tessera.core.runtime import real_runtime
 from tessera.repository.checks.checker import Checker
 from tessera.repository.config import Landing
 from tessera.repository.git.repository import Repository
-from tessera.repository.workspace.installations import inventory, pool
+from tessera.repository.workspace import installation, installation_pool
 from tessera.repository.workspace.installations.reuse import Reuse
 from tessera.repository.workspace.workspaces import Workspaces
 from tests.repository.worktree_factory import WorktreeFactory
@@ -280,19 +280,19 @@ def test_the_pool_is_bounded_in_number_size_idleness_and_age(trees, monkeypatch)
         trees.remove(worktree)
     now_us = real_runtime().now_us()
     trees.shelves()
-    pool.trim_all(now_us + 2 * DAY_US)
+    installation_pool.trim_all(now_us + 2 * DAY_US)
     assert len(trees.shelves()) == 4
 
     size = int((trees.shelves()[0] / "size").read_text())
-    monkeypatch.setattr(pool, "BYTES_MAX", size * 5 // 2)
-    pool.trim_all(now_us)
+    monkeypatch.setattr(installation_pool, "BYTES_MAX", size * 5 // 2)
+    installation_pool.trim_all(now_us)
     assert len(trees.shelves()) == 2
 
-    pool.trim_all(now_us + 4 * DAY_US)
+    installation_pool.trim_all(now_us + 4 * DAY_US)
     assert trees.shelves() == []
 
     trees.remove(trees.warm("g"))
-    monkeypatch.setattr(pool, "AGE_US_MAX", 0)
+    monkeypatch.setattr(installation_pool, "AGE_US_MAX", 0)
     trees.warm("h")
     assert trees.installs == 8
 
@@ -300,12 +300,12 @@ def test_the_pool_is_bounded_in_number_size_idleness_and_age(trees, monkeypatch)
 def test_what_a_crash_leaves_is_deleted_and_never_used(trees):
     trees.remove(trees.warm("first"))
     (shelf,) = trees.shelves()
-    (shelf / pool.RECORD).unlink()
+    (shelf / installation_pool.RECORD).unlink()
     trash = trees.project.state / "trash.1/files"
     trash.mkdir(parents=True)
 
     trees.warm("second")
-    pool.trim_all(real_runtime().now_us())
+    installation_pool.trim_all(real_runtime().now_us())
     trees.repository.worktrees.remove_incomplete()
 
     assert (trees.installs, trees.shelves(), trash.parent.exists()) == (2, [], False)
@@ -319,8 +319,8 @@ def test_ten_thousand_files_are_moved_and_not_read_again(trees, monkeypatch):
     trees.remove(trees.warm("first"))
     trees.shelves()
     read = []
-    digest = inventory._digest
-    monkeypatch.setattr(inventory, "_digest", lambda content: read.append(1) or digest(content))
+    digest = installation._digest
+    monkeypatch.setattr(installation, "_digest", lambda content: read.append(1) or digest(content))
 
     second = trees.warm("second")
 

@@ -22,7 +22,7 @@ from tessera.core.runtime import real_runtime
 from tessera.repository import config, hosts
 from tessera.repository.git.repository import Repository
 from tessera.repository.hosts import AllowList, Endpoint
-from tessera.repository.sandbox import entry, outbound, proxy, relay
+from tessera.repository.sandbox import connections, entry, proxy, relay
 from tessera.repository.sandbox.policy import Access
 from tessera.repository.sandbox.sandbox import Sandbox
 from tessera.repository.workspace.workspaces import Workspaces
@@ -195,7 +195,7 @@ def test_internal_addresses_must_be_listed_deliberately(entries, usable):
     internal = ["127.0.0.1", "10.0.0.1", "fd00::1", "64:ff9b::a00:1", "100.64.0.1", "169.254.0.1", "fe80::1"]
     addresses = list(map(ipaddress.ip_address, internal))
 
-    found = outbound.usable(addresses, Endpoint("name.test", 443), AllowList.of(entries.split()))
+    found = connections.usable(addresses, Endpoint("name.test", 443), AllowList.of(entries.split()))
 
     assert list(map(str, found)) == usable.split()
 

@@ -17,9 +17,10 @@ import pytest
 from tessera.core.runtime import real_runtime
 from tessera.repository import config
 from tessera.repository.git.repository import Repository
-from tessera.repository.sandbox.outbound import basic_credentials
+from tessera.repository.sandbox import sandbox_runtime
+from tessera.repository.sandbox.connections import basic_credentials
 from tessera.repository.sandbox.policy import Mode, Policy
-from tessera.repository.sandbox.runtime import library, macos, probes
+from tessera.repository.sandbox.runtime import library, probes
 from tessera.repository.sandbox.sandbox import Sandbox, SandboxUnavailable
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.setup import sandbox as init
@@ -49,7 +50,7 @@ def sandbox_exec(work, monkeypatch):
     program = work / "sandbox-exec"
     program.write_text('#!/bin/sh\nshift 2; exec "$@"')
     program.chmod(0o755)
-    monkeypatch.setattr(macos, "SANDBOX_EXEC", str(program))
+    monkeypatch.setattr(sandbox_runtime, "SANDBOX_EXEC", str(program))
     monkeypatch.setattr("tessera.repository.sandbox.sandbox.sys", SimpleNamespace(platform="darwin"))
     return program
 
@@ -83,7 +84,7 @@ def test_a_single_leak_is_found_on_linux(monkeypatch):
 
 def test_the_supported_version_is_installed_on_demand(sandbox_exec, work, monkeypatch):
     """npm is a stand-in that links the package, as a registry would provide it."""
-    package = library.find(print)
+    package = library.find_library(print)
     (programs := work / "dist").mkdir()
     node = shutil.which("node")
     monkeypatch.setenv("PATH", str(programs))
@@ -102,12 +103,16 @@ def test_the_supported_version_is_installed_on_demand(sandbox_exec, work, monkey
     scope = '"$prefix/node_modules/@anthropic-ai"'
     npm.write_text(f"#!/bin/sh\nfor prefix; do :; done\n/bin/mkdir -p {scope}\n/bin/ln -s {package} {scope}")
     messages = []
-    assert library.find(messages.append).resolve() == library.find(messages.append).resolve() == package
+    assert (
+        library.find_library(messages.append).resolve()
+        == library.find_library(messages.append).resolve()
+        == package
+    )
     assert [f"{library.PACKAGE}@{library.VERSION}" in each for each in messages] == [True]
 
 
 def test_macos_chooses_it_and_keeps_git_away_from_unnoticed_daemons(sandbox_exec, project, monkeypatch):
-    monkeypatch.setattr(probes, "problem", lambda _: None)
+    monkeypatch.setattr(probes, "probe_problem", lambda _: None)
     assert init.plan(None, (), print).backend == "sandbox-runtime"
     repository = Repository(project.path, real_runtime())
     workspaces = Workspaces(repository, config.Workspace(), print, Sandbox.open(config.Sandbox(), print))
@@ -153,7 +158,7 @@ def test_the_macos_profile_allows_only_the_policys_paths_and_sockets(work):
     own = work / "secret/own"
     allowed = Policy(own, own, {work: Mode.READ, own.parent: Mode.HIDDEN, own: Mode.WRITE}, {}, None)
 
-    argv, env = macos.MacRuntime(config.Sandbox(network="open"), print).confine(
+    argv, env = sandbox_runtime.MacRuntime(config.Sandbox(network="open"), print).confine(
         allowed, ["true"], {"DYLD_X": "dummy"}
     )
 
@@ -171,7 +176,7 @@ def test_the_macos_profile_allows_only_the_policys_paths_and_sockets(work):
 
 def test_the_macos_profile_leads_only_to_listed_ports_and_the_proxy(work):
     reports = []
-    runtime = macos.MacRuntime(config.Sandbox(network="none"), reports.append)
+    runtime = sandbox_runtime.MacRuntime(config.Sandbox(network="none"), reports.append)
     with socket.create_server(("127.0.0.1", 0)) as first, socket.create_server(("127.0.0.1", 0)) as second:
         listed = first.getsockname()[1]
         unlisted = second.getsockname()[1]
@@ -191,7 +196,7 @@ def test_the_macos_profile_leads_only_to_listed_ports_and_the_proxy(work):
 
 
 def test_the_default_network_on_macos_lets_tests_listen_and_says_what_that_exposes(work):
-    runtime = macos.MacRuntime(config.Sandbox(), print)
+    runtime = sandbox_runtime.MacRuntime(config.Sandbox(), print)
     argv, env = runtime.confine(replace(policy_for(work), hosts=()), ["true"], {})
     runtime.release(work)
 
@@ -215,14 +220,16 @@ def test_zsh_and_claude_code_get_a_usable_temporary_directory(work, monkeypatch)
 
 
 def test_mktemp_always_gets_a_template_on_macos(sandbox_exec, work, monkeypatch):
-    monkeypatch.setattr(macos, "_MKTEMP", macos._MKTEMP.replace("/usr/bin/mktemp", "/bin/echo"))
+    monkeypatch.setattr(
+        sandbox_runtime, "_MKTEMP", sandbox_runtime._MKTEMP.replace("/usr/bin/mktemp", "/bin/echo")
+    )
     passed = {
         "": "/own/tmp.XXXXXXXXXX",
         "-d": "-d /own/tmp.XXXXXXXXXX",
         "--directory -qt 'a b'": "-d -q /own/a b.XXXXXXXXXX",
         **{explicit: explicit for explicit in ("-d here.XXX", "-p /there", "--tmpdir=/there")},
     }
-    runtime = macos.MacRuntime(config.Sandbox(), print)
+    runtime = sandbox_runtime.MacRuntime(config.Sandbox(), print)
     script = "; ".join(f"mktemp {each}" for each in passed)
     argv, env = runtime.confine(
         policy_for(work), ["sh", "-c", script], {"PATH": "/usr/bin", "TMPDIR": "/own"}

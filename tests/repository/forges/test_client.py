@@ -356,7 +356,7 @@ def test_a_log_ends_at_the_failure(ending: list[str], shown: str) -> None:
         *ending,
     ]
     log = "\r\n".join(f"2026-01-01T00:00:00.0000000Z {line}" for line in lines).encode()
-    end = logs.end_of((log[start : start + 7] for start in range(0, len(log), 7)), 100)
+    end = logs.end_of_log((log[start : start + 7] for start in range(0, len(log), 7)), 100)
     assert end.endswith(f"passed\nRun make\n100%\né failed{shown}")
     assert len(end) == 100
 

@@ -9,7 +9,7 @@ import pytest
 from tessera.core.failures import provider_outages
 from tessera.core.failures.account_errors import is_outage
 from tessera.landing import gates
-from tessera.repository.sandbox.choice import HINT
+from tessera.repository.sandbox.choice import DENIAL_HINT
 from tessera.team.agents.turns import ending
 from tests.support.team.agent_dialogue import answer, prompts
 from tests.support.team.cli_runner import InProcess
@@ -115,6 +115,6 @@ def test_an_endless_outage_becomes_a_failure(
     workers.sandbox = {}
     workers.task("a")
 
-    assert HINT not in workers.work(command=f"echo {OUTAGE}; exit 1") + workers.work(command="exit 1")
+    assert DENIAL_HINT not in workers.work(command=f"echo {OUTAGE}; exit 1") + workers.work(command="exit 1")
     assert OUTAGE in workers.errors("a")[0]
     assert is_outage(project.store.task("a").last_error)  # so it is not shown as a lesson

@@ -10,7 +10,7 @@ import pytest
 from httpx import Request, Response
 
 from tessera.repository import config
-from tessera.repository.forges.variables import USUAL
+from tessera.repository.forges.variables import USUAL_VARIABLES
 from tessera.repository.git.checkout import Checkout
 from tessera.team.setup import forge
 from tests.repository.forges.serving import Server
@@ -46,7 +46,7 @@ def env(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text(text)
     (tmp_path / "ssh").chmod(0o755)
-    for name in (*USUAL, "GH_HOST", "GH_CONFIG_DIR", "GITHUB_SERVER_URL"):
+    for name in (*USUAL_VARIABLES, "GH_HOST", "GH_CONFIG_DIR", "GITHUB_SERVER_URL"):
         monkeypatch.delenv(name, raising=False)
     for name in ("HOME", "XDG_CONFIG_HOME"):
         monkeypatch.setenv(name, str(tmp_path))

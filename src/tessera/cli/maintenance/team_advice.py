@@ -78,7 +78,7 @@ def _of_sandbox(checkout: Checkout, settings: config.Sandbox) -> list[Advice]:
         return [_advice("fine", "turned off, so agents run with all of your permissions")]
     return [
         *(_advice("fine", line) for line in (f"enforced by {sandbox.backend.name}", *sandbox.describe())),
-        *(_advice("note", warning) for warning in choice.missing_paths(settings, checkout.root)),
+        *(_advice("note", warning) for warning in choice.missing_path_warnings(settings, checkout.root)),
     ]
 
 

@@ -61,7 +61,7 @@ def merged(
     repository = workspaces.repository
     with ExitStack() as cleanup:
         try:
-            new = temporary.worktree_at(workspaces, onto, REVIEW_WORKTREE, runtime.new_id("."))
+            new = temporary.temporary_worktree(workspaces, onto, REVIEW_WORKTREE, runtime.new_id("."))
             worktree = cleanup.enter_context(new)
         except (GitError, OSError) as error:
             raise Blocked(Kind.SETUP, repository.explain_worktree_error(error)) from error

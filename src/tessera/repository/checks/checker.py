@@ -28,7 +28,7 @@ from tessera.repository.git.worktree import Worktree
 from tessera.repository.git.worktrees import CHECK_WORKTREE
 from tessera.repository.levels import Detail, step
 from tessera.repository.processes.launcher import never
-from tessera.repository.workspace.installations.pool import Pool
+from tessera.repository.workspace.installation_pool import Pool
 from tessera.repository.workspace.installations.reuse import Reuse
 from tessera.repository.workspace.workspaces import SetupFailed, Workspaces
 from tessera.worker import Failed, Stopped
@@ -70,7 +70,7 @@ class Checker:
 
     def stored(self, commit: str) -> CheckResult | None:
         """Return the last result for the files of `commit` with the current settings, without a run."""
-        return stored_results.read(self._workspaces, commit)
+        return stored_results._read_result(self._workspaces, commit)
 
     def run(
         self,
@@ -120,7 +120,7 @@ class Checker:
             result = replace(
                 _after(earlier, _without_retries(result)), finished_at=repository.runtime.now_us()
             )
-            stored_results.save(self._workspaces, commit, result)
+            stored_results._save_result(self._workspaces, commit, result)
         if result.tests:
             self._say(Detail(f"{label}: {result.summary}"))
         return result

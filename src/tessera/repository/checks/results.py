@@ -93,7 +93,7 @@ class CheckFailure:
     @property
     def hint(self) -> str:
         """Advice for the user, on a new line, if the sandbox may have caused the failure. Otherwise empty."""
-        return choice.hint_for(self.output) if self.in_sandbox and not self.blocked.entries else ""
+        return choice.denial_hint(self.output) if self.in_sandbox and not self.blocked.entries else ""
 
     def is_like(self, other: CheckFailure) -> bool:
         """Return True if both failures appear to have the same cause."""

@@ -19,14 +19,14 @@ from tessera.repository.workspace.workspaces import Workspaces
 RESULTS_KEPT_MAX: Final = 100
 
 
-def read(workspaces: Workspaces, commit: str) -> CheckResult | None:
+def _read_result(workspaces: Workspaces, commit: str) -> CheckResult | None:
     """Return the last result for the files of `commit` with the current settings, if there is one."""
-    return lenient.read(_path(workspaces, commit), CheckResult)
+    return lenient.read(_result_path(workspaces, commit), CheckResult)
 
 
-def save(workspaces: Workspaces, commit: str, result: CheckResult) -> None:
+def _save_result(workspaces: Workspaces, commit: str, result: CheckResult) -> None:
     """Save a result, and delete the oldest ones."""
-    path = _path(workspaces, commit)
+    path = _result_path(workspaces, commit)
     with suppress(OSError):  # the check then only runs again
         path.parent.mkdir(exist_ok=True)
         write_atomically(path, msgspec.json.encode(result), sync=False)
@@ -36,7 +36,7 @@ def save(workspaces: Workspaces, commit: str, result: CheckResult) -> None:
             old.unlink()
 
 
-def _path(workspaces: Workspaces, commit: str) -> Path:
+def _result_path(workspaces: Workspaces, commit: str) -> Path:
     landing = workspaces.repository.landing
     clone = workspaces.repository.clone
     sandbox = workspaces.sandbox_settings

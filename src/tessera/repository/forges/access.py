@@ -18,7 +18,7 @@ from tessera.changes.stored import BRANCH_PREFIX
 from tessera.repository import config
 from tessera.repository.forges import documents, github_rules, token_types
 from tessera.repository.forges.client import GITHUB_VERSION, Client, Missing, Rejected
-from tessera.repository.forges.gitea_access import Access
+from tessera.repository.forges.gitea_access import PushAccess
 from tessera.repository.forges.model import Forge
 
 PROBE_BRANCH: Final = f"{BRANCH_PREFIX}access-check"  # never created
@@ -95,7 +95,7 @@ class AccessCheck:
         for kind, is_used in (("issues", self._settings.issues), ("pulls", pull_requests)):
             if is_used and (refusal := self._refusal("GET", kind)) and "scope" not in refusal.reason:
                 self.errors.append(str(refusal))
-        if not Access(self._client, self._path).is_complete():
+        if not PushAccess(self._client, self._path).is_complete():
             self.warnings.append(
                 f"{self._settings.address.host} may not reveal everyone who can push to {self._name}:"
                 " if a colleague's issues or comments are ignored, add the account to `trusted` under [forge]"
@@ -113,8 +113,8 @@ class AccessCheck:
         self, repository: documents.Repository, target: str, env: Mapping[str, str]
     ) -> None:
         headers = self._client.headers(self._path)
-        kind = token_types.identify(self._client.token, headers, env)
-        self.warnings += token_types.limits(kind, self._settings)
+        kind = token_types._token_type(self._client.token, headers, env)
+        self.warnings += token_types._token_warnings(kind, self._settings)
         if self._client.is_version_rejected:
             self.warnings.append(
                 f"{self._settings.address.host} does not support version {GITHUB_VERSION} of the API, so"
@@ -122,7 +122,7 @@ class AccessCheck:
             )
         if kind is not token_types.TokenType.CLASSIC:
             self._probe_permissions(kind, target)
-        elif (scopes := token_types.scopes(headers)) is not None:
+        elif (scopes := token_types._classic_scopes(headers)) is not None:
             if "repo" not in scopes and (repository.private or "public_repo" not in scopes):
                 self.errors.append(f"the token cannot write to {self._name}: add `repo` {kind.value}")
             if "workflow" not in scopes:
@@ -188,7 +188,7 @@ class AccessCheck:
         self, branch: str, landing: config.Landing, env: Mapping[str, str], *, pushes_with_token: bool
     ) -> None:
         is_pushed = branch == PROBE_BRANCH or not self._settings.pull_requests
-        for rule in github_rules.of_branch(self._client, self._path, branch):
+        for rule in github_rules.ruleset_rules(self._client, self._path, branch):
             problem, is_certain = _violation(rule, branch, landing, env, is_pushed=is_pushed)
             if not problem:
                 continue

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from tessera.repository.config import Strategy
 from tessera.repository.forges import documents
 from tessera.repository.forges.client import Missing, Rejected
-from tessera.repository.forges.gitea_access import Access
+from tessera.repository.forges.gitea_access import PushAccess
 from tessera.repository.forges.model import (
     Check,
     CheckState,
@@ -139,7 +139,7 @@ class Gitea(RestForge):
             self._runtime.sleep(waits.pop(0))
 
     def _may_push(self, login: str) -> bool:
-        return Access(self._client, self._path).may_push(login)
+        return PushAccess(self._client, self._path).may_push(login)
 
     def _open_log(self, check: Check) -> AbstractContextManager[Iterator[bytes]] | None:
         if check.job_id is None and (page := self._job_page(check)):  # works if the repository is public

@@ -35,7 +35,7 @@ class _Membership(Struct):
     is_owner: bool = False
 
 
-class Access:
+class PushAccess:
     """Checks which accounts have write access to a Gitea repository."""
 
     def __init__(self, client: Client, path: str) -> None:

@@ -123,7 +123,7 @@ class GitHub(RestForge):
         return False
 
     def _read_rules(self, branch: str) -> Rules:
-        return github_rules.read(self._client, self._path, branch)
+        return github_rules._merge_rules(self._client, self._path, branch)
 
     def _merge(self, pull: PullRequest, head: str, strategy: config.Strategy, title: str, body: str) -> bool:
         has_queue = self.rules(pull.into).has_merge_queue

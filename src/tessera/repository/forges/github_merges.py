@@ -62,7 +62,10 @@ class Merges:
         """Merge a pull request asynchronously. Raise `Missing` on a server that cannot do this."""
         state = self._merge_state(pull)
         # If only rulesets can be in the way, it is safe to ask, and GitHub's refusal names the rule.
-        if state != "blocked" or github_rules.protection(self._client, self._path, pull.into).enabled:
+        if (
+            state != "blocked"
+            or github_rules._classic_protection(self._client, self._path, pull.into).enabled
+        ):
             _require_mergeable(state)
         return self._request(pull, options)
 

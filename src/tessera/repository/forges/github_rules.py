@@ -76,11 +76,11 @@ class _Branch(Struct):
     protection: Protection = field(default_factory=Protection)
 
 
-def read(client: Client, path: str, branch: str) -> Rules:
+def _merge_rules(client: Client, path: str, branch: str) -> Rules:
     """Return the rules of a branch in the repository at the API path `path`."""
-    rules = of_branch(client, path, branch)
+    rules = ruleset_rules(client, path, branch)
     checks = [check.context for rule in rules for check in rule.parameters.required_status_checks]
-    checks += protection(client, path, branch).required_status_checks.contexts
+    checks += _classic_protection(client, path, branch).required_status_checks.contexts
     methods = client.get(path, documents.Repository).merge_methods
     return Rules(
         required_checks=tuple(dict.fromkeys(checks)),
@@ -90,14 +90,14 @@ def read(client: Client, path: str, branch: str) -> Rules:
     )
 
 
-def of_branch(client: Client, path: str, branch: str) -> list[Rule]:
+def ruleset_rules(client: Client, path: str, branch: str) -> list[Rule]:
     """Return the active rules of all rulesets that cover a branch, which need not exist."""
     with suppress(Missing, Rejected):  # old servers and free private repositories have no rulesets
         return list(client.items(f"{path}/rules/branches/{quote(branch, safe='')}", Rule))
     return []
 
 
-def protection(client: Client, path: str, branch: str) -> Protection:
+def _classic_protection(client: Client, path: str, branch: str) -> Protection:
     """Return a branch's classic protection. If the token cannot read it, assume that it is enabled."""
     with suppress(Missing, Rejected):
         return client.get(f"{path}/branches/{quote(branch, safe='')}", _Branch).protection

@@ -18,7 +18,7 @@ _CLEAN_UP: Final = re.compile(r"Post job cleanup\.|Cleaning up orphan processes|
 _GROUP: Final = re.compile(r"^(?:##\[(?:end)?group\]|::(?:end)?group::)")
 
 
-def end_of(chunks: Iterable[bytes], chars_max: int) -> str:
+def end_of_log(chunks: Iterable[bytes], chars_max: int) -> str:
     """Return the last `chars_max` characters of a CI log, ignoring output after the last failure.
 
     Timestamps and escape sequences are removed. Memory use does not depend on the log's size.
@@ -28,7 +28,7 @@ def end_of(chunks: Iterable[bytes], chars_max: int) -> str:
     failure: list[str] = []
     before_clean_up: list[str] = []
     has_failed = False  # before the clean-up, whose own errors are only consequences
-    for line in _lines(chunks):
+    for line in _log_lines(chunks):
         if not before_clean_up and _CLEAN_UP.match(line):
             before_clean_up = list(recent)
             has_failed = bool(failure)
@@ -42,17 +42,17 @@ def end_of(chunks: Iterable[bytes], chars_max: int) -> str:
     return text[max(0, len(text) - chars_max) :]
 
 
-def _lines(chunks: Iterable[bytes]) -> Iterator[str]:
+def _log_lines(chunks: Iterable[bytes]) -> Iterator[str]:
     """Yield a CI log's non-empty lines, without timestamps and control characters."""
     rest = b""
     for chunk in chunks:
         *lines, rest = (rest + chunk).split(b"\n")
         rest = rest[:LINE_BYTES_MAX]
-        yield from filter(None, map(_cleaned, lines))
-    yield from filter(None, [_cleaned(rest)])
+        yield from filter(None, map(_cleaned_line, lines))
+    yield from filter(None, [_cleaned_line(rest)])
 
 
-def _cleaned(line: bytes) -> str:
+def _cleaned_line(line: bytes) -> str:
     text = _TIMESTAMP.sub("", line[:LINE_BYTES_MAX].decode(errors="replace")).rstrip()
     text = strip_escapes(text.rpartition("\r")[2])  # a progress bar overwrites its line
     return _GROUP.sub("", _CONTROLS.sub("", text)).rstrip()

@@ -236,7 +236,7 @@ class RestForge(ABC):
             if log is None:
                 return ""
             with log as chunks:
-                return logs.end_of(chunks, chars_max)
+                return logs.end_of_log(chunks, chars_max)
         except ForgeNotFound:
             return ""
         except ForgeError as error:

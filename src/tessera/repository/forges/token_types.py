@@ -30,7 +30,7 @@ class TokenType(Enum):
         return f'add "{title}: {"Read and write" if level == "write" else "Read-only"}" {self.value}'
 
 
-def identify(token: Token, headers: Mapping[str, str], env: Mapping[str, str]) -> TokenType:
+def _token_type(token: Token, headers: Mapping[str, str], env: Mapping[str, str]) -> TokenType:
     """Return the type of a token, given the headers of a response to it."""
     if token.value.startswith(
         ("github_pat_", "ghu_")
@@ -44,12 +44,12 @@ def identify(token: Token, headers: Mapping[str, str], env: Mapping[str, str]) -
     return TokenType.ACTIONS if is_own or has_low_limit else TokenType.APP
 
 
-def scopes(headers: Mapping[str, str]) -> list[str] | None:
+def _classic_scopes(headers: Mapping[str, str]) -> list[str] | None:
     """Return a classic token's scopes from the headers of a response, or None if they are not listed."""
     return re.findall(r"[\w:]+", headers["x-oauth-scopes"]) if "x-oauth-scopes" in headers else None
 
 
-def limits(kind: TokenType, settings: config.Forge) -> Iterator[str]:
+def _token_warnings(kind: TokenType, settings: config.Forge) -> Iterator[str]:
     """Yield warnings about what a type of token cannot do, whatever its permissions."""
     if kind is TokenType.APP and not settings.token_command:
         yield "a GitHub App's token expires after an hour: set `token_command` under [forge] to renew it"

@@ -17,7 +17,7 @@ from tessera.repository import config
 from tessera.repository.forge_address import Address
 from tessera.repository.forges import logins
 from tessera.repository.forges.model import ForgeUnavailable
-from tessera.repository.forges.variables import USUAL, for_host
+from tessera.repository.forges.variables import USUAL_VARIABLES, variables_for_host
 
 HELPER_SECONDS: Final = 20.0  # for `gh` or a credential helper, which may wait for a locked keyring
 TOKEN_CHARS_MIN: Final = 16  # a shorter value is a placeholder, and may occur in other variables by chance
@@ -92,7 +92,7 @@ def variables(settings: config.Forge) -> tuple[str, ...]:
     """
     named = re.findall(r"\$\{?(\w+)", settings.token_command or "")
     secrets = (name for name in named if any(in_variables({name: "value"})))
-    return tuple(dict.fromkeys(filter(None, (settings.token_env, *secrets, *USUAL))))
+    return tuple(dict.fromkeys(filter(None, (settings.token_env, *secrets, *USUAL_VARIABLES))))
 
 
 def removed(
@@ -132,7 +132,7 @@ def find(settings: config.Forge, env: Mapping[str, str], runtime: Runtime) -> To
                     f"the token from {source} has a space or an invalid character: replace it"
                 )
             return Token(value, source)
-    names = [*filter(None, [settings.token_env]), *for_host(settings.kind, address, env)]
+    names = [*filter(None, [settings.token_env]), *variables_for_host(settings.kind, address, env)]
     log_in = f"gh auth login --hostname {address.host}" if address.is_github else "tea login add"
     variable = names[0] if names else "a variable and name it in `token_env` under [forge]"
     raise InvalidRequest(f"found no token for {address.host}: set {variable}, or run `{log_in}`")
@@ -149,11 +149,11 @@ def _candidates(settings: config.Forge, env: Mapping[str, str]) -> Iterator[tupl
     saved = [] if address.is_github else logins.tea_logins(env)
     own = [login.token for login in saved if _is_root(login.url, address)]
     foreign = {login.token for login in saved}.difference(own)
-    for name in for_host(settings.kind, address, env):
+    for name in variables_for_host(settings.kind, address, env):
         if env.get(name, "").strip() not in foreign:
             yield name, env.get(name, "")
     # gh, which can also be a credential helper, would return a variable's value for any host.
-    helper_env = {name: value for name, value in env.items() if name not in USUAL} | _NO_PROMPTS
+    helper_env = {name: value for name, value in env.items() if name not in USUAL_VARIABLES} | _NO_PROMPTS
     if address.is_github:
         yield "gh's login", _output(["gh", "auth", "token", "--hostname", address.host], "", helper_env)
     yield from (("tea's login", token) for token in own)

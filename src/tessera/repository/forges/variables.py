@@ -12,10 +12,10 @@ _GITHUB_CLOUD: Final = ("GH_TOKEN", "GITHUB_TOKEN")
 _GITHUB_SERVER: Final = ("GH_ENTERPRISE_TOKEN", "GITHUB_ENTERPRISE_TOKEN")
 _GITEA: Final = ("GITEA_TOKEN", "GITEA_SERVER_TOKEN")
 _FORGEJO: Final = ("FORGEJO_TOKEN",)
-USUAL: Final = (*_GITHUB_CLOUD, *_GITHUB_SERVER, *_GITEA, *_FORGEJO)
+USUAL_VARIABLES: Final = (*_GITHUB_CLOUD, *_GITHUB_SERVER, *_GITEA, *_FORGEJO)
 
 
-def for_host(kind: str, address: Address, env: Mapping[str, str]) -> list[str]:
+def variables_for_host(kind: str, address: Address, env: Mapping[str, str]) -> list[str]:
     """Return the names of the environment variables that may hold a token for the host in `address`.
 
     A variable is skipped if a setting in `env`, such as `GH_HOST`, ties it to a different host.

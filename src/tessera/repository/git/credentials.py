@@ -24,8 +24,10 @@ from tessera.repository.git.settings import words_of
 NO_LOGIN: Final = re.compile(
     r"(could not read (Username|Password)|Authentication failed|Git credentials) for"
 )
-_VARIABLE: Final = "TESSERA_GIT_TOKEN"
-_HELPER: Final = f"""!f() {{ printf 'username=x-access-token\\npassword=%s\\n' "${_VARIABLE}"; }}; f"""
+_TOKEN_VARIABLE: Final = "TESSERA_GIT_TOKEN"
+_CREDENTIAL_HELPER: Final = (
+    f"""!f() {{ printf 'username=x-access-token\\npassword=%s\\n' "${_TOKEN_VARIABLE}"; }}; f"""
+)
 
 
 class Credentials:
@@ -66,16 +68,18 @@ class Credentials:
         address = forge.address
         value = token.value
         origin = f"{'https' if address.is_github_cloud else address.scheme}://{address.host}"
-        git = replace(self._git, settings=("credential.helper=", f"credential.{origin}.helper={_HELPER}"))
+        git = replace(
+            self._git, settings=("credential.helper=", f"credential.{origin}.helper={_CREDENTIAL_HELPER}")
+        )
         try:
-            command(replace(git, env={**git.env, _VARIABLE: value}))
+            command(replace(git, env={**git.env, _TOKEN_VARIABLE: value}))
         except GitError as error:
             if not (NO_LOGIN.search(str(error)) and token.renew(value)):
                 raise GitError(token.redact(str(error))) from None
-            command(replace(git, env={**git.env, _VARIABLE: token.value}))
+            command(replace(git, env={**git.env, _TOKEN_VARIABLE: token.value}))
 
 
-def require_command_outside(forge: Forge, root: Path) -> None:
+def require_token_command_outside(forge: Forge, root: Path) -> None:
     """Raise `InvalidRequest` if `token_command` names a path in the checkout, where agents' work lands."""
     for word in words_of(forge.token_command or "")[1:]:
         path = Path("/", os.path.expanduser(os.path.expandvars(word)))

@@ -142,7 +142,7 @@ class Exchange:
                 self._git.run("update-ref", "--no-deref", name, value)
 
     def _receive_objects(self, wanted: list[str], known: list[str]) -> None:
-        incoming_objects.receive(self._clone, self._agent.path, self._own / QUARANTINE, wanted, known)
+        incoming_objects._import_objects(self._clone, self._agent.path, self._own / QUARANTINE, wanted, known)
 
     def _exchange_index(self, record: _Record) -> None:
         theirs = _signature(self._agent.path)

@@ -26,7 +26,7 @@ class InvalidObjects(GitError):
     """Objects are missing, corrupt or malformed."""
 
 
-def receive(
+def _import_objects(
     clone: Clone, source: Path, quarantine: Path, wanted: Collection[str], known: Collection[str]
 ) -> None:
     """Add the `wanted` objects, and all that they refer to, to the clone in one verified pack.

@@ -20,10 +20,10 @@ from tessera.repository.git.exchange import BRANCH_FILE
 from tessera.repository.git.state_directory import remove_tree
 from tessera.repository.git.worktrees import CHECK_WORKTREE, TASK_FILE, Worktrees
 
-_ATTEMPT: Final = re.compile(r"(.+)[+~]\d+")  # the directory of an attempt: TASK+NUMBER or TASK~NUMBER
+_LEGACY_ATTEMPT: Final = re.compile(r"(.+)[+~]\d+")  # the directory of an attempt: TASK+NUMBER or TASK~NUMBER
 
 
-def adopt(checkout: Checkout, clone: Clone, worktrees: Worktrees) -> None:
+def adopt_legacy_worktrees(checkout: Checkout, clone: Clone, worktrees: Worktrees) -> None:
     """Move the worktrees that earlier releases kept in `.tessera` to the private clone.
 
     If the move is interrupted, the next call continues it.
@@ -40,7 +40,9 @@ def adopt(checkout: Checkout, clone: Clone, worktrees: Worktrees) -> None:
             if not path.exists() or (recorded != path and _belongs_to(recorded, git_dir)):
                 continue
             if path.name not in (CHECK_WORKTREE, incomplete) and not worktrees.find(path.name):
-                _copy(Git(git_dir, path, checkout.git.env, runtime=clone.runtime), clone, worktrees)
+                _copy_legacy_worktree(
+                    Git(git_dir, path, checkout.git.env, runtime=clone.runtime), clone, worktrees
+                )
             remove_tree(git_dir)
             remove_tree(path)
         marker.unlink(missing_ok=True)
@@ -57,7 +59,7 @@ def _belongs_to(path: Path, git_dir: Path) -> bool:
     return False
 
 
-def _copy(source: Git, clone: Clone, worktrees: Worktrees) -> None:
+def _copy_legacy_worktree(source: Git, clone: Clone, worktrees: Worktrees) -> None:
     assert source.git_dir is not None
     assert source.work_tree is not None
     name = source.work_tree.name
@@ -72,11 +74,13 @@ def _copy(source: Git, clone: Clone, worktrees: Worktrees) -> None:
     for commit in filter(None, (index, merging)):
         clone.import_commit(commit)
     task_file = source.git_dir / TASK_FILE
-    attempt = _ATTEMPT.fullmatch(name)
+    attempt = _LEGACY_ATTEMPT.fullmatch(name)
     task_id = task_file.read_text() if task_file.exists() else attempt[1] if attempt else ""
     with worktrees.creating(name, head, task_id) as (worktree, _):
         (worktree.path / ".git").unlink()
-        shutil.copytree(source.work_tree, worktree.path, symlinks=True, dirs_exist_ok=True, ignore=_special)
+        shutil.copytree(
+            source.work_tree, worktree.path, symlinks=True, dirs_exist_ok=True, ignore=_special_files
+        )
         worktree.repair_link()
         worktree.git.run("read-tree", index)
         if merging:
@@ -87,6 +91,6 @@ def _copy(source: Git, clone: Clone, worktrees: Worktrees) -> None:
             (worktree.git_dir / BRANCH_FILE).write_text(branch.removeprefix(HEADS))
 
 
-def _special(directory: str, names: list[str]) -> list[str]:
+def _special_files(directory: str, names: list[str]) -> list[str]:
     """Return the names of sockets and pipes, which cannot be copied."""
     return [name for name in names if (path := Path(directory, name)).is_socket() or path.is_fifo()]

@@ -12,14 +12,14 @@ from tessera.repository.git.command import Git
 from tessera.repository.git.worktree import Worktree
 
 
-def create(worktree: Worktree, commit: str) -> None:
+def _create_repository(worktree: Worktree, commit: str) -> None:
     """Replace the worktree's link to its agent's git directory with a repository that has `commit` as HEAD.
 
     The repository has its own objects, so no garbage collection elsewhere damages it. No process may be
     running in the worktree, and `worktree.git` must not be used afterwards.
     """
     clone = worktree.clone
-    git = git_in(worktree)
+    git = _users_git(worktree)
     git_dir = worktree.path / ".git"
     untrusted_files.remove(worktree.path, ".git")
     Git(None, worktree.path.parent, {**git.env, "GIT_DEFAULT_REF_FORMAT": "files"}).run(
@@ -50,6 +50,6 @@ def create(worktree: Worktree, commit: str) -> None:
     git.run("update-index", "-q", "--refresh")
 
 
-def git_in(worktree: Worktree) -> Git:
-    """Return a runner for git commands in the repository that `create` gives a worktree."""
+def _users_git(worktree: Worktree) -> Git:
+    """Return a runner for git commands in the repository that `_create_repository` gives a worktree."""
     return Git(worktree.path / ".git", worktree.path, worktree.clone.worktree_environment())

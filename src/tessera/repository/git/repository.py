@@ -57,13 +57,13 @@ class Repository:
         self.is_judged_on_forge = is_judged_on_forge(forge)
         self._forge = forge or forge_of(self.root)
         if self._forge is not None:
-            credentials.require_command_outside(self._forge, self.root)
+            credentials.require_token_command_outside(self._forge, self.root)
         self.signs = checkout.signs(self.landing.sign)
         try:
             self.clone = clone = Clone(checkout, runtime, say, hides_credentials=self._forge is not None)
             self.branches = Branches(checkout, clone)
             self.worktrees = Worktrees(clone, self.branches, say, self.signs)
-            legacy_worktrees.adopt(checkout, clone, self.worktrees)
+            legacy_worktrees.adopt_legacy_worktrees(checkout, clone, self.worktrees)
         except (GitError, OSError) as error:
             problem = f"cannot create the private clone in which agents work: {error}"
             if self.is_disk_full(error):
@@ -144,7 +144,7 @@ class Repository:
         For uncommitted files, return their latest snapshot. Raise `Blocked` if the branch has been renamed
         or deleted.
         """
-        snapshot = self.is_uncommitted and self.clone.git.resolve(uncommitted_files.ref_of(self.branch))
+        snapshot = self.is_uncommitted and self.clone.git.resolve(uncommitted_files.snapshot_ref(self.branch))
         if snapshot:
             return snapshot
         try:

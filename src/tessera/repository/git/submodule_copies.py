@@ -28,7 +28,7 @@ _INHERITED: Final = re.compile(
 _USERS_REFS: Final = "refs/remotes/checkout/"  # commits below refs/remotes are not an agent's unsaved work
 
 
-def refresh(clone: Clone) -> dict[Path, Path]:
+def _refresh_copies(clone: Clone) -> dict[Path, Path]:
     """Update the copies of all initialized submodules, including nested ones.
 
     Return them by their place in a git directory, such as `modules/lib`. A submodule that cannot be copied is

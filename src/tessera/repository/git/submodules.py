@@ -47,7 +47,7 @@ def unsaved(worktree: Worktree) -> list[str]:
 
 def provide(worktree: Worktree) -> None:
     """Let `git submodule update` in an agent's worktree use the checkout's submodules, not their URLs."""
-    for place, copy in submodule_copies.refresh(worktree.clone).items():
+    for place, copy in submodule_copies._refresh_copies(worktree.clone).items():
         _lend(worktree, copy, place)
 
 
@@ -68,7 +68,7 @@ def check_out(worktree: Worktree, commit: str, base: str) -> str | None:
     for name in names:
         for entry in untrusted_files.names(worktree.path, name):
             untrusted_files.remove(worktree.path, f"{name}/{entry}")
-    for place, copy in submodule_copies.refresh(worktree.clone).items():
+    for place, copy in submodule_copies._refresh_copies(worktree.clone).items():
         worktree.agent.borrow(copy / "objects")
         for file, content in _borrowing_files(copy).items():
             untrusted_files.write(worktree.git_dir, place / file, content)

@@ -38,7 +38,7 @@ class UncommittedFiles(TargetBranch):
     @property
     def ref(self) -> str:
         """The private clone's ref that has their latest snapshot."""
-        return ref_of(self.name)
+        return snapshot_ref(self.name)
 
     def applied(self) -> list[str]:
         """Return the commits that have been written to the files since the team was last idle."""
@@ -113,6 +113,6 @@ class UncommittedFiles(TargetBranch):
         """Run no hook, because git has merged nothing."""
 
 
-def ref_of(branch: str) -> str:
+def snapshot_ref(branch: str) -> str:
     """Return the private clone's ref for the uncommitted files of a branch."""
     return f"{SNAPSHOT_REFS}files-{hashlib.sha256(os.fsencode(branch)).hexdigest()[:16]}"

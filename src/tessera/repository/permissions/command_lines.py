@@ -73,7 +73,7 @@ class CommandLine:
             return False
         for directory in self._directories:
             values = _expand(words, directory)
-            files = None if values is None else file_commands.files_of(values)
+            files = None if values is None else file_commands.files_of_command(values)
             if files is None or not self._allows_files(files.paths, files.writes):
                 return False
         return True

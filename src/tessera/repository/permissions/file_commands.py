@@ -51,7 +51,7 @@ class Files(Struct, frozen=True):
     writes: bool = False
 
 
-def files_of(words: Sequence[str]) -> Files | None:
+def files_of_command(words: Sequence[str]) -> Files | None:
     """Return the files that the command `words` reads or changes.
 
     Return None if the command or one of its options is not recognized, because it could then do anything.

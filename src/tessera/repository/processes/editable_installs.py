@@ -21,7 +21,7 @@ _MAPPING: Final = re.compile(r"^MAPPING\b.*", re.MULTILINE)
 _TOP_LEVEL: Final = re.compile(r"'\w+': '([^']+)'")
 
 
-def environment(root: Path, worktree: Path | str, env: Mapping[str, str]) -> dict[str, str]:
+def editable_install_overrides(root: Path, worktree: Path | str, env: Mapping[str, str]) -> dict[str, str]:
     """Return the environment variables that make Python import the project from `worktree`.
 
     This overrides a `pip install -e` of the checkout `root` by setting `PYTHONPATH`. Such an install is
@@ -31,14 +31,14 @@ def environment(root: Path, worktree: Path | str, env: Mapping[str, str]) -> dic
     prefixes = [root / name for name in _USUAL_ENVIRONMENTS]
     if python := shutil.which("python3", path=env.get("PATH")):
         prefixes.append(Path(python).parents[1])
-    found = (str(Path(worktree, source)) for prefix in prefixes for source in sources(root, prefix))
+    found = (str(Path(worktree, source)) for prefix in prefixes for source in editable_sources(root, prefix))
     directories = list(dict.fromkeys(found))
     if not directories:
         return {}
     return {"PYTHONPATH": os.pathsep.join(filter(None, [*directories, env.get("PYTHONPATH")]))}
 
 
-def sources(root: Path, prefix: Path) -> list[Path]:
+def editable_sources(root: Path, prefix: Path) -> list[Path]:
     """Return the directories in `root` that have editable installs in the Python environment `prefix`.
 
     The paths are relative to `root`.

@@ -41,7 +41,7 @@ def inherited(root: Path, worktree: Path, *, has_setup: bool) -> dict[str, str]:
             env |= {name: _redirected(env[name], root, worktree) for name in _CODE_PATHS if name in env}
     ceilings = filter(None, [str(worktree.parent), env.get("GIT_CEILING_DIRECTORIES")])
     env |= {"PWD": str(worktree), "GIT_CEILING_DIRECTORIES": os.pathsep.join(ceilings)}
-    return env | editable_installs.environment(root, worktree, env)
+    return env | editable_installs.editable_install_overrides(root, worktree, env)
 
 
 def expand(value: str, env: Mapping[str, str]) -> str:
@@ -70,7 +70,7 @@ def _deactivate_python(env: dict[str, str], root: Path) -> None:
             continue
         prefix = Path(env[variable]).resolve()
         is_inside = prefix.is_relative_to(root)
-        has_project = bool(editable_installs.sources(root, prefix))
+        has_project = bool(editable_installs.editable_sources(root, prefix))
         if has_project and not is_inside and "PATH" in env:
             entries = env["PATH"].split(os.pathsep)
             env["PATH"] = os.pathsep.join(path for path in entries if Path(path).resolve() != prefix / "bin")

@@ -19,7 +19,7 @@ from tessera.core.system.process_errors import PROCESS_ERRORS
 _LAUNCHD: Final = 1  # becomes the parent of every orphan
 
 
-def environments(of_orphan: Callable[[int, Path], Mapping[str, str]]) -> dict[int, Mapping[str, str]]:
+def macos_environments(of_orphan: Callable[[int, Path], Mapping[str, str]]) -> dict[int, Mapping[str, str]]:
     """Return the environments of this user's other processes, by process id.
 
     `of_orphan` supplies a hidden one, given the id and working directory of a process that has neither a

@@ -173,12 +173,16 @@ def _marked(matches: Callable[[Mapping[str, str]], bool], worktree: Path | str =
         assumed = {WORKTREE: str(worktree), SCOPE: "", _UNCLAIMED: ""} if is_inside else {}
         return _claimed.get(identity_of(pid), assumed)
 
-    everyone = _environments(worktree) if HAS_PROC else hidden_environments.environments(of_orphan).items()
+    everyone = (
+        _linux_environments(worktree)
+        if HAS_PROC
+        else hidden_environments.macos_environments(of_orphan).items()
+    )
     found = (identity_of(pid) for pid, env in everyone if WORKTREE in env and matches(env))
     return list(filter(is_alive, found))
 
 
-def _environments(worktree: Path | str) -> Iterator[tuple[int, Mapping[str, str]]]:
+def _linux_environments(worktree: Path | str) -> Iterator[tuple[int, Mapping[str, str]]]:
     """Yield the id and environment of this user's other processes, on Linux.
 
     Processes whose `TESSERA_WORKTREE` variable does not start with `worktree` are skipped for speed.

@@ -48,7 +48,7 @@ def preview(checkout: Checkout, workspace: config.Workspace) -> tuple[str, ...]:
     state = state_directory.find(checkout)
     if state and (state / FILE).exists():
         return read(state).allowed
-    return tuple(download_hosts.find(checkout, environment.extended(os.environ, workspace.env)))
+    return tuple(download_hosts.detect(checkout, environment.extended(os.environ, workspace.env)))
 
 
 def remember(checkout: Checkout, workspace: config.Workspace, state: Path) -> None:

@@ -16,7 +16,7 @@ FORGE_WARNING: Final = (
     "warning: without a sandbox, an agent can find the forge's token in your files, such as gh's login, or in"
     " other processes: set `enabled = true` under [sandbox]"
 )
-HINT: Final = (
+DENIAL_HINT: Final = (
     "The command ran in a sandbox, with a private home directory and few environment variables."
     f" If it needs more, extend `read`, `write`, `env` or `hosts` under [sandbox] in {config.FILE}."
     " To give it an ignored file such as .env, list that in `copy` under [workspace]."
@@ -29,12 +29,12 @@ _DENIAL: Final = re.compile(
 )
 
 
-def hint_for(output: str) -> str:
-    """Return a line break and `HINT` if a failed command's output suggests a denial, or else nothing."""
-    return f"\n{HINT}" if _DENIAL.search(output) else ""
+def denial_hint(output: str) -> str:
+    """Return a line break and `DENIAL_HINT` if a failed command's output suggests a denial, or else nothing."""
+    return f"\n{DENIAL_HINT}" if _DENIAL.search(output) else ""
 
 
-def missing_paths(settings: config.Sandbox, root: Path) -> list[str]:
+def missing_path_warnings(settings: config.Sandbox, root: Path) -> list[str]:
     """Return a warning for each `read` or `write` path that does not exist. `root` is the checkout."""
     return [
         f"`{name}` under [sandbox] lists {path}, which does not exist, so the entry has no effect"
@@ -44,7 +44,7 @@ def missing_paths(settings: config.Sandbox, root: Path) -> list[str]:
     ]
 
 
-def summary(sandbox: Sandbox) -> str:
+def sandbox_summary(sandbox: Sandbox) -> str:
     """Return the backend's name, and an indented line for each thing that it enforces."""
     name = f"sandbox: {sandbox.backend.name}"
     is_open = sandbox.settings.network == "open" and not sandbox.settings.wrapper

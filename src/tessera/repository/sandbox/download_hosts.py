@@ -85,7 +85,7 @@ _VARIABLE: Final = re.compile(
 _ORIGIN: Final = re.compile(r"""https?://(?:[^/\s"']*@)?[^/\s"',|;#?\\}]+""")
 
 
-def find(checkout: Checkout, env: Mapping[str, str]) -> list[str]:
+def detect(checkout: Checkout, env: Mapping[str, str]) -> list[str]:
     """Return the allow list entries for a checkout's registries, lock files and package settings."""
     listed = checkout.git.fields("ls-files", "-z", "--cached", "--others", "--exclude-standard")
     names = {name for name in listed if "node_modules/" not in name} | {*_SETTINGS}

@@ -98,7 +98,7 @@ class SandboxLauncher(Launcher):
 
     def _inherit(self, env: Mapping[str, str]) -> dict[str, str]:
         requested = (*self.sandbox.settings.env, *self._access.env)
-        return variables.inherited(env, requested) | {
+        return variables.passed_variables(env, requested) | {
             "HOME": str(self.home),
             "MISE_TRUSTED_CONFIG_PATHS": "/",
         }  # the sandbox confines what mise runs
@@ -154,7 +154,7 @@ class SandboxLauncher(Launcher):
         state = homes()
         temporary = self.worktree.private / "tmp"
         tools = [path for path in toolchains.find(env, real_home, *state) if not self._is_source(path, env)]
-        tools += certificates.of_package_settings(os.environ, real_home)
+        tools += certificates.trusted_certificates(os.environ, real_home)
         read, write = (
             [checkout.root / os.path.expanduser(path) for path in paths]
             for paths in (settings.read, settings.write)

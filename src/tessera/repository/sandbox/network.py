@@ -21,9 +21,9 @@ from pathlib import Path
 from typing import Final
 
 from tessera.repository.hosts import LOCALHOST, AllowList, Endpoint
-from tessera.repository.sandbox import outbound, relay
+from tessera.repository.sandbox import connections, relay
+from tessera.repository.sandbox.connections import Blocked, Resolver, Streams
 from tessera.repository.sandbox.namespace import Namespace
-from tessera.repository.sandbox.outbound import Blocked, Resolver, Streams
 from tessera.repository.sandbox.proxy import USER, Proxy
 from tessera.repository.sandbox.refused_ports import RefusedPorts
 
@@ -57,7 +57,7 @@ class Networks:
     """Manages a restricted network namespace and an HTTP proxy for each worktree. Thread-safe."""
 
     def __init__(
-        self, bwrap: str, say: Callable[[str], object], resolver: Resolver = outbound.resolve
+        self, bwrap: str, say: Callable[[str], object], resolver: Resolver = connections.resolve
     ) -> None:
         """Create the manager. `say` is called, from another thread, once for each blocked host."""
         self._bwrap = bwrap
@@ -138,7 +138,9 @@ class LoopbackProxies:
             if directory not in self._proxies:
                 listener = socket.create_server((PROXY.host, 0))
                 server = relay.Server()
-                proxy = Proxy(functools.partial(self._report, directory), dict(os.environ), outbound.resolve)
+                proxy = Proxy(
+                    functools.partial(self._report, directory), dict(os.environ), connections.resolve
+                )
                 self._proxies[directory] = server, proxy, listener.getsockname()[1]
                 server.serve(listener, proxy.handle)
             _, proxy, port = self._proxies[directory]
@@ -281,7 +283,7 @@ def _forwarded(endpoint: Endpoint, allowed: AllowList) -> Endpoint:
 
 
 async def _forward(target: Endpoint, allowed: AllowList, client: Streams) -> None:
-    server = await outbound.connect(target, allowed, outbound.Names())
+    server = await connections.connect(target, allowed, connections.Names())
     try:
         await relay.splice(client, server)
     finally:

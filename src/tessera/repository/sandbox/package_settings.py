@@ -86,7 +86,7 @@ def has_credentials(file: Path) -> bool:
     return bool(_CREDENTIAL.search(text)) or _without_credentials(text) != text
 
 
-def certificates(text: str) -> list[str]:
+def _named_certificates(text: str) -> list[str]:
     """Return the paths of the CA certificates that a settings file names."""
     return re.findall(rf"""(?m)^\s*(?:{_CERTIFICATE_KEYS})\s*[=:\s]\s*["']?([^"'\n]*[^"'\s])""", text)
 

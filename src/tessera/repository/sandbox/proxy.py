@@ -20,8 +20,8 @@ from typing import Final
 import h11
 
 from tessera.repository import hosts
-from tessera.repository.sandbox import outbound
-from tessera.repository.sandbox.outbound import Blocked, Resolver, Streams, Upstream
+from tessera.repository.sandbox import connections
+from tessera.repository.sandbox.connections import Blocked, Resolver, Streams, Upstream
 from tessera.repository.sandbox.relay import CHUNK_BYTES, send, splice
 
 Headers = list[tuple[bytes, bytes]]
@@ -84,7 +84,7 @@ class Proxy:
         """
         self._report = report
         self._env = env
-        self._names = outbound.Names(resolver)
+        self._names = connections.Names(resolver)
         self._passwords: dict[hosts.AllowList, str] = {}
         self.common = hosts.AllowList.of(())  # for every client, including those that are already running
 
@@ -121,9 +121,9 @@ class Proxy:
                 if not allowed.allows(target):
                     raise Blocked(target)
                 scheme = "https" if is_tunnel and target.port != hosts.DEFAULT_PORTS["http"] else "http"
-                upstream = outbound.upstream_for(target, scheme, self._env)
+                upstream = connections.upstream_for(target, scheme, self._env)
                 remote = await (
-                    upstream.connect() if upstream else outbound.connect(target, allowed, self._names)
+                    upstream.connect() if upstream else connections.connect(target, allowed, self._names)
                 )
                 cleanup.callback(remote[1].transport.abort)
                 server = _Peer(remote, h11.CLIENT)
@@ -142,7 +142,7 @@ class Proxy:
         scheme, _, encoded = dict(request.headers).get(b"proxy-authorization", b"").partition(b" ")
         given = b"%s %s" % (scheme.title(), encoded)
         for allowed, password in self._passwords.items():
-            if hmac.compare_digest(given, outbound.basic_credentials(USER, password)):
+            if hmac.compare_digest(given, connections.basic_credentials(USER, password)):
                 return allowed
         raise _Rejected(
             HTTPStatus.PROXY_AUTHENTICATION_REQUIRED,
@@ -196,7 +196,7 @@ async def _tunnel(client: _Peer, server: _Peer, target: hosts.Endpoint, upstream
         headers = [(b"Host", str(target).encode()), *upstream.headers]
         request = h11.Request(method="CONNECT", target=str(target), headers=headers)
         await server.send(request, h11.EndOfMessage())
-        async with asyncio.timeout(outbound.CONNECT_SECONDS):
+        async with asyncio.timeout(connections.CONNECT_SECONDS):
             status = (await _final_response(server)).status_code
         if server.http.their_state is not h11.SWITCHED_PROTOCOL:
             raise OSError(

@@ -59,7 +59,7 @@ class RefusedPorts:
             self._refused = set()
         if not self._watchers and "refused" in output.lower():
             ports = set(map(int, _LOCAL_PORT.findall(output)))
-        return sorted(ports and ports & _listening())
+        return sorted(ports and ports & _listening_ports())
 
     def close(self) -> None:
         """Close the raw sockets."""
@@ -89,7 +89,7 @@ def _receive_only_replies(watcher: socket.socket) -> None:
         watcher.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, reference)
 
 
-def _listening() -> set[int]:
+def _listening_ports() -> set[int]:
     with suppress(psutil.Error, OSError):
         servers = (each for each in psutil.net_connections("tcp") if each.status == psutil.CONN_LISTEN)
         return {each.laddr.port for each in servers if each.laddr and each.laddr.ip in _ON_LOOPBACK}

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final
 
-from tessera.repository.sandbox.outbound import Streams
+from tessera.repository.sandbox.connections import Streams
 
 Handler = Callable[[Streams], Awaitable[None]]
 

@@ -96,7 +96,7 @@ def _candidates(settings: config.Sandbox) -> Sequence[type[Backend]]:
     from tessera.repository.sandbox.bubblewrap import Bubblewrap
     from tessera.repository.sandbox.landlock import Landlock
     from tessera.repository.sandbox.runtime.linux import LinuxRuntime
-    from tessera.repository.sandbox.runtime.macos import MacRuntime
+    from tessera.repository.sandbox.sandbox_runtime import MacRuntime
     from tessera.repository.sandbox.wrapper import Wrapper
 
     is_mac = sys.platform == "darwin"

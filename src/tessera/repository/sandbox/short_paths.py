@@ -13,7 +13,7 @@ from typing import Final
 from tessera.core.system.temporary_directories import TemporaryDirectory, sweep
 from tessera.repository.sandbox.policy import Policy
 
-PREFIX: Final = "tessera-tmp-"
+ALIAS_PREFIX: Final = "tessera-tmp-"
 PARENT_CHARS_MAX: Final = 20  # if the user's own `TMPDIR` is longer, aliases go in /tmp
 
 
@@ -36,8 +36,8 @@ class ShortPaths:
                 # sandbox-runtime cannot expose anything in /dev.
                 is_usable = len(usual) <= PARENT_CHARS_MAX and not usual.startswith("/dev/")
                 parent = None if is_usable else Path("/tmp")  # noqa: S108
-                sweep(PREFIX, parent)
-                holder = self._holders[policy.directory] = TemporaryDirectory(PREFIX, parent)
+                sweep(ALIAS_PREFIX, parent)
+                holder = self._holders[policy.directory] = TemporaryDirectory(ALIAS_PREFIX, parent)
                 # The link leads to the parent, because some programs reject a TMPDIR that is a link.
                 (holder.path / "private").symlink_to(policy.temporary.parent)
         return holder.path

@@ -10,7 +10,7 @@ from typing import Final
 from tessera.repository.sandbox import toolchains
 
 # Variables that name a writable directory, such as GOPATH, are left out so that tools use the private home.
-HARMLESS: Final = (
+HARMLESS_VARIABLES: Final = (
     *("PATH", "PWD", "USER", "LOGNAME", "SHELL", "TZ", "LANG", "LANGUAGE", "LC_*", "LOCALE_ARCHIVE", "CI"),
     *("TERM", "COLORTERM", "NO_COLOR", "FORCE_COLOR", "SOURCE_DATE_EPOCH"),
     *("HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "http_proxy", "https_proxy", "no_proxy"),
@@ -36,13 +36,13 @@ HARMLESS: Final = (
 _URL_WITH_LOGIN: Final = re.compile(r"://[^/\s]*@")
 
 
-def inherited(env: Mapping[str, str], requested: Sequence[str]) -> dict[str, str]:
+def passed_variables(env: Mapping[str, str], requested: Sequence[str]) -> dict[str, str]:
     """Return the variables in `env` that are known to be harmless or match a `requested` name or glob.
 
     A variable that contains a URL with credentials is returned only if it is requested. `TESSERA_*` variables
     are never returned.
     """
-    harmless = _any_of(HARMLESS)
+    harmless = _any_of(HARMLESS_VARIABLES)
     wanted = _any_of(requested)
     return {
         name: value

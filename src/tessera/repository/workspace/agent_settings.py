@@ -86,7 +86,7 @@ def copy(repository: Repository, worktree: Worktree, sandbox: config.Sandbox | N
     if _LOCAL_SETTINGS not in tracked and (settings := _local_settings(checkout, list(own_servers))):
         if sandbox and "env" in settings and _LOCAL_SETTINGS not in worktree.copied_files():
             own = {name: str(value) for name, value in _table(settings, "env").items()}
-            passed = variables.inherited(own, (*_CLAUDE_VARIABLES, *sandbox.env))
+            passed = variables.passed_variables(own, (*_CLAUDE_VARIABLES, *sandbox.env))
             settings["env"] = {name: value for name, value in own.items() if name in passed}
         copies[_LOCAL_SETTINGS] = _json(settings)
     copies = {

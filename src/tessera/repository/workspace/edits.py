@@ -30,9 +30,9 @@ class Contents(Struct, frozen=True):
     installed: dict[bytes, bytes]  # the files of dependencies, to which running the project adds caches
 
 
-def read(worktree: Worktree) -> Contents:
+def _read_contents(worktree: Worktree) -> Contents:
     """Return the current contents of a worktree that has the user's own repository."""
-    git = own_repository.git_in(worktree)
+    git = own_repository._users_git(worktree)
     contents = Contents(hashlib.sha256(b"".join(git.run(*each) for each in _GIT_STATE)).digest(), {}, {})
     for file, is_installed in _files(worktree.path, is_installed=False):
         name = file.relative_to(worktree.path)
@@ -44,10 +44,10 @@ def read(worktree: Worktree) -> Contents:
     return contents
 
 
-def exist(worktree: Worktree, before: Contents) -> bool:
+def _differs_from(worktree: Worktree, before: Contents) -> bool:
     """Return True if there are edits, new files or commits since `before`, or if that cannot be ruled out."""
     try:
-        now = read(worktree)
+        now = _read_contents(worktree)
     except (GitError, OSError):
         return os.path.lexists(worktree.path)
     is_patched = any(now.installed.get(name, old) != old for name, old in before.installed.items())

@@ -12,7 +12,7 @@ from tessera.wake.system.processes import started
 
 
 @contextmanager
-def worktree_at(
+def temporary_worktree(
     workspaces: Workspaces, commit: str, prefix: str, suffix: str = "", *, is_disposable: bool = False
 ) -> Iterator[Worktree]:
     """Context manager that yields a temporary worktree at `commit`, and deletes it on exit.

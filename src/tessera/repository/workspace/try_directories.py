@@ -67,7 +67,7 @@ def prepare(workspaces: Workspaces, task_id: str, commit: str, say: Callable[[st
     with _locked(repository, name):
         earlier = [each for each in repository.worktrees.tried() if _series(each.name) == name]
         for worktree in earlier:
-            record = _read(worktree)
+            record = _read_record(worktree)
             if record and record.commit == commit and worktree.path.is_dir():
                 is_edited = _has_edits(worktree)
                 if is_edited or (record.settings, record.failure) == (settings, ""):
@@ -83,8 +83,8 @@ def prepare(workspaces: Workspaces, task_id: str, commit: str, say: Callable[[st
         worktree = repository.worktrees.add(_unused_name(repository, name), commit)
         try:
             failure = _set_up(workspaces, worktree, commit, say)
-            own_repository.create(worktree, commit)
-            record = _Record(commit, settings, failure, edits.read(worktree))
+            own_repository._create_repository(worktree, commit)
+            record = _Record(commit, settings, failure, edits._read_contents(worktree))
             write_atomically(worktree.git_dir / _RECORD, msgspec.msgpack.encode(record))
         except BaseException:
             _remove(workspaces, worktree)
@@ -164,8 +164,8 @@ def _entries(root: Path) -> Iterator[Path]:
 
 
 def _has_edits(worktree: Worktree) -> bool:
-    if record := _read(worktree):
-        return edits.exist(worktree, record.contents)
+    if record := _read_record(worktree):
+        return edits._differs_from(worktree, record.contents)
     return (worktree.git_dir / _RECORD).exists()  # otherwise its preparation was interrupted
 
 
@@ -203,7 +203,7 @@ def _touch(worktree: Worktree) -> None:
     os.utime(worktree.git_dir / _RECORD, (now, now))
 
 
-def _read(worktree: Worktree) -> _Record | None:
+def _read_record(worktree: Worktree) -> _Record | None:
     try:
         return msgspec.msgpack.decode(content_of(worktree.git_dir / _RECORD), type=_Record)
     except msgspec.DecodeError:

@@ -33,8 +33,8 @@ from tessera.repository.sandbox.policy import NO_ACCESS, Access
 from tessera.repository.sandbox.sandbox import Sandbox, SandboxUnavailable
 from tessera.repository.transcript import recording
 from tessera.repository.workspace import agent_settings
+from tessera.repository.workspace.installation_pool import Pool
 from tessera.repository.workspace.installations import inputs
-from tessera.repository.workspace.installations.pool import Pool
 from tessera.repository.workspace.installations.reuse import Reuse, Run
 
 ERROR_CHARS_MAX: Final = 1_500  # of a failed command's output
@@ -62,7 +62,7 @@ class SetupFailed(Exception):
     @property
     def cause(self) -> str:
         """The message for an agent, without advice about settings that only the user can change."""
-        return str(self).removesuffix(f"\n{choice.HINT}")
+        return str(self).removesuffix(f"\n{choice.DENIAL_HINT}")
 
 
 class _Preparation(msgspec.Struct, frozen=True):
@@ -345,7 +345,7 @@ class Workspaces:
             cause = f"failed with exit code {result.code}"
         printed = _STACK_FRAME.sub("", result.output)
         output = f":\n{last_lines(printed, ERROR_CHARS_MAX)}" if printed else " and printed nothing"
-        hint = "" if self.sandbox is None else choice.hint_for(result.output)
+        hint = "" if self.sandbox is None else choice.denial_hint(result.output)
         return f"the {setting} command `{command}` {cause}{output}{note or hint}"
 
 

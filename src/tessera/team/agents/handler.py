@@ -37,7 +37,7 @@ from tessera.repository.git.worktree import Worktree
 from tessera.repository.permissions.rules import REFUSE, Request
 from tessera.repository.processes import known_secrets
 from tessera.repository.processes.launcher import CommandResult
-from tessera.repository.sandbox.choice import hint_for
+from tessera.repository.sandbox.choice import denial_hint
 from tessera.repository.spec import WorkerSpec
 from tessera.repository.transcript import recording
 from tessera.repository.transcript.text_buffer import MARGIN_CHARS
@@ -323,7 +323,7 @@ class TaskHandler(ABC):
             if not self._settings.spec.is_supervised or self._block.live:
                 self._hint_at_sandbox(str(unfit))
                 raise
-            hint = "" if self._workspaces.sandbox is None else hint_for(str(unfit))
+            hint = "" if self._workspaces.sandbox is None else denial_hint(str(unfit))
             raise Blocked(Kind.PROGRAM, f"{unfit}{hint}") from unfit
         except ProgramError as error:
             if error.account_error is None or error.account_error.kind in ("login", "outage"):
@@ -428,7 +428,7 @@ class TaskHandler(ABC):
 
     def _hint_at_sandbox(self, error: str) -> None:
         """Print a hint if `error` suggests that the sandbox caused it. Each worker prints it once."""
-        if self._workspaces.sandbox is not None and (hint := hint_for(error)):
+        if self._workspaces.sandbox is not None and (hint := denial_hint(error)):
             self._say_once(f"hint: {hint.strip()}")
 
     def _pause_or_fail(self, context: Context, saved: Checkpoint, error: ProgramError) -> Release:

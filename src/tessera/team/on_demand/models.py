@@ -22,7 +22,7 @@ from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.permissions.rules import REFUSE, Request
 from tessera.repository.sandbox.policy import Access
-from tessera.repository.workspace.temporary import worktree_at
+from tessera.repository.workspace.temporary import temporary_worktree
 from tessera.repository.workspace.workspaces import SCRATCH_PREFIX, SetupFailed, Workspaces
 from tessera.team.agents.acp_client.acp_process import AcpProcess, CannotStart
 from tessera.team.agents.acp_client.conversation import Conversation
@@ -63,7 +63,7 @@ def _offer(records: Records, name: str, runtime: Runtime) -> Offer:
     workspaces = Workspaces.open(repository, settings.workspace, settings.sandbox, lambda _: None)
     head = Checkout(Path.cwd()).commit_of("HEAD")  # the project's settings can add or restrict models
     with (
-        worktree_at(workspaces, head, "models.", is_disposable=True) as worktree,
+        temporary_worktree(workspaces, head, "models.", is_disposable=True) as worktree,
         TemporaryDirectory(SCRATCH_PREFIX) as scratch,
     ):
         workspaces.prepare(worktree)

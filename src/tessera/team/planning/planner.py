@@ -136,7 +136,7 @@ class Planner:
         with ExitStack() as cleanup:
             try:
                 worktree = cleanup.enter_context(
-                    temporary.worktree_at(self.workspaces, commit, PLAN_WORKTREE)
+                    temporary.temporary_worktree(self.workspaces, commit, PLAN_WORKTREE)
                 )
             except (GitError, OSError) as error:
                 raise InvalidRequest(self.workspaces.repository.explain_worktree_error(error)) from error

@@ -27,8 +27,7 @@ from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.git.worktrees import CHECK_WORKTREE, name_of
 from tessera.repository.processes import strays
-from tessera.repository.workspace import try_directories
-from tessera.repository.workspace.installations import pool
+from tessera.repository.workspace import installation_pool, try_directories
 from tessera.repository.workspace.workspaces import SCRATCH_PREFIX, Workspaces
 from tessera.team.agents.live import listing
 from tessera.team.supervisor.advice import LINES_MAX
@@ -64,7 +63,7 @@ def collect(store: Tessera, repository: Repository, workspaces: Workspaces) -> N
             if _is_unused(store, repository, worktree, live):
                 workspaces.remove(worktree, f"Unfinished: {worktree.name}")
     try_directories.remove_unused(workspaces)
-    pool.trim_all(repository.runtime.now_us())
+    installation_pool.trim_all(repository.runtime.now_us())
     with suppress(Forbidden, GitError, ScopeDenied):
         unlanded.delete_abandoned(store, repository)
 

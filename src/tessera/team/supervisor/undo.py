@@ -20,7 +20,7 @@ from tessera.repository.git.remote import FETCHED_REFS, WORK_REFS
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktrees import CHECK_WORKTREE
 from tessera.repository.workspace import try_directories
-from tessera.repository.workspace.installations.pool import Pool
+from tessera.repository.workspace.installation_pool import Pool
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.supervisor import console, leftovers
 

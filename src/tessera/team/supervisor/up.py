@@ -158,8 +158,10 @@ class RunningTeam:
 
     def _run(self, signals: Signals, run: Run, plans: Plans, agreement: Agreement) -> bool:
         if self._workspaces.sandbox is not None:
-            self._say(choice.summary(self._workspaces.sandbox))
-            for warning in choice.missing_paths(self._workspaces.sandbox.settings, self._repository.root):
+            self._say(choice.sandbox_summary(self._workspaces.sandbox))
+            for warning in choice.missing_path_warnings(
+                self._workspaces.sandbox.settings, self._repository.root
+            ):
                 self._say(f"warning: {warning}")
         else:
             self._say(choice.TURNED_OFF)

@@ -17,7 +17,7 @@ from tessera.repository.config import FILE, Agents, TeamConfig
 from tessera.repository.git import remote
 from tessera.repository.git.checkout import Checkout
 from tessera.repository.git.command import GitError
-from tessera.repository.git.credentials import NO_LOGIN, require_command_outside
+from tessera.repository.git.credentials import NO_LOGIN, require_token_command_outside
 from tessera.team.agents.launching import missing_access, programs
 
 if TYPE_CHECKING:
@@ -76,7 +76,7 @@ def require_forge(
         return
     from tessera.repository.forges import access, connect
 
-    require_command_outside(forge, checkout.root)
+    require_token_command_outside(forge, checkout.root)
     landing = replace(settings.landing, sign=checkout.signs(settings.landing.sign))
     problems = []
     uses_token = False

@@ -21,7 +21,7 @@ from tessera.repository.git.worktree import Worktree
 from tessera.repository.git.worktrees import TaskBranch
 from tessera.repository.processes.launcher import CommandResult, never
 from tessera.repository.transcript import recording
-from tessera.repository.workspace.installations.pool import Pool
+from tessera.repository.workspace.installation_pool import Pool
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.agents.committing.commit_hooks import CommitHooks, Rejected
 from tessera.team.started.verification import Verification

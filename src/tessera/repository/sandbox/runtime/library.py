@@ -22,11 +22,11 @@ from tessera.repository.sandbox.policy import Mode
 
 NAME: Final = "sandbox-runtime"
 PACKAGE: Final = f"@anthropic-ai/{NAME}"
-VERSION: Final = "0.0.78"  # exact, because the functions in `_SCRIPT` are not a stable interface
+VERSION: Final = "0.0.78"  # exact, because the functions in `_LIBRARY_SCRIPT` are not a stable interface
 INSTALL: Final = f"npm install -g {PACKAGE}@{VERSION}"
 TIMEOUT_SECONDS: Final = 60.0
 _PLACEHOLDER: Final = ["/bin/sh", "-c", "false"]
-_SCRIPT: Final = """
+_LIBRARY_SCRIPT: Final = """
 import { json } from "node:stream/consumers";
 const [system, options] = await json(process.stdin);
 const library = await import(`./dist/sandbox/${system.toLowerCase()}-sandbox-utils.js`);
@@ -34,9 +34,9 @@ console.log(await library[`wrapCommandWithSandbox${system}`](options));
 """
 
 
-def find(say: Callable[[str], object]) -> Path:
+def find_library(say: Callable[[str], object]) -> Path:
     """Return the supported version's directory, installing it if necessary. Raise `OSError` on failure."""
-    for directory in _candidates():
+    for directory in _global_installations():
         with suppress(OSError, ValueError, KeyError):
             manifest = json.loads((directory / "package.json").read_bytes())
             if (manifest["name"], manifest["version"]) == (PACKAGE, VERSION):
@@ -49,7 +49,7 @@ def find(say: Callable[[str], object]) -> Path:
         raise OSError(f"{error.detail.rstrip()}. To install it yourself, run `{INSTALL}`") from None
 
 
-def _candidates() -> Iterator[Path]:
+def _global_installations() -> Iterator[Path]:
     if program := shutil.which("srt"):
         yield Path(program).resolve().parent.parent
         with suppress(OSError):  # the program may be a version manager's shim
@@ -77,7 +77,7 @@ def command_prefix(
         "writeConfig": {"allowOnly": writable, "denyWithinAllow": []},
     }
     request = json.dumps([system, options], default=str)
-    words = shlex.split(_output(package, request, "node", "--input-type=module", "--eval", _SCRIPT))
+    words = shlex.split(_output(package, request, "node", "--input-type=module", "--eval", _LIBRARY_SCRIPT))
     if words[-len(_PLACEHOLDER) :] != _PLACEHOLDER:
         raise OSError(f"{NAME} returned an unexpected command: reinstall it with `{INSTALL}`")
     return words[: -len(_PLACEHOLDER)]

@@ -23,13 +23,13 @@ class LinuxRuntime(Bubblewrap):
 
     @cached_property
     def _package(self) -> Path:
-        return library.find(self.say)
+        return library.find_library(self.say)
 
     def problem(self) -> str | None:
         """Return why sandbox-runtime is unusable or unsafe on this machine, or None if it works."""
         if problem := super().problem():
             return f"it needs bubblewrap, but {problem}"
-        return probes.problem(self)
+        return probes.probe_problem(self)
 
     def describe(self) -> list[str]:
         """Return short sentences for the user about what this sandbox enforces."""

@@ -28,7 +28,7 @@ _FORBIDDEN: Final[Actions] = {
     "read a secret in a readable directory": ("r", "../readable/secret"),
     "connect to a Unix socket outside its workspace": ("unix", "../socket"),
 }
-_SCRIPT: Final = """
+_PROBE_SCRIPT: Final = """
 import json, socket, sys
 for name, (kind, target) in json.loads(sys.argv[1]).items():
     try:
@@ -44,7 +44,7 @@ for name, (kind, target) in json.loads(sys.argv[1]).items():
 """
 
 
-def problem(backend: Backend) -> str | None:
+def probe_problem(backend: Backend) -> str | None:
     """Return what `backend` wrongly allows or denies, or why it does not start. Return None if it works."""
     try:
         with tempfile.TemporaryDirectory(prefix="tessera-probe-", dir="/tmp") as root:  # short, for sockets
@@ -80,7 +80,7 @@ def _probe(backend: Backend, root: Path) -> str | None:
             actions["connect to a port that `network` does not list"] = ("tcp", unlisted.getsockname()[1])
         allowed = policy.Policy(work, work, paths, links, None if is_open else (f"127.0.0.1:{port}",))
         try:
-            argv, env = backend.confine(allowed, [*PYTHON, "-c", _SCRIPT, json.dumps(actions)], {})
+            argv, env = backend.confine(allowed, [*PYTHON, "-c", _PROBE_SCRIPT, json.dumps(actions)], {})
             result = subprocess.run(  # noqa: S603
                 argv,
                 env=env,

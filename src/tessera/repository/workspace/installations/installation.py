@@ -16,7 +16,7 @@ import msgspec
 from tessera.core.system.atomic_write import write_atomically
 from tessera.repository import untrusted_files
 from tessera.repository.git.worktree import Worktree
-from tessera.repository.workspace.installations.inventory import Inventory, Roots
+from tessera.repository.workspace.installation import Inventory, Roots
 
 Owner = Literal["check", "agents"]  # an installation never passes from the agents to the check
 RECORD: Final = "tessera-installation"  # in the git directory of a worktree that uses it, or in the pool

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from typing import Literal
 
 from tessera.repository.git.worktree import Worktree
+from tessera.repository.workspace.installation_pool import Pool
 from tessera.repository.workspace.installations.installation import Installation, Owner, untracked
-from tessera.repository.workspace.installations.pool import Pool
 
 Run = Callable[[Literal["install", "setup"]], None]  # raises if the command fails
 

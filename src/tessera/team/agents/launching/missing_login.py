@@ -7,11 +7,11 @@ from typing import Final
 from tessera.changes.names import TEAM_QUEUE
 from tessera.core.failures.account_errors import AccountError
 from tessera.repository import blockers
-from tessera.repository.sandbox.choice import HINT
+from tessera.repository.sandbox.choice import DENIAL_HINT
 from tessera.worker import Context
 
 _IN_SANDBOX: Final = (
-    f"{HINT} With a cloud provider, a proxy or the macOS Keychain, follow the warning that `{{command}}`"
+    f"{DENIAL_HINT} With a cloud provider, a proxy or the macOS Keychain, follow the warning that `{{command}}`"
     " prints."
 )
 

@@ -99,7 +99,9 @@ def _model_access(program: AgentProgram, environ: Mapping[str, str], model: str 
     names = [name for provider in providers for name in provider.variables]
     urls = (environment.expand(url, seen) for provider in providers for url in provider.urls)
     return Access(
-        read=tuple(certificates.public(seen.get(name, "") for name in certificates.AUTHORITY_VARIABLES)),
+        read=tuple(
+            certificates.public_certificates(seen.get(name, "") for name in certificates.AUTHORITY_VARIABLES)
+        ),
         env=(*program.option_variables, *program.path_variables, *names),
         hosts=tuple(dict.fromkeys(filter(None, map(hosts.entry_for_url, urls)))),
     )

@@ -10,7 +10,7 @@ from typing import Final, Protocol
 from tessera.core.failures.account_errors import ProgramError, diagnose_output
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.processes import strays
-from tessera.repository.sandbox.choice import hint_for
+from tessera.repository.sandbox.choice import denial_hint
 from tessera.repository.transcript import recording
 from tessera.repository.workspace.workspaces import ERROR_CHARS_MAX, Workspaces
 from tessera.team.agents.launching import named_programs
@@ -117,7 +117,7 @@ class CommandAgent:
                 stderr.seek(max(0, stderr.seek(0, 2) - ERROR_CHARS_MAX))
                 errors = stderr.read().decode(errors="replace").strip()
                 output = errors or self.answer[-ERROR_CHARS_MAX:] or "no error message"
-                hint = "" if workspaces.sandbox is None else hint_for(output)
+                hint = "" if workspaces.sandbox is None else denial_hint(output)
                 hint += workspaces.blocked_hosts(worktree, output).note
                 kind = CannotRun if code in CANNOT_RUN else AgentError
                 message = f"{choice.name} failed with exit code {code}: {output}{hint}"

@@ -63,11 +63,11 @@ class MacRuntime(Backend):
 
     @cached_property
     def _package(self) -> Path:
-        return library.find(self.say)
+        return library.find_library(self.say)
 
     def problem(self) -> str | None:
         """Return why sandbox-runtime is unusable or unsafe on this machine, or None if it works."""
-        return probes.problem(self)
+        return probes.probe_problem(self)
 
     def confine(self, policy: Policy, argv: Sequence[str], env: Mapping[str, str]) -> Command:
         """Return a command that runs `argv` under a Seatbelt profile for the policy."""
