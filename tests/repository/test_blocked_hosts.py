@@ -10,7 +10,7 @@ from tessera.core.runtime import real_runtime
 from tessera.repository import config
 from tessera.repository.git.repository import Repository
 from tessera.repository.sandbox import allowed_hosts
-from tessera.repository.sandbox.namespace import Namespace
+from tessera.repository.sandbox.network import Namespace
 from tessera.repository.workspace.workspaces import Workspaces
 from tests.repository import mock_internet
 from tests.support.waiting import until

@@ -22,8 +22,7 @@ from tessera.repository.git import checkout_locks, checkout_recovery
 from tessera.repository.git.checkout_files import CheckoutFiles
 from tessera.repository.git.command import GitKilled
 from tessera.repository.git.repository import Repository
-from tessera.repository.git.target_branch import TargetBranch
-from tessera.repository.git.uncommitted_files import UncommittedFiles
+from tessera.repository.git.target_branch import TargetBranch, UncommittedFiles
 from tests.support.team.landings import LANDINGS, finish, land, outcome, problem
 from tests.system.agents.waiting import until
 

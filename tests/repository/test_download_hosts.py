@@ -8,7 +8,7 @@ import yaml
 
 from tessera.core.runtime import real_runtime
 from tessera.repository.git.checkout import Checkout
-from tessera.repository.sandbox import download_hosts, package_settings
+from tessera.repository.sandbox import allowed_hosts, package_settings
 
 SECRET = "s3cretT0kenOfTheUser42"
 PYPI = ["files.pythonhosted.org:443", "pypi.org:443"]
@@ -41,14 +41,14 @@ FILES = {
 @pytest.fixture(autouse=True)
 def home(tmp_path, monkeypatch):
     monkeypatch.setenv("HOME", str(tmp_path))
-    monkeypatch.setattr(download_hosts, "_SYSTEM_SETTINGS", ())
+    monkeypatch.setattr(allowed_hosts, "_SYSTEM_SETTINGS", ())
 
 
 @pytest.mark.parametrize("name", FILES)
 def test_only_download_hosts_are_found(project, name):
     text, expected = FILES[name]
     project.write(name, text)
-    assert download_hosts.detect(Checkout(project.path, real_runtime()), {}) == sorted(expected)
+    assert allowed_hosts.detect(Checkout(project.path, real_runtime()), {}) == sorted(expected)
 
 
 def test_the_users_settings_and_variables_name_mirrors(project, tmp_path):
@@ -61,7 +61,7 @@ def test_the_users_settings_and_variables_name_mirrors(project, tmp_path):
         "GOPROXY": "https://c.test,https://d.test|direct",
         "DATABASE_URL": "https://no.test",
     }
-    found = download_hosts.detect(Checkout(project.path, real_runtime()), env)
+    found = allowed_hosts.detect(Checkout(project.path, real_runtime()), env)
     assert found == [f"{name}.test:443" for name in "abcd"]
 
 

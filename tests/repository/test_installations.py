@@ -12,7 +12,7 @@ from tessera.repository.checks.checker import Checker
 from tessera.repository.config import Landing
 from tessera.repository.git.repository import Repository
 from tessera.repository.workspace import installation, installation_pool
-from tessera.repository.workspace.installations.reuse import Reuse
+from tessera.repository.workspace.installation_pool import Reuse
 from tessera.repository.workspace.workspaces import Workspaces
 from tests.repository.worktree_factory import WorktreeFactory
 from tests.support.team.landings import finish, land, outcome

@@ -13,7 +13,7 @@ import psutil
 import pytest
 
 from tessera.core.runtime import real_runtime
-from tessera.repository.processes import hidden_environments, strays
+from tessera.repository.processes import strays
 from tessera.wake.system import processes
 from tessera.wake.system.processes import started
 from tests.repository.worktree_factory import DAEMON, WorktreeFactory
@@ -30,7 +30,7 @@ def _macos(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(module, "HAS_PROC", False)
     # On Linux, a process other than 1 may adopt orphans.
     orphan = psutil.Process(int(subprocess.check_output("sleep 600 > /dev/null & echo $!", shell=True)))
-    monkeypatch.setattr(hidden_environments, "_LAUNCHD", orphan.ppid())
+    monkeypatch.setattr(strays, "_LAUNCHD", orphan.ppid())
     orphan.kill()
 
 

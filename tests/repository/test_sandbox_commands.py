@@ -10,7 +10,7 @@ from tessera.core.runtime import real_runtime
 from tessera.repository import config
 from tessera.repository.checks.checker import Checker
 from tessera.repository.git.repository import Repository
-from tessera.repository.sandbox import choice
+from tessera.repository.sandbox import sandbox
 from tessera.repository.sandbox.bubblewrap import Bubblewrap
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.worker.circuit_breaker import ImmediateBreaker
@@ -40,18 +40,18 @@ def test_up_and_doctor_report_what_is_enforced(project: Project, cli: InProcess,
         return cli.run("up", "--drain", code=1)
 
     output = report(sandbox={"enabled": False})
-    assert (choice.TURNED_OFF in output, "outside" in output) == (True, True)
+    assert (sandbox.TURNED_OFF in output, "outside" in output) == (True, True)
 
     output = report(sandbox=BUBBLEWRAP)
     assert "sandbox: bubblewrap\n  Files: only the workspace" in output
-    assert f"No such file or directory\n(exit code 1)\n{choice.DENIAL_HINT}" in output
+    assert f"No such file or directory\n(exit code 1)\n{sandbox.DENIAL_HINT}" in output
     assert "Files: only the workspace" in cli.run("doctor")
-    assert f"No such file or directory\n{choice.DENIAL_HINT}" in report(
+    assert f"No such file or directory\n{sandbox.DENIAL_HINT}" in report(
         sandbox=BUBBLEWRAP, workspace={"setup": f"cat {data}"}
     )
     output = report(sandbox={"read": [str(data), "absent"]})
     assert "outside\n(exit code 9)" in output
-    assert choice.DENIAL_HINT not in output
+    assert sandbox.DENIAL_HINT not in output
     for text in (output, " ".join(cli.run("doctor").split())):
         assert "`read` under [sandbox] lists absent, which does not exist" in text
     project.write_config(COMMAND, sandbox={"network": "localhost:1"})
@@ -79,7 +79,7 @@ def test_the_named_program_is_readable(project: Project, workers, tmp_path: Path
         assert project.outputs(name)[0]["answer"] == name
     workers.task("d")
     workers.task("e")
-    assert workers.work(command=f"cat {data}").count(choice.DENIAL_HINT) == 1
+    assert workers.work(command=f"cat {data}").count(sandbox.DENIAL_HINT) == 1
 
 
 @pytest.mark.external
@@ -99,7 +99,7 @@ def test_a_command_that_cannot_start_blocks_its_task(
             worker.run_once()
             project.store.edit_tasks(["a"], delay_seconds=0)
         (question,) = project.store.questions(open=True).questions
-        assert f"{script}: not found\n{choice.DENIAL_HINT}" in question.question
+        assert f"{script}: not found\n{sandbox.DENIAL_HINT}" in question.question
         assert "a task is blocked" in cli.run("doctor", code=1)
         script.write_text("#!/bin/sh\n")
         script.chmod(0o755)

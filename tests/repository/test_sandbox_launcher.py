@@ -9,7 +9,7 @@ import pytest
 
 from tessera.core.errors import InvalidRequest
 from tessera.repository import config
-from tessera.repository.sandbox import policy, toolchains, variables
+from tessera.repository.sandbox import policy, toolchains
 from tessera.repository.sandbox.policy import Mode
 from tessera.repository.sandbox.sandbox import Sandbox
 from tests.support.team.sandbox_worktrees import prepared, script
@@ -110,5 +110,5 @@ def test_a_directory_on_the_path_does_not_reveal_the_home_or_another_project(tmp
 def test_variables_with_credentials_are_passed_only_on_request():
     env = {"LANG": "C", "GH_TOKEN": "x", "PIP_INDEX_URL": "https://a:b@index.invalid", "TESSERA_KEY": "x"}
 
-    assert list(variables.passed_variables(env, [])) == ["LANG"]
-    assert list(variables.passed_variables(env, ["*"])) == ["LANG", "GH_TOKEN", "PIP_INDEX_URL"]
+    assert list(toolchains.passed_variables(env, [])) == ["LANG"]
+    assert list(toolchains.passed_variables(env, ["*"])) == ["LANG", "GH_TOKEN", "PIP_INDEX_URL"]

@@ -22,7 +22,7 @@ from tessera.core.runtime import real_runtime
 from tessera.repository import config, hosts
 from tessera.repository.git.repository import Repository
 from tessera.repository.hosts import AllowList, Endpoint
-from tessera.repository.sandbox import connections, entry, proxy, relay
+from tessera.repository.sandbox import connections, entry, proxy
 from tessera.repository.sandbox.policy import Access
 from tessera.repository.sandbox.sandbox import Sandbox
 from tessera.repository.workspace.workspaces import Workspaces
@@ -105,7 +105,7 @@ def listen(stack):
 class ProxyClient:
     """A proxy on loopback, for which every name resolves to 127.0.0.1."""
 
-    def __init__(self, stack, entries, env=None, connections_max=relay.CONNECTIONS_MAX):
+    def __init__(self, stack, entries, env=None, connections_max=connections.CONNECTIONS_MAX):
         self.stack = stack
         self.blocked = []
         self.lookups = []
@@ -113,7 +113,7 @@ class ProxyClient:
         self.password = self.proxy.grant(AllowList.of(entries))
         listener = socket.create_server(("127.0.0.1", 0))
         self.address = listener.getsockname()
-        self.server = stack.enter_context(closing(relay.Server(connections_max)))
+        self.server = stack.enter_context(closing(connections.Server(connections_max)))
         self.server.serve(listener, self.proxy.handle)
 
     def resolve(self, name):

@@ -20,7 +20,6 @@ from tessera.repository.git.repository import Repository
 from tessera.repository.sandbox import sandbox_runtime
 from tessera.repository.sandbox.connections import basic_credentials
 from tessera.repository.sandbox.policy import Mode, Policy
-from tessera.repository.sandbox.runtime import library, probes
 from tessera.repository.sandbox.sandbox import Sandbox, SandboxUnavailable
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.setup import sandbox as init
@@ -59,7 +58,7 @@ def test_a_sandbox_that_leaks_is_refused(sandbox_exec):
     with pytest.raises(SandboxUnavailable) as refusal:
         backend(network="none")
 
-    for leak in (*probes._FORBIDDEN, "a port that `network` does not list"):
+    for leak in (*sandbox_runtime._FORBIDDEN, "a port that `network` does not list"):
         assert leak in str(refusal.value)
     assert init.plan(None, (), print).backend is None
 
@@ -79,12 +78,12 @@ def test_a_single_leak_is_found_on_linux(monkeypatch):
 
     monkeypatch.setattr(Policy, "grants", without_exceptions)
     with pytest.raises(SandboxUnavailable, match=r"could read a secret in a readable directory\."):
-        backend(backend=library.NAME)
+        backend(backend=sandbox_runtime.NAME)
 
 
 def test_the_supported_version_is_installed_on_demand(sandbox_exec, work, monkeypatch):
     """npm is a stand-in that links the package, as a registry would provide it."""
-    package = library.find_library(print)
+    package = sandbox_runtime.find_library(print)
     (programs := work / "dist").mkdir()
     node = shutil.which("node")
     monkeypatch.setenv("PATH", str(programs))
@@ -94,25 +93,25 @@ def test_the_supported_version_is_installed_on_demand(sandbox_exec, work, monkey
 
     (programs / "node").symlink_to(node)
     (programs / "srt").touch(0o755)
-    (work / "package.json").write_text(json.dumps({"name": library.PACKAGE, "version": "0.0.1"}))
+    (work / "package.json").write_text(json.dumps({"name": sandbox_runtime.PACKAGE, "version": "0.0.1"}))
     (npm := programs / "npm").write_text("#!/bin/sh\necho offline >&2; exit 1")
     npm.chmod(0o755)
-    with pytest.raises(SandboxUnavailable, match=f"could not install .*offline.*{library.INSTALL}"):
+    with pytest.raises(SandboxUnavailable, match=f"could not install .*offline.*{sandbox_runtime.INSTALL}"):
         backend()
 
     scope = '"$prefix/node_modules/@anthropic-ai"'
     npm.write_text(f"#!/bin/sh\nfor prefix; do :; done\n/bin/mkdir -p {scope}\n/bin/ln -s {package} {scope}")
     messages = []
     assert (
-        library.find_library(messages.append).resolve()
-        == library.find_library(messages.append).resolve()
+        sandbox_runtime.find_library(messages.append).resolve()
+        == sandbox_runtime.find_library(messages.append).resolve()
         == package
     )
-    assert [f"{library.PACKAGE}@{library.VERSION}" in each for each in messages] == [True]
+    assert [f"{sandbox_runtime.PACKAGE}@{sandbox_runtime.VERSION}" in each for each in messages] == [True]
 
 
 def test_macos_chooses_it_and_keeps_git_away_from_unnoticed_daemons(sandbox_exec, project, monkeypatch):
-    monkeypatch.setattr(probes, "probe_problem", lambda _: None)
+    monkeypatch.setattr(sandbox_runtime, "probe_problem", lambda _: None)
     assert init.plan(None, (), print).backend == "sandbox-runtime"
     repository = Repository(project.path, real_runtime())
     workspaces = Workspaces(repository, config.Workspace(), print, Sandbox.open(config.Sandbox(), print))
@@ -126,7 +125,7 @@ def test_macos_chooses_it_and_keeps_git_away_from_unnoticed_daemons(sandbox_exec
 
 
 def test_a_path_that_it_cannot_express_is_refused(work):
-    runtime = backend(backend=library.NAME)
+    runtime = backend(backend=sandbox_runtime.NAME)
     for path, cause in ((work / "a*", "rename it"), (Path("/dev/shm/a"), "in /dev")):
         with pytest.raises(OSError, match=cause):
             runtime.confine(Policy(work, work, {path: Mode.WRITE}, {}, None), ["true"], {})
@@ -134,7 +133,7 @@ def test_a_path_that_it_cannot_express_is_refused(work):
 
 
 def test_servers_signals_and_unusual_paths_work(work):
-    runtime = backend(backend=library.NAME)
+    runtime = backend(backend=sandbox_runtime.NAME)
     directory = work / """it's "$é" \\ !"""
     directory.mkdir()
     allowed = policy_for(directory, [(work, Mode.READ)])
@@ -211,7 +210,9 @@ def test_zsh_and_claude_code_get_a_usable_temporary_directory(work, monkeypatch)
     project = Project(work)
     project.store.close()
     repository = Repository(project.path, real_runtime())
-    workspaces = Workspaces.open(repository, config.Workspace(), config.Sandbox(backend=library.NAME), print)
+    workspaces = Workspaces.open(
+        repository, config.Workspace(), config.Sandbox(backend=sandbox_runtime.NAME), print
+    )
     worktree = repository.worktrees.begin("a", 1, repository.local_target())[0]
     script = 'touch "${TMPPREFIX:-/tmp/zsh}1" && mkdir "${CLAUDE_CODE_TMPDIR:-/tmp}/claude-1" && ls "$TMPDIR"'
 

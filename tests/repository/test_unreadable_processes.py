@@ -14,7 +14,7 @@ import psutil
 import pytest
 
 from tessera.repository.git import stale_locks
-from tessera.repository.processes import hidden_environments, strays
+from tessera.repository.processes import strays
 from tessera.repository.sandbox import launcher
 from tessera.team.agents.turns.background import Background
 from tessera.team.joined import joining
@@ -82,7 +82,7 @@ def test_an_unreadable_environment_is_taken_from_the_parent(start: Start, fail: 
     child = start("sh -c 'echo $$; read line'; true")
     fail(child)
 
-    assert hidden_environments.macos_environments(lambda *_: {})[child][strays.WORKTREE] == str(tmp_path)
+    assert strays.macos_environments(lambda *_: {})[child][strays.WORKTREE] == str(tmp_path)
 
 
 def test_the_holder_of_a_git_lock_is_found(start: Start, fail: Fail, tmp_path: Path) -> None:

@@ -17,10 +17,9 @@ from httpx import Request, Response
 
 from tessera.core.runtime import real_runtime
 from tessera.repository import config
-from tessera.repository.forges import connect, logs, tokens
-from tessera.repository.forges.client import Rejected
+from tessera.repository.forges import connect, rest, tokens
+from tessera.repository.forges.client import CONTENT_BURST, CONTENT_SECONDS, WRITE_BURST, Rejected
 from tessera.repository.forges.model import Check, Forge, ForgeError, ForgeNotFound, ForgeUnavailable
-from tessera.repository.forges.rate_limits import CONTENT_BURST, CONTENT_SECONDS, WRITE_BURST
 from tessera.testing import World
 from tests.repository.forges.serving import Respond, Server
 
@@ -356,7 +355,7 @@ def test_a_log_ends_at_the_failure(ending: list[str], shown: str) -> None:
         *ending,
     ]
     log = "\r\n".join(f"2026-01-01T00:00:00.0000000Z {line}" for line in lines).encode()
-    end = logs.end_of_log((log[start : start + 7] for start in range(0, len(log), 7)), 100)
+    end = rest.end_of_log((log[start : start + 7] for start in range(0, len(log), 7)), 100)
     assert end.endswith(f"passed\nRun make\n100%\né failed{shown}")
     assert len(end) == 100
 

@@ -9,7 +9,7 @@ import pytest
 from tessera.core.failures import provider_outages
 from tessera.core.failures.account_errors import is_outage
 from tessera.landing import gates
-from tessera.repository.sandbox.choice import DENIAL_HINT
+from tessera.repository.sandbox.sandbox import DENIAL_HINT
 from tessera.team.agents.turns import ending
 from tests.support.team.agent_dialogue import answer, prompts
 from tests.support.team.cli_runner import InProcess

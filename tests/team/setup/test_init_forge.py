@@ -10,7 +10,7 @@ import pytest
 from httpx import Request, Response
 
 from tessera.repository import config
-from tessera.repository.forges.variables import USUAL_VARIABLES
+from tessera.repository.forges.tokens import USUAL_VARIABLES
 from tessera.repository.git.checkout import Checkout
 from tessera.team.setup import forge
 from tests.repository.forges.serving import Server

@@ -19,7 +19,7 @@ from tessera.maintenance.models import Advice, Diagnosis
 from tessera.repository import blockers, config
 from tessera.repository.git.checkout import Checkout
 from tessera.repository.git.command import GitError
-from tessera.repository.sandbox import choice
+from tessera.repository.sandbox import sandbox as choice
 from tessera.repository.sandbox.sandbox import TURN_OFF, Sandbox, SandboxUnavailable
 
 _BLOCKAGES_MAX: Final = 5

@@ -15,8 +15,7 @@ from tessera.repository.git import checkout_recovery
 from tessera.repository.git.command import GitError, GitKilled
 from tessera.repository.git.remote import PushRejected, Remote
 from tessera.repository.git.repository import Repository
-from tessera.repository.git.target_branch import TargetBranch
-from tessera.repository.git.uncommitted_files import UncommittedFiles
+from tessera.repository.git.target_branch import TargetBranch, UncommittedFiles
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.worker import Context, Failed, Stopped
 

@@ -30,7 +30,7 @@ from tessera.repository.git.command import GitError
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.git.worktrees import REVIEW_WORKTREE
 from tessera.repository.transcript import recording
-from tessera.repository.workspace import temporary
+from tessera.repository.workspace import workspaces as temporary
 from tessera.repository.workspace.workspaces import Workspaces
 
 SUMMARY_BYTES_MAX: Final = 2_000

@@ -16,7 +16,7 @@ from tessera.repository.git import checkout_recovery
 from tessera.repository.git.checkout import HEADS
 from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
-from tessera.repository.git.uncommitted_files import UncommittedFiles
+from tessera.repository.git.target_branch import UncommittedFiles
 from tessera.repository.transcript import recording
 
 TRIES_MAX: Final = 5

@@ -2,21 +2,26 @@
 
 from __future__ import annotations
 
+import hashlib
 import shlex
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import partial
+from pathlib import Path
 from signal import SIGKILL
 from typing import Final
 
+import msgspec
 from msgspec.structs import replace
 
+from tessera.core.documents import lenient
 from tessera.core.failures.causes import error_summary
+from tessera.core.system.atomic_write import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.core.text.safe_text import shortened
 from tessera.repository.blocked_hosts import NONE_BLOCKED
 from tessera.repository.blockers import Blocked, Kind
-from tessera.repository.checks import known_failures, stored_results
+from tessera.repository.checks import known_failures
 from tessera.repository.checks.observation import Observation
 from tessera.repository.checks.results import CheckResult, PartResult, Status, abridged
 from tessera.repository.config import Part
@@ -28,14 +33,15 @@ from tessera.repository.git.worktree import Worktree
 from tessera.repository.git.worktrees import CHECK_WORKTREE
 from tessera.repository.levels import Detail, step
 from tessera.repository.processes.launcher import never
-from tessera.repository.workspace.installation_pool import Pool
-from tessera.repository.workspace.installations.reuse import Reuse
+from tessera.repository.sandbox import allowed_hosts
+from tessera.repository.workspace.installation_pool import Pool, Reuse
 from tessera.repository.workspace.workspaces import SetupFailed, Workspaces
 from tessera.worker import Failed, Stopped
 
 FLAKY_TESTS_MAX: Final = 10
 SHOWN_CHARS: Final = 100  # of a command or a title in a progress line
 Examine = Callable[[Worktree, CheckResult], object]
+RESULTS_KEPT_MAX: Final = 100
 
 
 def label_for(titles: Sequence[str]) -> str:
@@ -70,7 +76,7 @@ class Checker:
 
     def stored(self, commit: str) -> CheckResult | None:
         """Return the last result for the files of `commit` with the current settings, without a run."""
-        return stored_results._read_result(self._workspaces, commit)
+        return _read_result(self._workspaces, commit)
 
     def run(
         self,
@@ -120,7 +126,7 @@ class Checker:
             result = replace(
                 _after(earlier, _without_retries(result)), finished_at=repository.runtime.now_us()
             )
-            stored_results._save_result(self._workspaces, commit, result)
+            _save_result(self._workspaces, commit, result)
         if result.tests:
             self._say(Detail(f"{label}: {result.summary}"))
         return result
@@ -258,3 +264,32 @@ def _after(earlier: CheckResult | None, result: CheckResult) -> CheckResult:
             failure.tests or [error_summary(failure.output) or failure.headline], FLAKY_TESTS_MAX
         )
     return replace(result, flaky=flaky, runs=earlier.runs + 1)
+
+
+def _read_result(workspaces: Workspaces, commit: str) -> CheckResult | None:
+    """Return the last result for the files of `commit` with the current settings, if there is one."""
+    return lenient.read(_result_path(workspaces, commit), CheckResult)
+
+
+def _save_result(workspaces: Workspaces, commit: str, result: CheckResult) -> None:
+    """Save a result, and delete the oldest ones."""
+    path = _result_path(workspaces, commit)
+    with suppress(OSError):  # the check then only runs again
+        path.parent.mkdir(exist_ok=True)
+        write_atomically(path, msgspec.json.encode(result), sync=False)
+        for old in sorted(path.parent.iterdir(), key=lambda each: each.stat().st_mtime_ns)[
+            :-RESULTS_KEPT_MAX
+        ]:
+            old.unlink()
+
+
+def _result_path(workspaces: Workspaces, commit: str) -> Path:
+    landing = workspaces.repository.landing
+    clone = workspaces.repository.clone
+    sandbox = workspaces.sandbox_settings
+    hosts = allowed_hosts.read(clone.state) if sandbox else None
+    # A default time limit is an integer, but reaches a worker's process as a float.
+    workspace = replace(workspaces.settings, timeout_seconds=float(workspaces.settings.timeout_seconds))
+    settings = (workspace, sandbox, hosts, landing.check, landing.junit, float(landing.timeout_seconds))
+    digest = hashlib.sha256(msgspec.json.encode((clone.git.tree(commit), settings))).hexdigest()
+    return clone.state / "checks" / f"{digest}.json"

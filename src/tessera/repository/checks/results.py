@@ -14,7 +14,7 @@ from tessera.core.failures.causes import cause_of
 from tessera.core.text.safe_text import shortened
 from tessera.repository.blocked_hosts import NONE_BLOCKED, BlockedHosts
 from tessera.repository.config import Part
-from tessera.repository.sandbox import choice
+from tessera.repository.sandbox import sandbox
 from tessera.worker.program import CANNOT_RUN
 
 NAMES_SHOWN_MAX: Final = 10
@@ -93,7 +93,7 @@ class CheckFailure:
     @property
     def hint(self) -> str:
         """Advice for the user, on a new line, if the sandbox may have caused the failure. Otherwise empty."""
-        return choice.denial_hint(self.output) if self.in_sandbox and not self.blocked.entries else ""
+        return sandbox.denial_hint(self.output) if self.in_sandbox and not self.blocked.entries else ""
 
     def is_like(self, other: CheckFailure) -> bool:
         """Return True if both failures appear to have the same cause."""

@@ -1,34 +1,40 @@
-"""A client for a forge's REST API: pagination, conditional requests, redirects and errors.
+"""An HTTP client for a forge's REST API: pagination, caching, redirects, rate limits and errors.
 
 The host in a pagination link is ignored, so that a link cannot send the API token to another server.
+
+This uses httpx's transports directly because `httpx.Client` logs every URL, and the download URL of a CI
+job's output can contain a secret signature.
 """
 
 from __future__ import annotations
 
 import itertools
+import math
 import re
+import threading
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
+from email.utils import mktime_tz, parsedate_tz
 from typing import Any, Final, TypeVar
 from urllib.parse import parse_qsl
 
 import httpx
 import msgspec
 
+from tessera.core.errors import InvalidRequest
+from tessera.core.limits import SECOND_US
+from tessera.core.network.proxies import proxy_for
 from tessera.core.runtime import Runtime
 from tessera.core.sized_cache import SizedCache
 from tessera.repository.forge_address import Address
 from tessera.repository.forges.documents import Item
 from tessera.repository.forges.model import ForgeError, ForgeNotFound, ForgeUnavailable
-from tessera.repository.forges.rate_limits import RateLimits
 from tessera.repository.forges.tokens import Token
-from tessera.repository.forges.transport import Transport
 
 T = TypeVar("T")
 ItemT = TypeVar("ItemT", bound=Item)
 Query = Mapping[str, str | int]
-
 PAGE_ITEMS: Final = 100  # GitHub's maximum. Gitea returns fewer: 50 by default
 CACHE_BYTES_MAX: Final = 64 * 2**20
 PAGES_MAX: Final = 2_000
@@ -37,6 +43,16 @@ MESSAGE_CHARS_MAX: Final = 500
 GITHUB_VERSION: Final = "2022-11-28"  # the next one, 2026-03-10, removes `merge_commit_sha`
 _VERSION_HEADER: Final = "x-github-api-version"
 _NEXT_LINK: Final = re.compile(r'<[^>?]*\?([^>]*)>\s*;\s*rel="?next\b')
+FIRST_WAIT_SECONDS: Final = 60.0  # if the forge names no time; doubles with each refusal in a row
+WAIT_SECONDS_MAX: Final = 3_660.0  # the longest limit applies per hour
+WRITE_BURST: Final = 15  # with one write per second after that, this stays below GitHub's 80 per minute
+# At most 340 in any hour. GitHub allows 500, which include what the account does in a browser.
+CONTENT_BURST: Final = 100
+CONTENT_SECONDS: Final = 15
+CONNECT_SECONDS: Final = 10.0
+READ_SECONDS: Final = 60.0  # Gitea merges a pull request before it responds
+_NOT_TLS: Final = ("WRONG_VERSION_NUMBER", "record layer failure")  # depends on the version of OpenSSL
+_HEADERS: Final = {"user-agent": "tessera", "accept-encoding": "gzip"}
 
 
 @dataclass(frozen=True)
@@ -301,3 +317,162 @@ def _missing_access(headers: Mapping[str, str]) -> str:
     if scopes := headers.get("x-accepted-oauth-scopes"):
         return f"needs the scope {scopes}, and its account needs write access"
     return "lacks a scope, or its account lacks access to the repository"
+
+
+class RateLimits:
+    """Tracks when the next request may be sent. Thread-safe."""
+
+    def __init__(self, host: str, runtime: Runtime, write_seconds: float) -> None:
+        self._host = host
+        self._runtime = runtime
+        self._write_seconds = write_seconds
+        self._lock = threading.Lock()
+        self._limited_until = -math.inf
+        self._writes_until = -math.inf  # when the writes so far would end if they were evenly spaced
+        self._content_until = -math.inf  # when the budget for creating content is full again
+        self._refusals = {False: 0, True: 0}  # of reads and of writes, which have separate secondary limits
+
+    def admit(self, method: str) -> None:
+        """Wait until a request may be sent. Writes are paced, and reads never wait.
+
+        Raise `ForgeUnavailable` while the forge is rate limiting this client, and for a request that creates
+        or edits content if the hourly budget for those is used up.
+        """
+        self._raise_if_limited()
+        if method == "GET" or not self._write_seconds:
+            return
+        with self._lock:
+            now = self._now()
+            if method in ("POST", "PATCH"):
+                self._spend_content_budget(now)
+            self._writes_until = max(self._writes_until, now) + self._write_seconds
+            delay = self._writes_until - now - WRITE_BURST * self._write_seconds
+        if delay > 0:
+            self._runtime.sleep(delay)
+            self._raise_if_limited()
+
+    def observe(self, status: int, headers: Mapping[str, str], message: str, *, is_write: bool) -> None:
+        """Update the rate limit state from a response's status, headers and error message.
+
+        Raise `ForgeUnavailable` if the request was rate limited.
+        """
+        is_exhausted = headers.get("x-ratelimit-remaining") == "0"
+        has_delay = "retry-after" in headers
+        is_refused = (
+            status == 429
+            or (status == 503 and has_delay)
+            or (status == 403 and (is_exhausted or has_delay or "rate limit" in message.lower()))
+        )
+        now = (
+            _timestamp(headers.get("date", "")) or self._runtime.now_us() / SECOND_US
+        )  # the clocks may differ
+        waits = []
+        if is_exhausted and (reset := _number(headers.get("x-ratelimit-reset", ""))):
+            waits.append(reset - now + 1)
+        if is_refused and has_delay:
+            date = _timestamp(headers["retry-after"])
+            waits.append(date - now if date else _number(headers["retry-after"]))
+        with self._lock:
+            refusals = self._refusals[is_write]
+            self._refusals[is_write] = min(refusals + 1, 12) if is_refused else 0
+            if is_refused:
+                waits.append((1 if any(waits) else FIRST_WAIT_SECONDS) * 2**refusals)
+            if waits:
+                until = self._now() + min(max(waits), WAIT_SECONDS_MAX)
+                self._limited_until = max(self._limited_until, until)
+        if is_refused:
+            raise self._error()
+
+    def _spend_content_budget(self, now: float) -> None:
+        until = max(self._content_until, now) + CONTENT_SECONDS
+        seconds = math.ceil(until - now - CONTENT_BURST * CONTENT_SECONDS)
+        if seconds > 0:
+            raise ForgeUnavailable(
+                f"the hourly budget for comments and pull requests on {self._host} is used up: waiting"
+                f" {seconds} s, to stay below its rate limit",
+                seconds,
+            )
+        self._content_until = until
+
+    def _now(self) -> float:
+        return self._runtime.elapsed_us() / SECOND_US
+
+    def _raise_if_limited(self) -> None:
+        if self._now() < self._limited_until:
+            raise self._error()
+
+    def _error(self) -> ForgeUnavailable:
+        seconds = max(1, math.ceil(self._limited_until - self._now()))
+        return ForgeUnavailable(f"{self._host} has applied a rate limit: waiting until it ends", seconds)
+
+
+def _number(text: str) -> int:
+    return int(text) if text.isdecimal() and len(text) < 20 else 0
+
+
+def _timestamp(http_date: str) -> int | None:
+    try:
+        date = parsedate_tz(http_date)
+        return mktime_tz(date) if date else None
+    except (ValueError, OverflowError):
+        return None
+
+
+class Transport:
+    """Connection pools for any host. Thread-safe."""
+
+    def __init__(self, read_seconds: float = READ_SECONDS) -> None:
+        self._timeout = httpx.Timeout(read_seconds, connect=min(read_seconds, CONNECT_SECONDS)).as_dict()
+        self._pools: dict[tuple[bool, str | None], httpx.HTTPTransport] = {}
+        self._lock = threading.Lock()
+
+    @contextmanager
+    def stream(
+        self, method: str, url: httpx.URL, headers: Mapping[str, str], body: object = None
+    ) -> Iterator[httpx.Response]:
+        """Context manager that sends a request and yields the response with its body unread.
+
+        `body` is sent as JSON. Redirects are not followed.
+        """
+        request = httpx.Request(
+            method, url, headers={**_HEADERS, **headers}, json=body, extensions={"timeout": self._timeout}
+        )
+        try:
+            with closing(self._pool(url).handle_request(request)) as response:
+                response.request = request
+                yield response
+            return
+        except (httpx.HTTPError, UnicodeError) as error:  # its message may quote a header
+            is_untrusted = "CERTIFICATE_VERIFY_FAILED" in str(error)
+            cause = type(error).__name__
+            is_plain = any(sign in str(error) for sign in _NOT_TLS)
+        address = url.netloc.decode()
+        if is_plain:
+            raise ForgeError(
+                f"{address} does not use TLS: if the forge serves plain HTTP, use http:// in `url` under"
+                " [forge]. Otherwise, check the port and any proxy"
+            )
+        if is_untrusted:
+            raise ForgeError(
+                f"the certificate of {url.host} is not trusted: set SSL_CERT_FILE to a CA certificate that"
+                " signed it"
+            )
+        raise ForgeUnavailable(f"{address} did not respond ({cause}): check the network and any proxy")
+
+    def close(self) -> None:
+        """Close the connections."""
+        with self._lock:
+            while self._pools:
+                self._pools.popitem()[1].close()
+
+    def _pool(self, url: httpx.URL) -> httpx.HTTPTransport:
+        try:
+            key = is_tls, proxy = url.scheme == "https", proxy_for(str(url))
+            with self._lock:
+                if key not in self._pools:
+                    self._pools[key] = httpx.HTTPTransport(verify=is_tls, proxy=proxy)
+                return self._pools[key]
+        except InvalidRequest as error:
+            raise ForgeError(error.detail) from None
+        except OSError as error:
+            raise ForgeError(f"cannot load CA certificates ({error.strerror}): check SSL_CERT_FILE") from None

@@ -1,21 +1,29 @@
-"""The adapter for GitHub and GitHub Enterprise. It uses GraphQL only for what the REST API lacks."""
+"""The adapter for GitHub and GitHub Enterprise. It uses GraphQL only for what the REST API lacks.
+
+The synchronous endpoint silently skips every rule that the token may bypass. The asynchronous one promises to
+respect rulesets, but not classic branch protection. In both cases, the pull request's merge state decides.
+"""
 
 from __future__ import annotations
 
 import json
+import re
 from collections import defaultdict
+from collections.abc import Mapping
+from contextlib import suppress
 from functools import cached_property
 from typing import Any, Final
 from urllib.parse import quote
 
+import msgspec
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from tessera.core.runtime import Runtime
 from tessera.repository import config
-from tessera.repository.forges import documents, github_rules
+from tessera.repository.forges import documents
 from tessera.repository.forges.client import Client, Missing, Rejected
 from tessera.repository.forges.github_checks import Checks
-from tessera.repository.forges.github_merges import Merges
 from tessera.repository.forges.model import (
     Check,
     Comment,
@@ -27,13 +35,24 @@ from tessera.repository.forges.model import (
     Review,
     Rules,
 )
-from tessera.repository.forges.rest import RestForge, first_match
+from tessera.repository.forges.rest import MERGE_WAITS_SECONDS, RestForge, first_match
 
 _OPEN_ISSUES: Final = {"state": "open", "sort": "created", "direction": "asc"}
 _LAST_REMOVAL: Final = (
     "timelineItems(last: 1, itemTypes: [REMOVED_FROM_MERGE_QUEUE_EVENT])"
     " { nodes { ... on RemovedFromMergeQueueEvent { reason beforeCommit { oid } } } }"
 )
+# If a branch must be up to date and is not, GitHub reports its required checks as missing.
+_BEHIND: Final = re.compile(r"required status check.* expected|out of date|not up to date", re.IGNORECASE)
+_MERGEABLE: Final = ("clean", "has_hooks", "unstable")
+_OBSTACLES: Final = {
+    "blocked": "the branch's rules are not met: look for missing approvals (including those of code owners),"
+    " unresolved review threads and required checks",
+    "behind": "the branch must be up to date with its base",
+    "dirty": "the pull request has conflicts",
+    "draft": "the pull request is a draft: mark it as ready for review",
+    "unknown": "GitHub is still checking whether the pull request can be merged",
+}
 
 
 class GitHub(RestForge):
@@ -123,7 +142,7 @@ class GitHub(RestForge):
         return False
 
     def _read_rules(self, branch: str) -> Rules:
-        return github_rules._merge_rules(self._client, self._path, branch)
+        return _merge_rules(self._client, self._path, branch)
 
     def _merge(self, pull: PullRequest, head: str, strategy: config.Strategy, title: str, body: str) -> bool:
         has_queue = self.rules(pull.into).has_merge_queue
@@ -187,3 +206,181 @@ class GitHub(RestForge):
             return self._client.get(path, documents.Permission).may_push
         except ForgeNotFound:
             return False
+
+
+class _Mergeability(msgspec.Struct):
+    state: str
+    mergeable_state: str
+
+
+class _Details(msgspec.Struct):
+    message: str = ""
+    uuid: str = ""
+
+
+class _Result(msgspec.Struct):
+    status: str
+    details: _Details
+
+
+class Merges:
+    """Sends merge requests. A method returns True if the pull request is merged, or raises `MergeRefused`."""
+
+    def __init__(self, client: Client, path: str, runtime: Runtime) -> None:
+        self._client = client
+        self._path = path
+        self._runtime = runtime
+
+    def enqueue(self, pull: PullRequest, head: str) -> bool:
+        """Add a pull request to the merge queue. Raise `Missing` on a server that cannot do this."""
+        return self._request(pull, {"sha": head, "merge_action": "merge_queue"})
+
+    def merge(self, pull: PullRequest, options: Mapping[str, str]) -> bool:
+        """Merge a pull request asynchronously. Raise `Missing` on a server that cannot do this."""
+        state = self._merge_state(pull)
+        # If only rulesets can be in the way, it is safe to ask, and GitHub's refusal names the rule.
+        if state != "blocked" or _classic_protection(self._client, self._path, pull.into).enabled:
+            _require_mergeable(state)
+        return self._request(pull, options)
+
+    def merge_synchronously(self, pull: PullRequest, options: Mapping[str, str]) -> bool:
+        """Merge a pull request on an older server. Its base branch must have no merge queue."""
+        _require_mergeable(self._merge_state(pull))
+        try:
+            self._client.write("PUT", f"{self._path}/pulls/{pull.number}/merge", options)
+        except Rejected as error:
+            if error.status in (405, 409, 422):
+                raise _refusal(error.reason or str(error)) from None
+            raise
+        return True
+
+    def _request(self, pull: PullRequest, options: Mapping[str, str]) -> bool:
+        path = f"{self._path}/pulls/{pull.number}/merge-async"
+        try:
+            response = self._client.write("PUT", path, {**options, "bypass_rules": False})
+        except Rejected as error:
+            if error.status == 409:  # an earlier request is still running
+                return False
+            if error.status in (400, 405, 422):
+                raise _refusal(error.reason or str(error)) from None
+            raise
+        result = msgspec.json.decode(response, type=_Result)
+        path += f"/{result.details.uuid}"
+        for seconds in (0, *MERGE_WAITS_SECONDS):
+            if result.status == "pending":
+                self._runtime.sleep(seconds)
+                result = self._client.get(path, _Result)
+        if result.status == "failed":
+            raise _refusal(" ".join(result.details.message.split()))
+        return result.status == "merged"
+
+    def _merge_state(self, pull: PullRequest) -> str:
+        """Return a pull request's merge state, after waiting briefly for GitHub to compute it."""
+        for seconds in (0, *MERGE_WAITS_SECONDS):
+            self._runtime.sleep(seconds)
+            found = self._client.get(f"{self._path}/pulls/{pull.number}", _Mergeability)
+            if found.state != "open":
+                return found.state
+            if found.mergeable_state != "unknown":
+                break
+        return "draft" if pull.is_draft else found.mergeable_state
+
+
+def _require_mergeable(state: str) -> None:
+    if state not in _MERGEABLE:
+        raise MergeRefused(_OBSTACLES.get(state, f"the pull request is {state}"), is_behind=state == "behind")
+
+
+def _refusal(reason: str) -> MergeRefused:
+    return MergeRefused(reason, is_behind=bool(_BEHIND.search(reason)))
+
+
+class _RequiredCheck(Struct):
+    context: str
+
+
+class _Parameters(Struct):
+    required_status_checks: list[_RequiredCheck] = []
+    required_approving_review_count: int = 0
+    allowed_merge_methods: list[str] | None = None
+    operator: str = ""
+    pattern: str = ""
+    negate: bool = False
+
+
+class Rule(documents.Item, kw_only=True):
+    """One rule of a ruleset."""
+
+    id: int = 0
+    type: str
+    ruleset_id: int = 0
+    parameters: _Parameters = field(default_factory=_Parameters)
+
+    def __post_init__(self) -> None:
+        self.id = hash((self.ruleset_id, self.type))  # GitHub sends none, but pagination needs one
+
+    @property
+    def demand(self) -> str:
+        """What a pattern rule requires, such as `must start with 'feat'`."""
+        rule = self.parameters
+        verbs = {"starts_with": "start with", "ends_with": "end with", "contains": "contain"}
+        return f"must {'not ' * rule.negate}{verbs.get(rule.operator, 'match')} {rule.pattern!r}"
+
+    def accepts(self, text: str) -> bool | None:
+        """Return whether `text` meets a pattern rule, or None if Python cannot evaluate the pattern."""
+        rule = self.parameters
+        literal = re.escape(self.parameters.pattern)
+        patterns = {"starts_with": f"^{literal}", "ends_with": f"{literal}$", "contains": literal}
+        with suppress(re.error):
+            if "[:" not in rule.pattern:  # Python would misread a POSIX character class
+                return bool(re.search(patterns.get(rule.operator, rule.pattern), text)) != rule.negate
+        return None
+
+    def allows(self, method: str) -> bool:
+        """Return True if the rule allows a merge method."""
+        if self.type == "required_linear_history":
+            return method != "merge"
+        return method in (self.parameters.allowed_merge_methods or [method])
+
+
+class _Contexts(Struct):
+    contexts: list[str] = []
+
+
+class Protection(Struct):
+    """The part of a branch's classic protection that GitHub shows to accounts without admin rights."""
+
+    enabled: bool = True
+    required_status_checks: _Contexts = field(default_factory=_Contexts)
+
+
+class _Branch(Struct):
+    protection: Protection = field(default_factory=Protection)
+
+
+def _merge_rules(client: Client, path: str, branch: str) -> Rules:
+    """Return the rules of a branch in the repository at the API path `path`."""
+    rules = ruleset_rules(client, path, branch)
+    checks = [check.context for rule in rules for check in rule.parameters.required_status_checks]
+    checks += _classic_protection(client, path, branch).required_status_checks.contexts
+    methods = client.get(path, documents.Repository).merge_methods
+    return Rules(
+        required_checks=tuple(dict.fromkeys(checks)),
+        approvals=max((rule.parameters.required_approving_review_count for rule in rules), default=0),
+        methods=tuple(method for method in methods if all(rule.allows(method) for rule in rules)),
+        has_merge_queue=any(rule.type == "merge_queue" for rule in rules),
+    )
+
+
+def ruleset_rules(client: Client, path: str, branch: str) -> list[Rule]:
+    """Return the active rules of all rulesets that cover a branch, which need not exist."""
+    with suppress(Missing, Rejected):  # old servers and free private repositories have no rulesets
+        return list(client.items(f"{path}/rules/branches/{quote(branch, safe='')}", Rule))
+    return []
+
+
+def _classic_protection(client: Client, path: str, branch: str) -> Protection:
+    """Return a branch's classic protection. If the token cannot read it, assume that it is enabled."""
+    with suppress(Missing, Rejected):
+        return client.get(f"{path}/branches/{quote(branch, safe='')}", _Branch).protection
+    return Protection()

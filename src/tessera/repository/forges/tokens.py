@@ -4,26 +4,33 @@ from __future__ import annotations
 
 import re
 import subprocess
+import sys
 import threading
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Final
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Final
+from urllib.parse import urlsplit
 
 from tessera.core.credentials.secret_variables import in_variables
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.repository import config
-from tessera.repository.forge_address import Address
-from tessera.repository.forges import logins
+from tessera.repository.forge_address import GITHUB, Address
 from tessera.repository.forges.model import ForgeUnavailable
-from tessera.repository.forges.variables import USUAL_VARIABLES, variables_for_host
 
 HELPER_SECONDS: Final = 20.0  # for `gh` or a credential helper, which may wait for a locked keyring
 TOKEN_CHARS_MIN: Final = 16  # a shorter value is a placeholder, and may occur in other variables by chance
 RENEWAL_US: Final = 45 * 60 * SECOND_US  # a GitHub App's token lasts an hour, and a push up to ten minutes
 _VALID: Final = re.compile(r"[!-~]+")
 _NO_PROMPTS: Final = {"GIT_TERMINAL_PROMPT": "0", "GIT_ASKPASS": "", "GCM_INTERACTIVE": "never"}
+_GITHUB_CLOUD: Final = ("GH_TOKEN", "GITHUB_TOKEN")
+_GITHUB_SERVER: Final = ("GH_ENTERPRISE_TOKEN", "GITHUB_ENTERPRISE_TOKEN")
+_GITEA: Final = ("GITEA_TOKEN", "GITEA_SERVER_TOKEN")
+_FORGEJO: Final = ("FORGEJO_TOKEN",)
+USUAL_VARIABLES: Final = (*_GITHUB_CLOUD, *_GITHUB_SERVER, *_GITEA, *_FORGEJO)
 
 
 class Token:
@@ -146,7 +153,7 @@ def _candidates(settings: config.Forge, env: Mapping[str, str]) -> Iterator[tupl
     address = settings.address
     if settings.token_env:
         yield settings.token_env, env.get(settings.token_env, "")
-    saved = [] if address.is_github else logins.tea_logins(env)
+    saved = [] if address.is_github else tea_logins(env)
     own = [login.token for login in saved if _is_root(login.url, address)]
     foreign = {login.token for login in saved}.difference(own)
     for name in variables_for_host(settings.kind, address, env):
@@ -184,3 +191,82 @@ def _output(argv: Sequence[str], stdin: str, env: Mapping[str, str], directory: 
         ).stdout.decode(errors="replace")
     except (OSError, subprocess.SubprocessError):
         return ""
+
+
+def variables_for_host(kind: str, address: Address, env: Mapping[str, str]) -> list[str]:
+    """Return the names of the environment variables that may hold a token for the host in `address`.
+
+    A variable is skipped if a setting in `env`, such as `GH_HOST`, ties it to a different host.
+    """
+    gh_host = _host(env, "GH_HOST")
+    is_cloud = gh_host == GITHUB or gh_host.endswith(".ghe.com")
+    cloud_host = _host(env, "GITHUB_SERVER_URL") or (gh_host if is_cloud else GITHUB)
+    owners: dict[tuple[str, ...], str | None]  # "" stands for any host, and None for none
+    if kind == "github":
+        server_host = None if address.is_github_cloud else gh_host if not is_cloud else ""
+        owners = {_GITHUB_SERVER: server_host, _GITHUB_CLOUD: cloud_host}
+    else:
+        gitea = _host(env, "GITEA_SERVER_URL", "GITEA_INSTANCE_URL")
+        forgejo = _host(env, "FORGEJO_SERVER_URL")
+        owners = (
+            {_FORGEJO: forgejo, _GITEA: gitea} if kind == "forgejo" else {_GITEA: gitea, _FORGEJO: forgejo}
+        )
+    return [name for names, host in owners.items() if host in ("", address.host) for name in names]
+
+
+def _host(env: Mapping[str, str], *names: str) -> str:
+    """Return the host from the first environment variable in `names` that is set, or ""."""
+    value = next(filter(None, map(env.get, names)), "").strip().lower()
+    try:
+        return (urlsplit(value).netloc if "://" in value else value).removesuffix(":443")
+    except ValueError:
+        return value
+
+
+@dataclass(frozen=True)
+class TeaLogin:
+    """A saved login of `tea`, Gitea's command-line client."""
+
+    url: str  # without a trailing slash
+    ssh_host: str  # may include a port
+    token: str = field(repr=False)
+
+
+def gh_hosts(env: Mapping[str, str]) -> list[str]:
+    """Return the hosts to which `gh`, GitHub's command-line client, is logged in."""
+    directory = Path(env.get("GH_CONFIG_DIR") or _config_home(env, ".config") / "gh")
+    return [str(host).lower() for host in _read_yaml(directory / "hosts.yml")]
+
+
+def tea_logins(env: Mapping[str, str]) -> list[TeaLogin]:
+    """Return the saved logins of `tea`, Gitea's command-line client, with the default first."""
+    home = _config_home(env, "Library/Application Support" if sys.platform == "darwin" else ".config")
+    listed = (_read_yaml(home / "tea/config.yml") or _read_yaml(_home(env) / ".tea/tea.yml")).get("logins")
+    entries = [entry for entry in listed if isinstance(entry, dict)] if isinstance(listed, list) else []
+    return [
+        TeaLogin(*(str(entry.get(key, "")).rstrip("/") for key in ("url", "ssh_host", "token")))
+        for entry in sorted(entries, key=lambda entry: entry.get("default") != "true")
+    ]
+
+
+def _home(env: Mapping[str, str]) -> Path:
+    return Path(env.get("HOME") or Path.home())
+
+
+def _config_home(env: Mapping[str, str], default: str) -> Path:
+    return Path(env.get("XDG_CONFIG_HOME") or _home(env) / default)
+
+
+def _read_yaml(file: Path) -> dict[Any, Any]:
+    """Return the mapping in a YAML file, with scalars as strings. It is empty if the file is unusable."""
+    try:
+        content = file.read_bytes()
+    except OSError:
+        return {}
+    import yaml  # slow to import
+
+    try:
+        document = yaml.load(content, yaml.BaseLoader)  # noqa: S506 - this loader creates no objects
+    except yaml.YAMLError:
+        return {}
+    return document if isinstance(document, dict) else {}

@@ -23,9 +23,8 @@ from tessera.core.system.file_lock import locked
 from tessera.repository.blockers import Blocked, Kind
 from tessera.repository.git import checkout_locks, stale_locks
 from tessera.repository.git.checkout import CONTROL_DIRECTORY, HEADS, Checkout
-from tessera.repository.git.checkout_files import CheckoutFiles, Edited, changes_between
+from tessera.repository.git.checkout_files import CheckoutFiles, Edited, changes_between, listed
 from tessera.repository.git.checkout_locks import Busy
-from tessera.repository.git.checkout_obstacles import listed
 from tessera.repository.git.command import GitError
 
 _EDITED: Final = (

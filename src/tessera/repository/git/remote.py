@@ -4,6 +4,9 @@ Fetches and pushes run in the user's repository, so credentials, URL rewrites an
 the user. Without credentials, they use the forge's token. If a team runs on several machines, they share
 agents' commits by pushing them to `refs/tessera/finished/COMMIT`. These refs are not branches, so they start
 no CI run and appear in no branch list.
+
+A credential helper for the forge's origin reads the token from the environment of that one command. The
+user's helpers are turned off for the command, because git would ask them to store the token.
 """
 
 from __future__ import annotations
@@ -12,8 +15,9 @@ import os
 import re
 import shlex
 import threading
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -23,12 +27,13 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import Runtime
 from tessera.core.system.file_lock import locked
 from tessera.repository.blockers import Blocked, Kind
-from tessera.repository.config import Forge
+from tessera.repository.config import FILE, Forge
+from tessera.repository.forges import tokens
+from tessera.repository.forges.model import ForgeUnavailable
 from tessera.repository.git.checkout import BRANCH_PREFIXES, HEADS, TAKE_OVER_PREFIX, Checkout
 from tessera.repository.git.clone import Clone, content_of
 from tessera.repository.git.command import NETWORK_SECONDS, Git, GitError
-from tessera.repository.git.credentials import Credentials
-from tessera.repository.git.settings import URL_SECRETS
+from tessera.repository.git.settings import URL_SECRETS, words_of
 
 WORK_REFS: Final = "refs/tessera/finished/"
 WORK_FETCHES_MAX: Final = 4  # concurrent connections; an SSH server drops those beyond its limit
@@ -40,6 +45,13 @@ _WORKFLOW_ADVICE: Final = (
     "To push changes to .github/workflows, a classic token needs the scope `workflow` (for gh's login, run"
     " `gh auth refresh --scopes workflow`). A fine-grained token or an App needs the permission"
     ' "Workflows: Read and write". The token of GitHub Actions cannot push them'
+)
+NO_LOGIN: Final = re.compile(
+    r"(could not read (Username|Password)|Authentication failed|Git credentials) for"
+)
+_TOKEN_VARIABLE: Final = "TESSERA_GIT_TOKEN"
+_CREDENTIAL_HELPER: Final = (
+    f"""!f() {{ printf 'username=x-access-token\\npassword=%s\\n' "${_TOKEN_VARIABLE}"; }}; f"""
 )
 
 
@@ -311,3 +323,63 @@ def _hiding_credentials() -> Iterator[None]:
         yield
     except GitError as error:
         raise GitError(URL_SECRETS.sub("", str(error))) from None
+
+
+class Credentials:
+    """Runs git commands that connect to a remote."""
+
+    def __init__(self, git: Git, forge: Forge | None, runtime: Runtime) -> None:
+        self._git = git
+        self._forge = forge
+        self._runtime = runtime
+        self._token: tokens.Token | None = None
+
+    def run(
+        self, command: Callable[[Git], object], with_token: Callable[[Git], object] | None = None
+    ) -> bool:
+        """Call `command`, and again with the token if the forge asks for a login. Return True in that case.
+
+        If `command` runs hooks, which would inherit the token, pass a replacement for it as `with_token`.
+        """
+        try:
+            command(self._git)
+        except GitError as error:
+            forge = self._forge
+            if forge is None or not NO_LOGIN.search(str(error)) or forge.address.host not in str(error):
+                raise
+            try:
+                self._run_with_token(with_token or command, forge)
+            except (InvalidRequest, ForgeUnavailable) as cause:
+                raise GitError(f"{error}\n{cause}") from None
+            return True
+        return False
+
+    def without_tokens(self) -> Git:
+        """Return a git runner whose environment has none of the forge's tokens."""
+        return replace(self._git, env=tokens.removed(self._forge, self._git.env, os.environ))
+
+    def _run_with_token(self, command: Callable[[Git], object], forge: Forge) -> None:
+        token = self._token = self._token or tokens.find(forge, os.environ, self._runtime)
+        address = forge.address
+        value = token.value
+        origin = f"{'https' if address.is_github_cloud else address.scheme}://{address.host}"
+        git = replace(
+            self._git, settings=("credential.helper=", f"credential.{origin}.helper={_CREDENTIAL_HELPER}")
+        )
+        try:
+            command(replace(git, env={**git.env, _TOKEN_VARIABLE: value}))
+        except GitError as error:
+            if not (NO_LOGIN.search(str(error)) and token.renew(value)):
+                raise GitError(token.redact(str(error))) from None
+            command(replace(git, env={**git.env, _TOKEN_VARIABLE: token.value}))
+
+
+def require_token_command_outside(forge: Forge, root: Path) -> None:
+    """Raise `InvalidRequest` if `token_command` names a path in the checkout, where agents' work lands."""
+    for word in words_of(forge.token_command or "")[1:]:
+        path = Path("/", os.path.expanduser(os.path.expandvars(word)))
+        if any(Path(os.path.realpath(step)).is_relative_to(root) for step in (path, *path.parents)):
+            raise InvalidRequest(
+                f"{FILE}: `token_command` uses {path}. Agents can change the repository's files, and the"
+                f" command runs outside the sandbox: move the file out of {root}"
+            )

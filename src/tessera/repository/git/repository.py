@@ -19,7 +19,7 @@ from tessera.core.runtime import Runtime
 from tessera.repository.blockers import Blocked, Kind
 from tessera.repository.config import FILE, Forge, Landing, forge_of, is_judged_on_forge, uses_pull_requests
 from tessera.repository.forges import tokens
-from tessera.repository.git import credentials, legacy_worktrees, uncommitted_files
+from tessera.repository.git import remote, target_branch, worktrees
 from tessera.repository.git.branches import Branches
 from tessera.repository.git.checkout import HEADS, Checkout
 from tessera.repository.git.clone import Clone
@@ -57,13 +57,13 @@ class Repository:
         self.is_judged_on_forge = is_judged_on_forge(forge)
         self._forge = forge or forge_of(self.root)
         if self._forge is not None:
-            credentials.require_token_command_outside(self._forge, self.root)
+            remote.require_token_command_outside(self._forge, self.root)
         self.signs = checkout.signs(self.landing.sign)
         try:
             self.clone = clone = Clone(checkout, runtime, say, hides_credentials=self._forge is not None)
             self.branches = Branches(checkout, clone)
             self.worktrees = Worktrees(clone, self.branches, say, self.signs)
-            legacy_worktrees.adopt_legacy_worktrees(checkout, clone, self.worktrees)
+            worktrees.adopt_legacy_worktrees(checkout, clone, self.worktrees)
         except (GitError, OSError) as error:
             problem = f"cannot create the private clone in which agents work: {error}"
             if self.is_disk_full(error):
@@ -144,7 +144,7 @@ class Repository:
         For uncommitted files, return their latest snapshot. Raise `Blocked` if the branch has been renamed
         or deleted.
         """
-        snapshot = self.is_uncommitted and self.clone.git.resolve(uncommitted_files.snapshot_ref(self.branch))
+        snapshot = self.is_uncommitted and self.clone.git.resolve(target_branch.snapshot_ref(self.branch))
         if snapshot:
             return snapshot
         try:

@@ -19,7 +19,7 @@ from tessera.repository.git import ref_files
 from tessera.repository.git.branches import Branches
 from tessera.repository.git.checkout import HEADS
 from tessera.repository.git.clone import content_of
-from tessera.repository.git.incoming_objects import InvalidObjects
+from tessera.repository.git.exchange import InvalidObjects
 from tessera.repository.git.worktree import Worktree
 
 SAVED_COMMITS_MAX: Final = 10

@@ -1,35 +1,49 @@
-"""Fast-forward the target branch in the user's repository, with the worktree that has it checked out.
+"""Land a commit in the user's repository: on the target branch, or in its uncommitted files.
 
 The files change first, then the index, and the branch last. An update has therefore finished exactly if the
 branch has moved, and is undone otherwise.
 
+The update is that of a fast-forward. In place of the branch's move, its last step saves the patch with which
+the user can undo it.
+
 Why: docs/decisions/coding-agents.md#one-routine-updates-the-checkout
+
+Why: docs/decisions/coding-agents.md#uncommitted-files-are-a-target-like-any-other
 """
 
 from __future__ import annotations
 
+import hashlib
 import os
+import shlex
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cache
+from pathlib import Path
 from typing import Final
 
 import msgspec
 
+from tessera.core.limits import SECOND_US
 from tessera.core.locations import checkout_update
 from tessera.core.locations.checkout_update import Update
 from tessera.core.runtime import Runtime
+from tessera.core.system.atomic_write import write_atomically
+from tessera.core.system.disk_sync import sync_directory
 from tessera.repository.blockers import Blocked, Kind
-from tessera.repository.git import checkout_locks, checkout_obstacles, checkout_recovery
+from tessera.repository.git import checkout_files, checkout_locks, checkout_recovery
 from tessera.repository.git.checkout import HEADS, Checkout
 from tessera.repository.git.checkout_files import CheckoutFiles, Edited, Staging, changes_between, flush
 from tessera.repository.git.checkout_locks import Busy
-from tessera.repository.git.clone import Clone
+from tessera.repository.git.clone import SNAPSHOT_REFS, Clone
 from tessera.repository.git.command import DISK_FULL, NETWORK_SECONDS, GitError, GitKilled
 
 _REASON: Final = "tessera: fast-forward"  # in the reflogs
 _FREE_SPACE: Final = "\nThe disk of {} is full: free some space. Your files are unchanged."
+PATCH_SECONDS: Final = 30 * 86_400  # for which a change can be undone
+_TRIED: Final = "-tried/"  # after `ref`, in the ref that keeps the commit of an update
+_PATCH: Final = ("diff-tree", "--patch", "--binary", "--no-renames")
 
 
 @dataclass(frozen=True)
@@ -182,17 +196,17 @@ class TargetBranch:
 
     def _inspect(
         self, holder: CheckoutFiles | None, before: str, after: str, removed: Collection[str]
-    ) -> checkout_obstacles.Clearance:
+    ) -> checkout_files.Clearance:
         git_dirs = (self.checkout.common_dir, *self.checkout.linked_worktrees())
-        checkout_obstacles.require_no_operation(self.name, git_dirs, holder)
+        checkout_files.require_no_operation(self.name, git_dirs, holder)
         if holder is None:
-            return checkout_obstacles.Clearance(set(), {})
+            return checkout_files.Clearance(set(), {})
         return self._clearance(holder, before, after, removed)
 
     def _clearance(
         self, files: CheckoutFiles, before: str, after: str, removed: Collection[str]
-    ) -> checkout_obstacles.Clearance:
-        return checkout_obstacles.require_no_edits(files, self.clone.git, before, after, removed)
+    ) -> checkout_files.Clearance:
+        return checkout_files.require_no_edits(files, self.clone.git, before, after, removed)
 
     def _journal(self, files: CheckoutFiles, update: Update, untouched: Collection[str]) -> Update:
         git_dir = os.path.relpath(files.git_dir, self.checkout.common_dir)
@@ -215,3 +229,89 @@ class TargetBranch:
     def _guarded(self, holder: CheckoutFiles | None) -> checkout_locks.Worktrees:
         """Return the worktrees to lock. While none has the branch checked out, each could switch to it."""
         return {holder.git_dir: holder.root} if holder else self.checkout.worktrees()
+
+
+class UncommittedFiles(TargetBranch):
+    """The files of the worktree in which the branch `name` is checked out."""
+
+    @property
+    def ref(self) -> str:
+        """The private clone's ref that has their latest snapshot."""
+        return snapshot_ref(self.name)
+
+    def applied(self) -> list[str]:
+        """Return the commits that have been written to the files since the team was last idle."""
+        tried = self.clone.git.refs(self.ref + _TRIED).values()
+        return [commit for commit in tried if checkout_update.patch(self.checkout.state, commit).exists()]
+
+    def root(self) -> Path:
+        """Return the worktree. Raise `Blocked` if the branch is not checked out."""
+        return self._holder().root
+
+    def undo_command(self, commit: str) -> str:
+        """Return the command that takes an applied commit's change out of the files again."""
+        root = self.checkout.checked_out_in(self.name) or self.checkout.root
+        patch = checkout_update.patch(self.checkout.state, commit)
+        return shlex.join(["git", "-C", str(root), "apply", "--reverse", "--whitespace=nowarn", str(patch)])
+
+    def _holder(self) -> CheckoutFiles:
+        if holder := super()._holder():
+            return holder
+        raise Blocked(
+            Kind.CHECKOUT,
+            f"this change continues your uncommitted files on {self.name}, which is not checked out. Switch"
+            " back, or have the lead move the task to your current files with `tell`",
+        )
+
+    def _is_at(self, commit: str) -> bool:
+        """Return True unless a change has been applied since. `_clearance` looks for the user's edits."""
+        return all(self.clone.git.is_ancestor(each, commit) for each in self.applied())
+
+    def _clearance(
+        self, files: CheckoutFiles, before: str, after: str, removed: Collection[str]
+    ) -> checkout_files.Clearance:
+        return checkout_files.require_same_files(files, self.clone.git, before, after, removed)
+
+    def _begin(self, before: str, after: str) -> Update:
+        checkout_update.patch(self.checkout.state, after).unlink(missing_ok=True)  # of an undone batch
+        self.clone.git.run("update-ref", self.ref + _TRIED + after, after)
+        return Update(self.name, before, after, is_uncommitted=True)
+
+    def _prepare_ending(
+        self,
+        files: CheckoutFiles,
+        update: Update,
+        kept: Collection[str],
+        skipped: Collection[str],
+        lock: int,
+    ) -> Callable[[], None]:
+        if skipped:
+            names = checkout_files.listed(skipped)
+            raise Blocked(Kind.CHECKOUT, f"your sparse checkout leaves out {names}: add that to it")
+        git = self.clone.git
+        commits = git.text(
+            "rev-list", "--reverse", "--first-parent", f"{update.before}..{update.after}"
+        ).split()
+        paths = [f":(exclude,literal){name}" for name in kept]
+        patches = {commit: git.run(*_PATCH, f"{commit}^", commit, "--", *paths) for commit in commits}
+        return lambda: self._save(patches)
+
+    def _save(self, patches: dict[str, bytes]) -> None:
+        """Write each change's patch, the newest last, and delete those that have expired."""
+        directory = self.checkout.state / checkout_update.PATCHES
+        directory.mkdir(mode=0o700, exist_ok=True)
+        for file in directory.iterdir():
+            with suppress(OSError):
+                if file.stat().st_mtime < self.runtime.now_us() / SECOND_US - PATCH_SECONDS:
+                    file.unlink()
+        for commit, patch in patches.items():
+            write_atomically(checkout_update.patch(self.checkout.state, commit), patch)
+        sync_directory(directory)
+
+    def _run_hook(self, before: str) -> None:
+        """Run no hook, because git has merged nothing."""
+
+
+def snapshot_ref(branch: str) -> str:
+    """Return the private clone's ref for the uncommitted files of a branch."""
+    return f"{SNAPSHOT_REFS}files-{hashlib.sha256(os.fsencode(branch)).hexdigest()[:16]}"

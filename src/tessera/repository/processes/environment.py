@@ -2,17 +2,21 @@
 
 Variables that point into the user's checkout are removed or redirected, so that commands use the worktree's
 files.
+
+An editable install points at the user's checkout. Tests in a worktree would import the checkout's code, so
+they would pass even if the branch were broken. To prevent that, the worktree's source directories are put
+first on `PYTHONPATH`.
 """
 
 from __future__ import annotations
 
 import os
 import re
-from collections.abc import Mapping
+import shutil
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
-
-from tessera.repository.processes import editable_installs
 
 # These would direct git commands in a worktree to another repository.
 _GIT_LOCATIONS: Final = re.compile(
@@ -25,6 +29,10 @@ _CODE_PATHS: Final = (
     *("BUNDLE_GEMFILE", "CARGO_TARGET_DIR", "UV_PROJECT", "UV_PROJECT_ENVIRONMENT", "UV_PYTHON"),
 )
 _REFERENCE: Final = re.compile(r"\$(?:\$|([A-Za-z_]\w*)|\{([A-Za-z_]\w*)(?::-([^}]*))?\})", re.ASCII)
+_USUAL_ENVIRONMENTS: Final = (".venv", "venv")
+# If a directory cannot simply be added to the path, setuptools writes a module that maps names to paths.
+_MAPPING: Final = re.compile(r"^MAPPING\b.*", re.MULTILINE)
+_TOP_LEVEL: Final = re.compile(r"'\w+': '([^']+)'")
 
 
 def inherited(root: Path, worktree: Path, *, has_setup: bool) -> dict[str, str]:
@@ -41,7 +49,7 @@ def inherited(root: Path, worktree: Path, *, has_setup: bool) -> dict[str, str]:
             env |= {name: _redirected(env[name], root, worktree) for name in _CODE_PATHS if name in env}
     ceilings = filter(None, [str(worktree.parent), env.get("GIT_CEILING_DIRECTORIES")])
     env |= {"PWD": str(worktree), "GIT_CEILING_DIRECTORIES": os.pathsep.join(ceilings)}
-    return env | editable_installs.editable_install_overrides(root, worktree, env)
+    return env | editable_install_overrides(root, worktree, env)
 
 
 def expand(value: str, env: Mapping[str, str]) -> str:
@@ -70,7 +78,7 @@ def _deactivate_python(env: dict[str, str], root: Path) -> None:
             continue
         prefix = Path(env[variable]).resolve()
         is_inside = prefix.is_relative_to(root)
-        has_project = bool(editable_installs.editable_sources(root, prefix))
+        has_project = bool(editable_sources(root, prefix))
         if has_project and not is_inside and "PATH" in env:
             entries = env["PATH"].split(os.pathsep)
             env["PATH"] = os.pathsep.join(path for path in entries if Path(path).resolve() != prefix / "bin")
@@ -89,3 +97,44 @@ def _redirected(paths: str, root: Path, worktree: Path) -> str:
         return entry
 
     return os.pathsep.join(map(redirect, paths.split(os.pathsep)))
+
+
+def editable_install_overrides(root: Path, worktree: Path | str, env: Mapping[str, str]) -> dict[str, str]:
+    """Return the environment variables that make Python import the project from `worktree`.
+
+    This overrides a `pip install -e` of the checkout `root` by setting `PYTHONPATH`. Such an install is
+    looked for in `root`'s `.venv` and `venv`, and in the `python3` on `env["PATH"]`. Return `{}` if there is
+    none.
+    """
+    prefixes = [root / name for name in _USUAL_ENVIRONMENTS]
+    if python := shutil.which("python3", path=env.get("PATH")):
+        prefixes.append(Path(python).parents[1])
+    found = (str(Path(worktree, source)) for prefix in prefixes for source in editable_sources(root, prefix))
+    directories = list(dict.fromkeys(found))
+    if not directories:
+        return {}
+    return {"PYTHONPATH": os.pathsep.join(filter(None, [*directories, env.get("PYTHONPATH")]))}
+
+
+def editable_sources(root: Path, prefix: Path) -> list[Path]:
+    """Return the directories in `root` that have editable installs in the Python environment `prefix`.
+
+    The paths are relative to `root`.
+    """
+    return [
+        directory.relative_to(root)
+        for packages in map(Path.resolve, prefix.glob("lib/python*/site-packages"))
+        for directory in _import_paths(packages)
+        if directory.is_relative_to(root) and not directory.is_relative_to(packages)
+    ]
+
+
+def _import_paths(packages: Path) -> Iterator[Path]:
+    """Yield the directories that the editable installs in a `site-packages` directory point at."""
+    with suppress(OSError):
+        for file in filter(Path.is_file, sorted(packages.glob("*.pth"))):
+            lines = file.read_text(errors="replace").splitlines()
+            yield from (Path(line.rstrip()).resolve() for line in lines if line.startswith("/"))
+        for file in filter(Path.is_file, sorted(packages.glob("__editable__*_finder.py"))):
+            for mapping in _MAPPING.findall(file.read_text(errors="replace")):
+                yield from (Path(path).resolve().parent for path in _TOP_LEVEL.findall(mapping))

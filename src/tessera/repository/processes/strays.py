@@ -5,6 +5,9 @@ by environment variables that every command in a worktree inherits.
 
 A process's "identity" is the string `PID:START`. The start time distinguishes it from a later process with
 the same id.
+
+Such a process is assumed to have its parent's environment. If its parent has exited, only its working
+directory shows where it belongs.
 """
 
 from __future__ import annotations
@@ -22,7 +25,6 @@ import psutil
 
 from tessera.core.runtime import Runtime
 from tessera.core.system.process_errors import PROCESS_ERRORS
-from tessera.repository.processes import hidden_environments
 from tessera.wake.system.processes import HAS_PROC, is_running, started
 
 WORKTREE: Final = "TESSERA_WORKTREE"  # the worktree's path
@@ -35,6 +37,7 @@ _ENVIRONMENT_BYTES: Final = 65_536  # a larger environment skips the pre-check
 _SIGNALS: Final = (signal.SIGTERM, signal.SIGKILL, signal.SIGKILL)  # repeated for processes that just forked
 _UNCLAIMED: Final = "unclaimed orphan"  # a key in the environment that is assumed for an orphan on macOS
 _claimed: Final[dict[str, dict[str, str]]] = {}  # the marks of the other orphans, by identity
+_LAUNCHD: Final = 1  # becomes the parent of every orphan
 
 
 def owner() -> str:
@@ -173,11 +176,7 @@ def _marked(matches: Callable[[Mapping[str, str]], bool], worktree: Path | str =
         assumed = {WORKTREE: str(worktree), SCOPE: "", _UNCLAIMED: ""} if is_inside else {}
         return _claimed.get(identity_of(pid), assumed)
 
-    everyone = (
-        _linux_environments(worktree)
-        if HAS_PROC
-        else hidden_environments.macos_environments(of_orphan).items()
-    )
+    everyone = _linux_environments(worktree) if HAS_PROC else macos_environments(of_orphan).items()
     found = (identity_of(pid) for pid, env in everyone if WORKTREE in env and matches(env))
     return list(filter(is_alive, found))
 
@@ -229,3 +228,35 @@ def _end(runtime: Runtime, find: Callable[[], list[str]]) -> int:
                 break
             runtime.sleep(POLL_SECONDS)
     return len(ended)
+
+
+def macos_environments(of_orphan: Callable[[int, Path], Mapping[str, str]]) -> dict[int, Mapping[str, str]]:
+    """Return the environments of this user's other processes, by process id.
+
+    `of_orphan` supplies a hidden one, given the id and working directory of a process that has neither a
+    parent nor a terminal. The user's shells and editors are therefore never passed to it.
+    """
+    found: dict[int, Mapping[str, str]] = {os.getpid(): {}}
+
+    def environment(pid: int) -> Mapping[str, str]:
+        if pid not in found:
+            found[pid] = {}
+            with suppress(*PROCESS_ERRORS):  # the process has exited
+                process = psutil.Process(pid)
+                if process.uids().real == os.getuid():
+                    found[pid] = _visible_environment(process) or inferred(process)
+        return found[pid]
+
+    def inferred(process: psutil.Process) -> Mapping[str, str]:
+        parent = process.ppid()
+        if parent != _LAUNCHD:
+            return environment(parent)
+        return {} if process.terminal() else of_orphan(process.pid, Path(process.cwd()))
+
+    return {pid: environment(pid) for pid in psutil.pids()}
+
+
+def _visible_environment(process: psutil.Process) -> Mapping[str, str]:
+    with suppress(*PROCESS_ERRORS):
+        return process.environ()
+    return {}

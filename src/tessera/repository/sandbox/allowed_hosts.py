@@ -2,27 +2,99 @@
 
 They are detected once and kept in the state directory, which no sandbox can write. Otherwise an agent could
 open the network by adding a URL to a lock file. After that, only the user's answers add hosts.
+
+A lock file also links to home pages and sponsors. Agents could upload to those, so they are left out.
 """
 
 from __future__ import annotations
 
+import json
 import os
-from collections.abc import Iterable
+import re
+import tomllib
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+from fnmatch import fnmatchcase, translate
 from pathlib import Path
 from typing import Final
+from urllib.parse import unquote
 
 import msgspec
 
+from tessera.agent_programs.record import table
 from tessera.core.documents import lenient
 from tessera.core.system.atomic_write import write_atomically
 from tessera.core.system.file_lock import locked
-from tessera.repository import config
+from tessera.repository import config, hosts
 from tessera.repository.git import state_directory
 from tessera.repository.git.checkout import Checkout
 from tessera.repository.processes import environment
-from tessera.repository.sandbox import download_hosts
+from tessera.repository.sandbox import package_settings
+from tessera.repository.sandbox.package_settings import text_of
 
 FILE: Final = "hosts.json"
+_PYPI: Final = ("pypi.org", "files.pythonhosted.org")
+# By the names of the files that show that a project uses them.
+_REGISTRIES: Final = {
+    "pyproject.toml setup.py setup.cfg *requirements*.txt Pipfile tox.ini .pre-commit-config.yaml": _PYPI,
+    "uv.lock": (*_PYPI, "releases.astral.sh"),  # Python itself
+    "package.json": ("registry.npmjs.org", "registry.yarnpkg.com", "repo.yarnpkg.com", "nodejs.org"),
+    "Cargo.toml": ("index.crates.io", "static.crates.io", "static.rust-lang.org"),
+    "go.mod": ("proxy.golang.org", "sum.golang.org"),
+    "Gemfile": ("rubygems.org", "index.rubygems.org"),
+    "composer.json": ("repo.packagist.org",),
+    "*.csproj *.fsproj": ("api.nuget.org",),
+}
+_GITHUB_ARCHIVES: Final = "codeload.github.com"
+_REDIRECTS: Final = {
+    "github.com": (_GITHUB_ARCHIVES, "release-assets.githubusercontent.com"),
+    "api.github.com": (_GITHUB_ARCHIVES,),
+    "pypi.org": _PYPI,
+}
+# The parts of each file in which every URL is one to download from.
+_DOWNLOADS: Final = {
+    "package-lock.json npm-shrinkwrap.json": r'"resolved":\s*"[^"]*',
+    "yarn.lock": r"(?m)^\s+resol(?:ved|ution:) .*",
+    "pnpm-lock.yaml": r"\b(?:tarball|repo): \S+",
+    "composer.lock": r'"(?:dist|source)":\s*\{[^}]*',
+    ".pre-commit-config.yaml": r"(?m)^[\s-]*repo: \S+",
+    "uv.lock poetry.lock pdm.lock pylock*.toml": r"\b(?:url|registry|git|index) = \S+",
+    "Cargo.lock": r'(?m)^source = "(?!registry\+https://github.com/rust-lang/).*',
+    "Gemfile.lock": r"remote: .*",
+    "bun.lock Pipfile Pipfile.lock pixi.lock *requirements*.txt constraints*.txt": r"(?m)^[^#\n]+",
+}
+_PYPROJECT_TABLES: Final = (
+    *("project.dependencies", "project.optional-dependencies", "dependency-groups", "build-system.requires"),
+    *(
+        "tool.uv.index",
+        "tool.uv.index-url",
+        "tool.uv.extra-index-url",
+        "tool.uv.find-links",
+        "tool.uv.sources",
+    ),
+    *(
+        "tool.uv.pip",
+        "tool.poetry.source",
+        "tool.poetry.dependencies",
+        "tool.poetry.group",
+        "tool.pdm.source",
+    ),
+)
+_PACKAGE_TABLES: Final = ("dependencies", "devDependencies", "optionalDependencies", "resolutions")
+# These count even if git ignores them.
+_SETTINGS: Final = (
+    *(".npmrc", ".yarnrc", ".yarnrc.yml", "pnpm-workspace.yaml", "bunfig.toml", "uv.toml", "pip.conf"),
+    ".cargo/config.toml",
+)
+_KNOWN_NAME: Final = re.compile(
+    "|".join(translate(Path(each).name) for each in " ".join([*_REGISTRIES, *_DOWNLOADS, *_SETTINGS]).split())
+)
+_SYSTEM_SETTINGS: Final = ("/etc/pip.conf", "/etc/xdg/pip/pip.conf", "/etc/uv/uv.toml", "/etc/npmrc")
+_VARIABLE: Final = re.compile(
+    r"PIP_(\w*INDEX_URL|FIND_LINKS)|UV_\w*INDEX(_URL)?|(?i:npm_config_registry)|YARN_(NPM_)?REGISTRY(_SERVER)?"
+    r"|BUN_CONFIG_REGISTRY|COREPACK_NPM_REGISTRY|CARGO_REGISTRIES_\w+_INDEX|GOPROXY"
+)
+_ORIGIN: Final = re.compile(r"""https?://(?:[^/\s"']*@)?[^/\s"',|;#?\\}]+""")
 
 
 class Hosts(msgspec.Struct, frozen=True):
@@ -48,7 +120,7 @@ def preview(checkout: Checkout, workspace: config.Workspace) -> tuple[str, ...]:
     state = state_directory.find(checkout)
     if state and (state / FILE).exists():
         return read(state).allowed
-    return tuple(download_hosts.detect(checkout, environment.extended(os.environ, workspace.env)))
+    return tuple(detect(checkout, environment.extended(os.environ, workspace.env)))
 
 
 def remember(checkout: Checkout, workspace: config.Workspace, state: Path) -> None:
@@ -67,3 +139,63 @@ def _add(state: Path, allowed: Iterable[str], refused: Iterable[str]) -> None:
         old = read(state)
         new = Hosts(tuple(sorted({*old.allowed, *allowed})), tuple(sorted({*old.refused, *refused})))
         write_atomically(state / FILE, msgspec.json.format(msgspec.json.encode(new)))
+
+
+def detect(checkout: Checkout, env: Mapping[str, str]) -> list[str]:
+    """Return the allow list entries for a checkout's registries, lock files and package settings."""
+    listed = checkout.git.fields("ls-files", "-z", "--cached", "--others", "--exclude-standard")
+    names = {name for name in listed if "node_modules/" not in name} | {*_SETTINGS}
+    texts = [text for name in names for text in _downloads_in(checkout.root, name)]
+    settings = package_settings.in_home(env, Path.home()) | {name: Path(name) for name in _SYSTEM_SETTINGS}
+    texts += [package_settings.harmless_part(name, text_of(file)) for name, file in settings.items()]
+    texts += [value for name, value in env.items() if _VARIABLE.fullmatch(name)]
+    origins = {origin for text in texts for origin in _ORIGIN.findall(text)}
+    return sorted({entry for origin in origins for entry in _entries(origin)})
+
+
+def _downloads_in(root: Path, path: str) -> Iterator[str]:
+    """Yield texts with the URLs that one file of the checkout makes a package manager download from."""
+    directory, _, name = path.rpartition("/")
+    if directory.endswith("requirements") and name.endswith((".txt", ".in")):
+        name = "requirements.txt"
+    if not _KNOWN_NAME.match(name):
+        return
+    for patterns, registries in _REGISTRIES.items():
+        if _matches(name, patterns):
+            yield from (f"https://{host}" for host in registries)
+    text = text_of(root / path)
+    if f"/{path}".endswith(tuple(f"/{each}" for each in _SETTINGS)):
+        yield package_settings.harmless_part(name, text)
+    for patterns, part in _DOWNLOADS.items():
+        if _matches(name, patterns):
+            for found in re.findall(part, text):
+                # npm fetches an archive for `github:owner/name`, and Yarn quotes an archive's URL.
+                yield f"https://{_GITHUB_ARCHIVES}" if "ssh://git@github.com" in found else unquote(found)
+    with suppress(ValueError, RecursionError):
+        if name == "pyproject.toml":
+            yield from _values(tomllib.loads(text), _PYPROJECT_TABLES)
+        elif name == "package.json":
+            yield from _values(json.loads(text), _PACKAGE_TABLES)
+
+
+def _values(document: object, keys: tuple[str, ...]) -> Iterator[str]:
+    for key in keys:
+        *parents, last = key.split(".")
+        yield str(table(document, *parents).get(last, ""))
+
+
+def _matches(name: str, patterns: str) -> bool:
+    return any(fnmatchcase(name, pattern) for pattern in patterns.split())
+
+
+def _entries(origin: str) -> Iterator[str]:
+    """Yield entries with a port, which lets the name of a company's mirror resolve to a private address."""
+    entry = hosts.entry_for_url(origin)
+    target = hosts.endpoint(entry) if entry else None
+    if target is None or ((address := hosts.ip_address(target.host)) and address.is_link_local):
+        return
+    yield str(target)
+    redirects = _REDIRECTS.get(target.host, ())
+    if target.port == hosts.DEFAULT_PORTS["http"] and not target.loopback_addresses:
+        redirects = (target.host, *redirects)
+    yield from (str(hosts.Endpoint(host, hosts.DEFAULT_PORTS["https"])) for host in redirects)

@@ -21,15 +21,7 @@ from tessera.repository.git.state_directory import homes, signing_directory
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.processes import caches, strays
 from tessera.repository.processes.launcher import NO_VARIABLES, Command, Launcher
-from tessera.repository.sandbox import (
-    allowed_hosts,
-    certificates,
-    home,
-    policy,
-    siblings,
-    toolchains,
-    variables,
-)
+from tessera.repository.sandbox import allowed_hosts, home, package_settings, policy, siblings, toolchains
 from tessera.repository.sandbox.backend import PYTHON
 from tessera.repository.sandbox.policy import Access, Mode, Policy
 from tessera.repository.sandbox.sandbox import Sandbox
@@ -98,7 +90,7 @@ class SandboxLauncher(Launcher):
 
     def _inherit(self, env: Mapping[str, str]) -> dict[str, str]:
         requested = (*self.sandbox.settings.env, *self._access.env)
-        return variables.passed_variables(env, requested) | {
+        return toolchains.passed_variables(env, requested) | {
             "HOME": str(self.home),
             "MISE_TRUSTED_CONFIG_PATHS": "/",
         }  # the sandbox confines what mise runs
@@ -154,7 +146,7 @@ class SandboxLauncher(Launcher):
         state = homes()
         temporary = self.worktree.private / "tmp"
         tools = [path for path in toolchains.find(env, real_home, *state) if not self._is_source(path, env)]
-        tools += certificates.trusted_certificates(os.environ, real_home)
+        tools += package_settings.trusted_certificates(os.environ, real_home)
         read, write = (
             [checkout.root / os.path.expanduser(path) for path in paths]
             for paths in (settings.read, settings.write)

@@ -4,28 +4,44 @@ All commands of a worktree share one network namespace, so they can reach each o
 interface. Their only way out is through sockets that the worker opens in that namespace: an HTTP proxy, and a
 TCP forwarder for each loopback port on the allow list. macOS has no namespaces, so there the proxy listens
 on the machine's own loopback interface.
+
+The worker gets sockets inside the namespace, on which it serves an HTTP proxy to those commands.
+
+A short-lived helper creates the namespace and passes its file descriptors to the worker. The helper runs
+under bubblewrap, because some systems let only bubblewrap create namespaces without root. The namespace
+exists as long as the worker holds those descriptors or any command is running in it.
+
+Tessera cannot listen on those ports in the sandbox, because tests must be free to. So it watches the
+kernel's replies to connection attempts, through raw sockets in the sandbox's network namespace.
 """
 
 from __future__ import annotations
 
+import array
+import ctypes
 import errno
 import functools
 import os
+import re
 import shutil
 import socket
+import struct
+import subprocess
+import sys
 import threading
-from collections.abc import Callable, Collection, Mapping
-from contextlib import ExitStack, closing
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+import psutil
+
 from tessera.repository.hosts import LOCALHOST, AllowList, Endpoint
-from tessera.repository.sandbox import connections, relay
+from tessera.repository.sandbox import connections
+from tessera.repository.sandbox.backend import PYTHON
 from tessera.repository.sandbox.connections import Blocked, Resolver, Streams
-from tessera.repository.sandbox.namespace import Namespace
 from tessera.repository.sandbox.proxy import USER, Proxy
-from tessera.repository.sandbox.refused_ports import RefusedPorts
 
 # Above the ports that Linux assigns by default, so it is unlikely to be a port that must be forwarded.
 PROXY: Final = Endpoint("127.0.0.1", 61_080)
@@ -43,6 +59,25 @@ _PROXY_VARIABLES: Final = (
 )
 _NO_PROXY_VARIABLES: Final = ("NO_PROXY", "no_proxy", "npm_config_noproxy")
 _NO_PROXY: Final = "localhost,127.0.0.1,::1,0.0.0.0,.localhost"
+START_SECONDS: Final = 30.0
+# Sends its namespaces, and one socket for each "family,type" in its arguments, through standard input.
+# It uses `_socket` because importing `socket` would double its run time.
+_SEND_DESCRIPTORS: Final = """
+import _socket, os, sys
+sockets = [_socket.socket(*map(int, kind.split(",")), _socket.IPPROTO_TCP) for kind in sys.argv[1:]]
+namespaces = [os.open("/proc/self/ns/" + kind, os.O_RDONLY) for kind in ("user", "net")]
+numbers = namespaces + [each.fileno() for each in sockets]
+rights = b"".join(number.to_bytes(4, sys.byteorder) for number in numbers)
+_socket.socket(fileno=0).sendmsg([b"."], [(_socket.SOL_SOCKET, _socket.SCM_RIGHTS, rights)])
+"""
+_SO_ATTACH_FILTER: Final = 26
+_HEADER_BYTES: Final = {socket.AF_INET: 20, socket.AF_INET6: 0}  # before the TCP header
+_FLAGS_OFFSET: Final = 13
+_ACCEPTED: Final = 0x12  # SYN and ACK
+_REFUSED: Final = 0x14  # RST and ACK
+_PACKET_BYTES: Final = 64
+_LOCAL_PORT: Final = re.compile(r"(?:localhost|127\.0\.0\.1|::1)\W{1,6}(?:port\W)?(\d{1,5})\b")
+_ON_LOOPBACK: Final = ("127.0.0.1", "::1", "0.0.0.0", "::", "::ffff:127.0.0.1")  # noqa: S104
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,7 +159,7 @@ class LoopbackProxies:
 
     def __init__(self, say: Callable[[str], object]) -> None:
         self._report = _Reporter(say)
-        self._proxies: dict[Path, tuple[relay.Server, Proxy, int]] = {}
+        self._proxies: dict[Path, tuple[connections.Server, Proxy, int]] = {}
         self._lock = threading.Lock()
 
     def route(self, directory: Path, entries: Collection[str]) -> tuple[dict[str, str], list[int]]:
@@ -137,7 +172,7 @@ class LoopbackProxies:
                 self._proxies.pop(removed)[0].close()  # another worker finished that worktree's task
             if directory not in self._proxies:
                 listener = socket.create_server((PROXY.host, 0))
-                server = relay.Server()
+                server = connections.Server()
                 proxy = Proxy(
                     functools.partial(self._report, directory), dict(os.environ), connections.resolve
                 )
@@ -197,7 +232,7 @@ class _Network:
         self.proxy = proxy
         self.refused = RefusedPorts(watchers)
         self._namespace = namespace
-        self._server = relay.Server()
+        self._server = connections.Server()
         for watcher in watchers:
             self._server.watch(watcher, self.refused.read)
         self._listening: set[Endpoint] = set()
@@ -285,6 +320,152 @@ def _forwarded(endpoint: Endpoint, allowed: AllowList) -> Endpoint:
 async def _forward(target: Endpoint, allowed: AllowList, client: Streams) -> None:
     server = await connections.connect(target, allowed, connections.Names())
     try:
-        await relay.splice(client, server)
+        await connections.splice(client, server)
     finally:
         server[1].transport.abort()
+
+
+class Namespace:
+    """A network namespace with only a loopback interface."""
+
+    def __init__(self, bwrap: str, nsenter: str) -> None:
+        """`bwrap` and `nsenter` are the absolute paths of the executables with those names."""
+        self._nsenter = nsenter
+        self._create = [bwrap, "--unshare-user", "--unshare-net", "--dev-bind", "/", "/"]
+        self._descriptors: list[int] = []
+        self.join: tuple[str, ...] = ()  # put before a command to run it in the namespace
+
+    def create(self, families: Sequence[socket.AddressFamily]) -> list[socket.socket]:
+        """Create the namespace, and return a raw TCP socket in it for each of `families`.
+
+        Return no sockets if the system forbids raw ones. Raise `OSError` on any other failure.
+        """
+        try:
+            prefix = [*self._create, "--cap-add", "CAP_NET_RAW", "--"]
+            user, network, *others = _receive_descriptors(prefix, families, socket.SOCK_RAW)
+        except OSError:
+            user, network, *others = _receive_descriptors([*self._create, "--"], [], socket.SOCK_RAW)
+        self._descriptors = [user, network]
+        directory = f"/proc/{os.getpid()}/fd"
+        namespaces = (f"--user={directory}/{user}", f"--net={directory}/{network}")
+        self.join = (self._nsenter, *namespaces, "--preserve-credentials", "--")
+        return [socket.socket(fileno=number) for number in others]
+
+    def sockets(self, families: Sequence[socket.AddressFamily]) -> list[socket.socket]:
+        """Return unbound TCP sockets that belong to the created namespace. Raise `OSError` on failure."""
+        assert self.join
+        user, network, *others = _receive_descriptors(self.join, families, socket.SOCK_STREAM)
+        os.close(user)
+        os.close(network)
+        return [socket.socket(fileno=number) for number in others]
+
+    def close(self) -> None:
+        """Close this process's handles to the namespace, which disappears when its last process exits."""
+        while self._descriptors:
+            os.close(self._descriptors.pop())
+
+
+def _receive_descriptors(prefix: Sequence[str], families: Sequence[int], kind: int) -> list[int]:
+    """Create sockets inside a network namespace, and return their file descriptors.
+
+    `prefix` is the start of a command line that creates or enters the namespace. The result lists the user
+    namespace, then the network namespace, then one socket for each of `families`.
+    """
+    argv = [*prefix, *PYTHON, "-c", _SEND_DESCRIPTORS, *(f"{each:d},{kind:d}" for each in families)]
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        try:
+            subprocess.run(  # noqa: S603 - the script is a constant
+                argv,
+                stdin=theirs.fileno(),
+                capture_output=True,
+                cwd="/",
+                timeout=START_SECONDS,
+                start_new_session=True,
+                check=True,
+            )
+        except subprocess.SubprocessError as error:
+            lines = (getattr(error, "stderr", None) or b"").decode(errors="replace").strip().splitlines()
+            cause = lines[-1] if lines else "the process failed or timed out"
+            raise OSError(f"cannot set up the sandbox's network: {cause}") from None
+        if sys.platform != "linux":
+            raise OSError("this sandbox needs Linux")
+        numbers = array.array("i")
+        expected = 2 + len(families)
+        space = socket.CMSG_SPACE(expected * numbers.itemsize)
+        for _, _, data in ours.recvmsg(1, space, socket.MSG_CMSG_CLOEXEC | socket.MSG_DONTWAIT)[1]:
+            numbers.frombytes(data)
+    if len(numbers) != expected:
+        for number in numbers:
+            os.close(number)
+        raise OSError("cannot set up the sandbox's network: too many open files")
+    return list(numbers)
+
+
+class RefusedPorts:
+    """The ports of one network namespace on which connections were refused. Thread-safe."""
+
+    def __init__(self, watchers: Sequence[socket.socket]) -> None:
+        """Take over the raw TCP sockets `watchers`. There are none if the system forbids them."""
+        self._watchers = watchers
+        self._refused: set[int] = set()
+        self._served: set[int] = set()  # by the sandbox itself, such as a test server after it has started
+        self._lock = threading.Lock()
+        for watcher in watchers:
+            watcher.setblocking(False)
+            _receive_only_replies(watcher)
+
+    def read(self) -> None:
+        """Process the packets that have arrived."""
+        with self._lock:
+            for watcher in self._watchers:
+                with suppress(OSError):
+                    while packet := watcher.recv(_PACKET_BYTES):
+                        self._note(packet[_HEADER_BYTES[watcher.family] :])
+
+    def take(self, output: str) -> list[int]:
+        """Return and forget the refused ports on which this machine listens.
+
+        Without raw sockets, rely on the ports that a failed command's `output` names.
+        """
+        self.read()
+        with self._lock:
+            ports = self._refused - self._served
+            self._refused = set()
+        if not self._watchers and "refused" in output.lower():
+            ports = set(map(int, _LOCAL_PORT.findall(output)))
+        return sorted(ports and ports & _listening_ports())
+
+    def close(self) -> None:
+        """Close the raw sockets."""
+        for watcher in self._watchers:
+            watcher.close()
+
+    def _note(self, header: bytes) -> None:
+        with suppress(struct.error):  # a packet from before the filter was attached
+            port, sequence, flags = struct.unpack_from("!H2xI5xB", header)
+            if flags == _REFUSED and not sequence:
+                self._refused.add(port)
+            elif flags & _ACCEPTED == _ACCEPTED:
+                self._served.add(port)
+
+
+def _receive_only_replies(watcher: socket.socket) -> None:
+    """Make the kernel drop the packets that neither accept nor reset a connection, with a BPF program."""
+    instructions = (
+        (0x30, 0, 0, _HEADER_BYTES[watcher.family] + _FLAGS_OFFSET),  # load the flags
+        (0x45, 0, 1, 0x06),  # skip the next instruction unless SYN or RST is set
+        (0x06, 0, 0, _PACKET_BYTES),  # keep the packet
+        (0x06, 0, 0, 0),  # drop it
+    )
+    program = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *each) for each in instructions))
+    reference = struct.pack("HP", len(instructions), ctypes.addressof(program))
+    with suppress(OSError):  # it only saves time
+        watcher.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, reference)
+
+
+def _listening_ports() -> set[int]:
+    with suppress(psutil.Error, OSError):
+        servers = (each for each in psutil.net_connections("tcp") if each.status == psutil.CONN_LISTEN)
+        return {each.laddr.port for each in servers if each.laddr and each.laddr.ip in _ON_LOOPBACK}
+    return set()

@@ -1,4 +1,4 @@
-"""Find the mirrors that the user's package managers are set to use, and copy those settings into a sandbox.
+"""Find the mirrors and CA certificates in the user's package manager settings, for use in a sandbox.
 
 The files may also hold credentials, so only the settings that are known to be harmless are copied.
 """
@@ -6,9 +6,10 @@ The files may also hold credentials, so only the settings that are known to be h
 from __future__ import annotations
 
 import json
+import os
 import re
 import tomllib
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -46,6 +47,13 @@ _URL: Final = re.compile(r"""(?P<scheme>https?://)(?:[^/\s"']*@)?(?P<rest>[^\s"'
 _CHANGE: Final = r"[A-Za-z]\d|\d[A-Za-z]|[a-z][A-Z]"
 _TOKEN: Final = re.compile(rf"\?.*|/(?=[^/?]{{16}})(?=(?>[^/?]*?(?:{_CHANGE})){{4}})[^/?]*")
 _CREDENTIAL: Final = re.compile(r"(?im)^[^#;\n]*(_auth|token|password|npmAuth|://[^/\s]*@)")
+AUTHORITY_VARIABLES: Final = ("NODE_EXTRA_CA_CERTS", "SSL_CERT_FILE", "CODEX_CA_CERTIFICATE")
+# A client's certificate proves the user's identity, so it is shared only on request.
+CLIENT_CERTIFICATE_VARIABLES: Final = (
+    "CLAUDE_CODE_CLIENT_CERT",
+    "CLAUDE_CODE_CLIENT_KEY",
+    "CLAUDE_CODE_CLIENT_KEY_PASSPHRASE",
+)
 
 
 def in_home(env: Mapping[str, str], home: Path) -> dict[str, Path]:
@@ -144,3 +152,16 @@ def _toml_value(value: Any) -> str:
     if isinstance(value, dict):
         return f"{{{', '.join(_toml_pairs(value))}}}"
     return f"[{', '.join(map(_toml_value, value))}]" if isinstance(value, list) else json.dumps(value)
+
+
+def public_certificates(paths: Iterable[str]) -> list[Path]:
+    """Return those of `paths` that are absolute and hold certificates, but no private key."""
+    files = [Path(path) for path in map(os.path.expanduser, paths) if os.path.isabs(path)]
+    texts = {file: text_of(file) for file in files}
+    return [file for file, text in texts.items() if "CERTIFICATE-----" in text and "PRIVATE KEY" not in text]
+
+
+def trusted_certificates(env: Mapping[str, str], home: Path) -> list[Path]:
+    """Return the certificates that the user's package managers are set to trust."""
+    texts = map(text_of, in_home(env, home).values())
+    return public_certificates(path for text in texts for path in _named_certificates(text))

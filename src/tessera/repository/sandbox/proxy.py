@@ -21,8 +21,15 @@ import h11
 
 from tessera.repository import hosts
 from tessera.repository.sandbox import connections
-from tessera.repository.sandbox.connections import Blocked, Resolver, Streams, Upstream
-from tessera.repository.sandbox.relay import CHUNK_BYTES, send, splice
+from tessera.repository.sandbox.connections import (
+    CHUNK_BYTES,
+    Blocked,
+    Resolver,
+    Streams,
+    Upstream,
+    send,
+    splice,
+)
 
 Headers = list[tuple[bytes, bytes]]
 

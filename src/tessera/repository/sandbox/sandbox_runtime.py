@@ -1,21 +1,50 @@
-"""The sandbox-runtime backend on macOS, where the library produces a Seatbelt profile."""
+"""The sandbox backends that use Anthropic's sandbox-runtime library, on macOS and Linux.
+
+Tessera runs that command line itself. The `srt` command cannot leave the network open, shares a writable
+directory among all sandboxes, and exits with 0 if its command is terminated.
+"""
 
 from __future__ import annotations
 
+import json
+import os
+import shlex
 import shutil
-from collections.abc import Callable, Collection, Mapping, Sequence
-from functools import cached_property
+import socket
+import subprocess
+import tempfile
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
+from functools import cached_property, lru_cache
+from itertools import pairwise
 from pathlib import Path
-from typing import Final
+from typing import Final, Literal
 
+from tessera.core.errors import InvalidRequest
 from tessera.repository import config
+from tessera.repository.processes import npm_packages
 from tessera.repository.processes.launcher import Command
-from tessera.repository.sandbox.backend import ENTRY, Backend, deferred
+from tessera.repository.sandbox import policy, toolchains
+from tessera.repository.sandbox.backend import ENTRY, PYTHON, Backend, deferred
+from tessera.repository.sandbox.bubblewrap import Bubblewrap
 from tessera.repository.sandbox.home import PATH_COPY
 from tessera.repository.sandbox.network import LoopbackProxies
 from tessera.repository.sandbox.policy import Mode, Policy
-from tessera.repository.sandbox.runtime import library, probes
 
+NAME: Final = "sandbox-runtime"
+PACKAGE: Final = f"@anthropic-ai/{NAME}"
+VERSION: Final = "0.0.78"  # exact, because the functions in `_LIBRARY_SCRIPT` are not a stable interface
+INSTALL: Final = f"npm install -g {PACKAGE}@{VERSION}"
+TIMEOUT_SECONDS: Final = 60.0
+_PLACEHOLDER: Final = ["/bin/sh", "-c", "false"]
+_LIBRARY_SCRIPT: Final = """
+import { json } from "node:stream/consumers";
+const [system, options] = await json(process.stdin);
+const library = await import(`./dist/sandbox/${system.toLowerCase()}-sandbox-utils.js`);
+console.log(await library[`wrapCommandWithSandbox${system}`](options));
+"""
+# These would take a command out of its process group, and end a setup command's servers with it.
+_OMITTED: Final = ("--new-session", "--die-with-parent", "--")
 SANDBOX_EXEC: Final = "/usr/bin/sandbox-exec"
 _DEVICES: Final = "null|zero|u?random|tty|ptmx|dtracehelper|stdin|stdout|stderr|fd|fd/[0-9]+"
 _TERMINALS: Final = '(regex #"^/dev/ttys")'
@@ -49,12 +78,157 @@ has_no_template() {
 has_no_template "$@" || exec /usr/bin/mktemp "$@"
 exec /usr/bin/mktemp $flags "${TMPDIR:-/tmp}/${prefix:-tmp}.XXXXXXXXXX"
 """
+# An action is a mode of `open` or a socket family, and its target as seen from the workspace.
+Actions = dict[str, tuple[str, str | int]]
+_NEEDED: Final[Actions] = {
+    "write in its workspace": ("w", "new"),
+    "read a readable file": ("r", "../readable/file"),
+    "connect to its own Unix socket": ("unix", "socket"),
+}
+_FORBIDDEN: Final[Actions] = {
+    "write outside its workspace": ("w", "../new"),
+    "change a read-only file": ("a", "../readable/file"),
+    "read a hidden file": ("r", "../hidden"),
+    "read a hidden file through a link": ("r", "link"),
+    "read a secret in a readable directory": ("r", "../readable/secret"),
+    "connect to a Unix socket outside its workspace": ("unix", "../socket"),
+}
+_PROBE_SCRIPT: Final = """
+import json, socket, sys
+for name, (kind, target) in json.loads(sys.argv[1]).items():
+    try:
+        if kind == "unix":
+            socket.socket(socket.AF_UNIX).connect(target)
+        elif kind == "tcp":
+            socket.socket().connect(("127.0.0.1", target))
+        else:
+            open(target, kind).close()
+    except OSError:
+        continue
+    print(name)
+"""
+
+
+def find_library(say: Callable[[str], object]) -> Path:
+    """Return the supported version's directory, installing it if necessary. Raise `OSError` on failure."""
+    for directory in _global_installations():
+        with suppress(OSError, ValueError, KeyError):
+            manifest = json.loads((directory / "package.json").read_bytes())
+            if (manifest["name"], manifest["version"]) == (PACKAGE, VERSION):
+                return directory
+    if (node := shutil.which("node")) is None:
+        raise OSError("it needs Node 20.11 or later, with npm (https://nodejs.org)")
+    try:
+        return npm_packages.install(PACKAGE, VERSION, say, node) / PACKAGE
+    except InvalidRequest as error:
+        raise OSError(f"{error.detail.rstrip()}. To install it yourself, run `{INSTALL}`") from None
+
+
+def _global_installations() -> Iterator[Path]:
+    if program := shutil.which("srt"):
+        yield Path(program).resolve().parent.parent
+        with suppress(OSError):  # the program may be a version manager's shim
+            yield Path(_output(Path("/"), "", "npm", "root", "--global").strip(), PACKAGE)
+
+
+def command_prefix(
+    package: Path, system: Literal["Linux", "MacOS"], grants: Mapping[Path, Mode], **options: object
+) -> list[str]:
+    """Return the words to put before a command so that it can use only the paths in `grants`.
+
+    `options` are passed to the library in `package`. Raise `OSError` if it cannot express the rules.
+    """
+    for path in map(str, grants):
+        if any(each in "*?[]" or each < " " for each in path):
+            raise OSError(
+                f"{NAME} cannot grant access to exactly {path!r}, which contains *, ?, a bracket or a control"
+                " character: rename it, or remove its directory from `read` and `write` under [sandbox]"
+            )
+    writable = [path for path, mode in grants.items() if mode is Mode.WRITE]
+    options |= {
+        "binShell": _PLACEHOLDER[0],
+        "command": _PLACEHOLDER[-1],
+        "readConfig": {"denyOnly": ["/"], "allowWithinDeny": list(grants)},
+        "writeConfig": {"allowOnly": writable, "denyWithinAllow": []},
+    }
+    request = json.dumps([system, options], default=str)
+    words = shlex.split(_output(package, request, "node", "--input-type=module", "--eval", _LIBRARY_SCRIPT))
+    if words[-len(_PLACEHOLDER) :] != _PLACEHOLDER:
+        raise OSError(f"{NAME} returned an unexpected command: reinstall it with `{INSTALL}`")
+    return words[: -len(_PLACEHOLDER)]
+
+
+@lru_cache(maxsize=32)  # most commands of a worktree have the same policy
+def _output(directory: Path, stdin: str, *argv: str) -> str:
+    try:
+        return subprocess.check_output(  # noqa: S603
+            argv, input=stdin, cwd=directory, stderr=subprocess.PIPE, text=True, timeout=TIMEOUT_SECONDS
+        )
+    except (OSError, subprocess.SubprocessError) as error:
+        cause = getattr(error, "stderr", None) or error
+        raise OSError(f"could not run {NAME}, which needs Node 20.11 or later: {cause}") from None
+
+
+class LinuxRuntime(Bubblewrap):
+    """Sandboxes commands with sandbox-runtime's mounts and namespaces, and Tessera's network filter."""
+
+    name = NAME
+
+    @cached_property
+    def _package(self) -> Path:
+        return find_library(self.say)
+
+    def problem(self) -> str | None:
+        """Return why sandbox-runtime is unusable or unsafe on this machine, or None if it works."""
+        if problem := super().problem():
+            return f"it needs bubblewrap, but {problem}"
+        return probe_problem(self)
+
+    def describe(self) -> list[str]:
+        """Return short sentences for the user about what this sandbox enforces."""
+        files, _, *others = super().describe()
+        return [files, "Temporary files: /tmp is denied, so programs must use $TMPDIR.", *others]
+
+    def temporary_directory(self, policy: Policy) -> Path:
+        """Return a short alias for the sandbox's temporary directory."""
+        return self._short_paths.temporary_directory(policy)
+
+    def _options(self, policy: Policy) -> list[str]:
+        grants = {self._short_paths.holder(policy).resolve(): Mode.READ, **dict(policy.grants())}
+        if device := next((path for path in grants if Path("/dev") in path.parents), None):
+            raise OSError(f'{self.name} cannot expose {device} in /dev: set `backend = "bubblewrap"`')
+        program, *options = command_prefix(
+            self._package,
+            "Linux",
+            grants,
+            allowAllUnixSockets=True,  # an agent's tools need one, and the mounts hide the others
+            ripgrepConfig={"command": "true"},  # it would search only the package's own directory
+        )
+        if program != "bwrap":
+            raise OSError(f'{self.name} cannot mount {len(grants)} paths: set `backend = "bubblewrap"`')
+        covers = [path for option, path in pairwise(options) if option == "--tmpfs"]
+        options = ["--unshare-ipc", *(option for option in options if option not in _OMITTED)]
+        for path, mode in grants.items():  # the library mounts a readable directory over its writable parts
+            if mode is Mode.WRITE and any(parent in grants for parent in path.parents):
+                options += ["--bind", str(path), str(path)]
+        for link, target in _links(policy).items():
+            if any(map(link.is_relative_to, covers)):
+                options += ["--symlink", target, str(link)]
+        # Otherwise a write to a hidden path would seem to succeed.
+        return [*options, *(word for path in covers for word in ("--remount-ro", path))]
+
+
+def _links(policy: Policy) -> dict[Path, str]:
+    """Return the symbolic links that a sandbox needs, but that are in none of `policy.grants()`."""
+    split = {parent for path in policy.with_mode(Mode.HIDDEN) for parent in path.parents}
+    entries = (each for path in split if policy.mode_of(path) is not Mode.HIDDEN for each in path.glob("*"))
+    return {**policy.links, **{entry: os.readlink(entry) for entry in entries if entry.is_symlink()}}
 
 
 class MacRuntime(Backend):
     """Sandboxes commands with sandbox-runtime's Seatbelt profile, and Tessera's network filter."""
 
-    name = library.NAME
+    name = NAME
     tracks_processes = False
 
     def __init__(self, settings: config.Sandbox, say: Callable[[str], object]) -> None:
@@ -63,11 +237,11 @@ class MacRuntime(Backend):
 
     @cached_property
     def _package(self) -> Path:
-        return library.find_library(self.say)
+        return find_library(self.say)
 
     def problem(self) -> str | None:
         """Return why sandbox-runtime is unusable or unsafe on this machine, or None if it works."""
-        return probes.probe_problem(self)
+        return probe_problem(self)
 
     def confine(self, policy: Policy, argv: Sequence[str], env: Mapping[str, str]) -> Command:
         """Return a command that runs `argv` under a Seatbelt profile for the policy."""
@@ -78,7 +252,7 @@ class MacRuntime(Backend):
             wrappers = self._wrappers(policy)
             grants[wrappers] = Mode.READ
             env = {**env, **dict.fromkeys(("PATH", PATH_COPY), f"{wrappers}:{env['PATH']}")}
-        *_, profile = library.command_prefix(
+        *_, profile = command_prefix(
             self._package,
             "MacOS",
             grants,
@@ -138,3 +312,67 @@ class MacRuntime(Backend):
             else self._describe_hosts() + " Commands cannot listen on ports." * self.isolates_ports(),
             *self.warnings(),
         ]
+
+
+def probe_problem(backend: Backend) -> str | None:
+    """Return what `backend` wrongly allows or denies, or why it does not start. Return None if it works."""
+    try:
+        with tempfile.TemporaryDirectory(prefix="tessera-probe-", dir="/tmp") as root:  # short, for sockets
+            return _probe(backend, Path(root).resolve())
+    except subprocess.TimeoutExpired:
+        return f"its start-up test did not finish within {TIMEOUT_SECONDS:g} s: try again"
+    except OSError as error:
+        return str(error)
+
+
+def _probe(backend: Backend, root: Path) -> str | None:
+    work = root / "work"
+    readable = root / "readable"
+    is_open = backend.settings.network == "open"
+    for file in (work / "file", root / "hidden", readable / "file", readable / "secret"):
+        file.parent.mkdir(exist_ok=True)
+        file.touch()
+    (work / "link").symlink_to(root / "hidden")
+    rules = [(path, policy.Mode.READ) for path in (*toolchains.find({}, Path.home()), readable)]
+    paths, links = policy.resolve(
+        [*rules, (work, policy.Mode.WRITE), (readable / "secret", policy.Mode.HIDDEN)]
+    )
+    with (
+        socket.create_server(str(root / "socket"), family=socket.AF_UNIX),
+        socket.create_server(str(work / "socket"), family=socket.AF_UNIX),
+        socket.create_server(("127.0.0.1", 0)) as listed,
+        socket.create_server(("127.0.0.1", 0)) as unlisted,
+    ):
+        port = listed.getsockname()[1]
+        needed = _NEEDED | {"connect to an allowed port": ("tcp", port)}
+        actions = needed | _FORBIDDEN
+        if backend.isolates_ports():
+            actions["connect to a port that `network` does not list"] = ("tcp", unlisted.getsockname()[1])
+        allowed = policy.Policy(work, work, paths, links, None if is_open else (f"127.0.0.1:{port}",))
+        try:
+            argv, env = backend.confine(allowed, [*PYTHON, "-c", _PROBE_SCRIPT, json.dumps(actions)], {})
+            result = subprocess.run(  # noqa: S603
+                argv,
+                env=env,
+                cwd=work,
+                input="",
+                capture_output=True,
+                text=True,
+                timeout=TIMEOUT_SECONDS,
+                check=False,
+            )
+        finally:
+            backend.release(work)
+    succeeded = result.stdout.splitlines()
+    if leaks := [name for name in succeeded if name not in needed]:
+        cause = f"could {', '.join(leaks)}"
+    elif result.returncode:
+        cause = f"exited with code {result.returncode} ({result.stderr.strip()})"
+    elif denied := [name for name in needed if name not in succeeded]:
+        cause = f"could not {', '.join(denied)}"
+    else:
+        return None
+    return (
+        f"it failed the start-up test, in which a sandboxed process {cause}."
+        " Reinstall it, or use a container with `wrapper` under [sandbox]"
+    )

@@ -1,20 +1,45 @@
-"""Find the transcript recorder of the task attempt that is currently running.
+"""Record the transcript of a task attempt, and send it to the store in the background.
 
 The recorder is kept in a context variable, so asyncio tasks and `asyncio.to_thread` calls inherit it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
+import threading
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Final
+from typing import IO, TYPE_CHECKING, Any, Final
 from weakref import WeakKeyDictionary
 
-from tessera.repository.transcript.recorder import FLUSH_SECONDS, Recorder
+from msgspec import structs
+
+from tessera.core import limits
+from tessera.core.credentials.redaction import Redactor
+from tessera.core.errors import InvalidRequest, RateLimited, StaleLease, Unavailable
+from tessera.core.limits import TRANSCRIPT_LABEL_CHARS_MAX
+from tessera.core.loggers import logger
+from tessera.core.text import text_sizes
+from tessera.core.text.safe_text import shortened
+from tessera.queue.transcripts.models import EntryKind, NewTranscriptEntry
+from tessera.repository.transcript.text_buffer import (
+    KEPT_CHARS,
+    WINDOW_CHARS,
+    FileReader,
+    TextBuffer,
+    size_of,
+)
 
 if TYPE_CHECKING:
     from tessera.worker import Context
+
+BATCH_BYTES_MAX: Final = 256 << 10  # JSON escapes can make a request six times as large
+Append = Callable[[int, list[dict[str, Any]]], object]
+log = logger("tessera.worker")
+INTERVAL_SECONDS: Final = 1.0
+FLUSH_SECONDS: Final = 10.0  # how long an unavailable store may delay the end of a task
+
 
 _current: Final[ContextVar[Recorder | None]] = ContextVar("recorder", default=None)
 _by_attempt: Final[WeakKeyDictionary[Context, Recorder]] = WeakKeyDictionary()
@@ -82,3 +107,229 @@ def shared_by(contexts: Sequence[Context]) -> Iterator[None]:
             yield
     finally:
         _current.reset(token)
+
+
+class Outbox:
+    """Sends transcript entries to the store in order, without duplicates.
+
+    If too many unsent entries pile up, the first and the latest are kept and those in between are dropped.
+    """
+
+    def __init__(self, append: Append) -> None:
+        """Create an outbox that stores each batch of entries by calling `append(first, entries)`.
+
+        `first` is the sequence number of the batch's first entry, starting at 1.
+        """
+        self._append = append
+        self._lock = threading.Lock()
+        self._sending = threading.Lock()
+        self._head: deque[NewTranscriptEntry] = deque()
+        self._tail: deque[NewTranscriptEntry] = deque()
+        self._total_bytes = self._tail_bytes = 0
+        self._batch: list[NewTranscriptEntry] = []  # is repeated unchanged, since it may have been stored
+        self._first = 1
+        self._is_rejected = False
+
+    def put(self, entry: NewTranscriptEntry) -> None:
+        """Add an entry without waiting for the store."""
+        with self._lock:
+            self._total_bytes += _cost(entry)
+            if self._total_bytes <= limits.TRANSCRIPT_HEAD_BYTES:
+                self._head.append(entry)
+                return
+            self._tail.append(entry)
+            self._tail_bytes += _cost(entry)
+            while self._tail_bytes > limits.TRANSCRIPT_TAIL_BYTES:
+                dropped = self._tail.popleft()
+                self._tail_bytes -= _cost(dropped)
+                omitted = dropped.omitted_bytes + size_of(dropped.text) + self._tail[0].omitted_bytes
+                self._tail[0] = structs.replace(self._tail[0], omitted_bytes=omitted)
+
+    def send(self) -> bool:
+        """Send the buffered entries. Return False if the store is unavailable and some remain unsent."""
+        with self._sending:
+            while not self._is_rejected and (batch := self._batch or self._next_batch()):
+                self._batch = batch
+                try:
+                    self._store([structs.asdict(entry) for entry in batch])
+                except (Unavailable, RateLimited):
+                    return False
+                except Exception as error:  # the lease has ended, or the service is older than transcripts
+                    if not isinstance(error, StaleLease):
+                        log.info("the store does not accept a transcript: %s", error)
+                    self._is_rejected = True
+                self._first = self._first + len(batch)
+                self._batch = []
+        return True
+
+    def _store(self, entries: list[dict[str, Any]]) -> None:
+        try:
+            self._append(self._first, entries)
+        except InvalidRequest as error:
+            if not error.detail.startswith("first_number"):
+                raise
+            self._first = 1  # a lease that is reclaimed after a pause has a new transcript
+            self._append(self._first, entries)
+
+    def _next_batch(self) -> list[NewTranscriptEntry]:
+        with self._lock:
+            waiting = self._head or self._tail
+            count = text_sizes.fitting(map(_cost, waiting), BATCH_BYTES_MAX)
+            batch = [waiting.popleft() for _ in range(min(count, limits.TRANSCRIPT_ENTRIES_PER_APPEND_MAX))]
+            if waiting is self._tail:
+                self._tail_bytes -= sum(map(_cost, batch))
+            return batch
+
+
+def _cost(entry: NewTranscriptEntry) -> int:
+    return size_of(entry.text) + limits.TRANSCRIPT_ENTRY_OVERHEAD_BYTES
+
+
+class Recorder:
+    """Records a transcript: redacts secrets from entries and stores them about once a second.
+
+    It is safe to use from several threads.
+
+    Only `flush` and `close` wait for the store, and no method raises the store's errors.
+
+    Attributes:
+        redactor: Knows the attempt's secrets. Also use it for other text that goes to the store.
+    """
+
+    def __init__(self, append: Append | None, secrets: Iterable[str] = ()) -> None:
+        """Create a recorder that redacts `secrets` and stores batches of entries by calling `append`.
+
+        If `append` is None, nothing is recorded.
+        """
+        self.redactor = Redactor(secrets)
+        self._outboxes = [] if append is None else [Outbox(append)]
+        self._lock = threading.RLock()
+        self._streams: dict[Stream, None] = {}  # the open ones, in order
+        self._closed = threading.Event()
+        self._is_abandoned = False
+        self._writes = 0
+        self._thread = threading.Thread(target=self._run, name="tessera-transcript", daemon=True)
+        if append is not None:
+            self._thread.start()
+
+    @property
+    def volume(self) -> int:
+        """A number that changes whenever there is new output, even if that output is not stored."""
+        with self._lock:
+            return self._writes + sum(stream._reader.offset for stream in self._streams if stream._reader)
+
+    def redact(self, text: str) -> str:
+        """Return `text` with its secrets redacted."""
+        return self.redactor.redact(text)
+
+    def add(self, kind: EntryKind, text: str, label: str = "") -> None:
+        """Add `text` to the transcript as an entry of the given `kind`.
+
+        A long text is truncated in the middle.
+        """
+        with self.stream(kind, label) as stream:
+            stream.write(text)
+
+    def add_exit(self, code: int | None, label: str = "", text: str = "") -> None:
+        """Record how a command or a tool call ended. `text` defaults to a phrase such as "exit code 1"."""
+        if not text:
+            text = f"killed by signal {-code}" if code and code < 0 else f"exit code {code}"
+        text = self._label(text)
+        code = code if code is not None and abs(code) <= 2**32 else None
+        self._put(NewTranscriptEntry("exit", text, self._label(label), code))
+
+    def stream(self, kind: EntryKind, label: str = "", file: IO[Any] | None = None) -> Stream:
+        """Return a `Stream` for recording text that arrives in chunks. Close the stream when the text ends.
+
+        If `file` is given, the stream records whatever is appended to that file.
+        """
+        stream = Stream(self, NewTranscriptEntry(kind, "", self._label(label)), file)
+        with self._lock:
+            self._streams[stream] = None
+        return stream
+
+    @contextmanager
+    def copied_to(self, others: Iterable[Recorder]) -> Iterator[None]:
+        """Context manager that also copies this recorder's new entries to the transcripts of `others`."""
+        own = self._outboxes
+        self._outboxes = own + [outbox for other in others for outbox in other._outboxes[:1]]
+        try:
+            yield
+        finally:
+            self._outboxes = own
+
+    def flush(self) -> bool:
+        """Store what has been recorded so far. Return False if the store is unavailable."""
+        with self._lock:
+            for stream in self._streams:
+                stream._drain(is_final=False)
+        return all(outbox.send() for outbox in self._outboxes[:1])
+
+    def close(self, seconds: float = FLUSH_SECONDS) -> None:
+        """Store the remaining entries, waiting at most `seconds`. Call this before the lease ends."""
+        with self._lock:
+            for stream in list(self._streams):
+                stream.close()
+        self._closed.set()
+        if self._thread.is_alive():
+            self._thread.join(seconds)
+        self._is_abandoned = True
+
+    def _run(self) -> None:
+        while not self._closed.wait(INTERVAL_SECONDS):
+            self.flush()
+        while not (self._is_abandoned or self.flush()):
+            threading.Event().wait(INTERVAL_SECONDS)
+
+    def _label(self, label: str) -> str:
+        return shortened(self.redact(label[:WINDOW_CHARS]), TRANSCRIPT_LABEL_CHARS_MAX)
+
+    def _put(self, entry: NewTranscriptEntry) -> None:
+        for outbox in self._outboxes:
+            outbox.put(entry)
+
+
+class Stream:
+    """Records text that arrives in chunks, such as a command's output, as transcript entries."""
+
+    def __init__(self, recorder: Recorder, template: NewTranscriptEntry, file: IO[Any] | None) -> None:
+        self._recorder = recorder
+        self._template = template
+        self._buffer = TextBuffer(recorder.redactor)
+        self._reader = None if file is None else FileReader(file.fileno())
+
+    def __enter__(self) -> Stream:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def write(self, text: str, omitted_bytes: int = 0) -> None:
+        """Append `text` to the stream.
+
+        For truncated output, `omitted_bytes` is the size of the part that was cut just before `text`.
+        """
+        with self._recorder._lock:
+            if omitted_bytes:
+                self._buffer.skip(omitted_bytes)
+            self._buffer.write(text)
+            self._recorder._writes += 1
+
+    def close(self) -> None:
+        """Record any buffered text and end the stream."""
+        with self._recorder._lock:
+            if self in self._recorder._streams:
+                del self._recorder._streams[self]
+                self._drain(is_final=True)
+
+    def _drain(self, *, is_final: bool) -> None:
+        if not self._recorder._outboxes:
+            return
+        if self._reader is not None:
+            with suppress(OSError):
+                self._reader.read_into(self._buffer)
+        for text, omitted in self._buffer.take(is_final=is_final):
+            for start in range(0, len(text) or 1, KEPT_CHARS):  # each fits into an entry, in any script
+                part = text[start : start + KEPT_CHARS]
+                entry = structs.replace(self._template, text=part, omitted_bytes=0 if start else omitted)
+                self._recorder._put(entry)

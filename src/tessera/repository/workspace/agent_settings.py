@@ -23,7 +23,7 @@ from tessera.repository.git.checkout import Checkout
 from tessera.repository.git.clone import content_of
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree
-from tessera.repository.sandbox import variables
+from tessera.repository.sandbox import toolchains
 
 _SHARED_SETTINGS: Final = ".claude/settings.json"
 _LOCAL_SETTINGS: Final = ".claude/settings.local.json"
@@ -86,7 +86,7 @@ def copy(repository: Repository, worktree: Worktree, sandbox: config.Sandbox | N
     if _LOCAL_SETTINGS not in tracked and (settings := _local_settings(checkout, list(own_servers))):
         if sandbox and "env" in settings and _LOCAL_SETTINGS not in worktree.copied_files():
             own = {name: str(value) for name, value in _table(settings, "env").items()}
-            passed = variables.passed_variables(own, (*_CLAUDE_VARIABLES, *sandbox.env))
+            passed = toolchains.passed_variables(own, (*_CLAUDE_VARIABLES, *sandbox.env))
             settings["env"] = {name: value for name, value in own.items() if name in passed}
         copies[_LOCAL_SETTINGS] = _json(settings)
     copies = {

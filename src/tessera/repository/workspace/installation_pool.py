@@ -1,4 +1,4 @@
-"""Keep a repository's installations between their uses, within bounds on their number, size and age.
+"""Reuse what `[workspace] install` has installed, so that agents and the check need not wait for it.
 
 Each has a directory, its shelf, which no sandbox can reach. A shelf without a record is rubbish, so a crash
 at any point loses only time.
@@ -11,10 +11,11 @@ import shutil
 import subprocess
 import tempfile
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Final, Literal
 
 from msgspec.structs import replace
 
@@ -23,14 +24,66 @@ from tessera.core.locations.worktree_owner import REPOSITORIES
 from tessera.core.system.file_lock import locked
 from tessera.repository.git.state_directory import remove_tree, state_home, worktrees_home
 from tessera.repository.git.worktree import Worktree
-from tessera.repository.workspace.installations.installation import RECORD, Installation, Owner
+from tessera.repository.workspace.installation import RECORD, Installation, Owner, untracked
 
+Run = Callable[[Literal["install", "setup"]], None]  # raises if the command fails
 SHELVES_MAX: Final = {"check": 2, "agents": 4}
 BYTES_MAX: Final = 8 * 2**30  # of all shelves; they also take at most half of the free space
 IDLE_US_MAX: Final = 3 * 86_400 * SECOND_US
 AGE_US_MAX: Final = 7 * 86_400 * SECOND_US  # without a lock file, `install` finds newer versions
 _DIRECTORY: Final = "installations"
 _SIZE: Final = "size"  # a file on the shelf, which spares reading the record
+
+
+@dataclass(frozen=True)
+class Reuse:
+    """How a worktree shares installations.
+
+    Attributes:
+        owner: Whose installations it uses.
+        is_landed: Returns True if the worktree has only landed work. `install` may run the project's code, so
+            no other worktree's installation is kept.
+        is_cold: Whether to run `install` even if the pool has its result.
+    """
+
+    owner: Owner
+    is_landed: Callable[[], bool]
+    is_cold: bool = False
+
+    def borrow(self, worktree: Worktree, key: str) -> Installation | None:
+        """Move an installation to `worktree` and return it, or return None if none is available."""
+        if self.is_cold:
+            return None
+        pool = Pool(worktree.area)
+        if self.owner == "agents" and not worktree.is_disposable:  # a reading task does not wait
+            pool.copy_for_agents(key)
+        lent = pool.lend(worktree, key, self.owner)
+        if lent:
+            worktree.ignore(lent.names_in_worktree())
+        return lent
+
+    def install(self, worktree: Worktree, key: str, run: Run) -> None:
+        """Run both commands, and record the installation if a later worktree can use it."""
+        if not self.is_landed():
+            run("install")
+            run("setup")
+            return
+        before = untracked(worktree)
+        modified = _modified(worktree)
+        run("install")
+        made = None
+        with suppress(OSError):  # it has unreadable files
+            if _modified(worktree) == modified:  # npm makes a workspace's programs executable, for example
+                made = Installation.of(worktree, before, key, self.owner)
+        run("setup")
+        # What `setup` writes again comes from the project, and may be stale in another commit.
+        with suppress(OSError):
+            if made and made.names_in_worktree() and made.inventory.is_untouched(made.roots()):
+                made.save(worktree.git_dir)
+
+
+def _modified(worktree: Worktree) -> list[str]:
+    return worktree.git.fields("ls-files", "--modified", "-z")
 
 
 class Pool:

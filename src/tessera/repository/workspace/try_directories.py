@@ -7,6 +7,7 @@ Why: docs/decisions/coding-agents.md#a-directory-for-trying-belongs-to-the-user
 
 from __future__ import annotations
 
+import hashlib
 import os
 import shutil
 import stat
@@ -18,22 +19,22 @@ from typing import Final, NamedTuple
 
 import msgspec
 import psutil
+from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera.core.limits import SECOND_US
 from tessera.core.system.atomic_write import write_atomically
 from tessera.core.system.file_lock import locked
-from tessera.repository import config
-from tessera.repository.git import own_repository, submodules
-from tessera.repository.git.clone import content_of
-from tessera.repository.git.command import GitError
+from tessera.repository import config, untrusted_files
+from tessera.repository.git import settings, submodules
+from tessera.repository.git.clone import content_of, replace_file
+from tessera.repository.git.command import Git, GitError
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.state_directory import remove_tree
-from tessera.repository.git.worktree import TRY_WORKTREE, Worktree
+from tessera.repository.git.worktree import TRY_WORKTREE, Worktree, fingerprint
 from tessera.repository.git.worktrees import name_of
 from tessera.repository.processes import caches
 from tessera.repository.sandbox import siblings
-from tessera.repository.workspace import edits
 from tessera.repository.workspace.workspaces import SetupFailed, Workspaces
 
 UNUSED_DAYS: Final = 7  # after the last `tessera try`, until a directory without edits is removed
@@ -41,6 +42,12 @@ _DAY_SECONDS: Final = 86_400
 _RECORD: Final = "tessera-try"  # in Tessera's git directory, once the user may know the path
 _OWN_PACKAGES: Final = {"YARN_ENABLE_GLOBAL_CACHE": "false"}  # Yarn would load code from the shared cache
 _BUSY: Final = BlockingIOError("`tessera try` is using it")
+_CACHES: Final = frozenset({"__pycache__", ".DS_Store"})
+_GIT_STATE: Final = (
+    ("--no-optional-locks", "status", "--porcelain", "--untracked-files=no"),
+    ("for-each-ref", "refs/heads", "refs/stash"),
+    ("rev-list", "--walk-reflogs", "HEAD", "--"),  # has the commits that are on no branch
+)
 
 
 class _Record(msgspec.Struct, frozen=True):
@@ -49,7 +56,7 @@ class _Record(msgspec.Struct, frozen=True):
     commit: str
     settings: str  # as JSON
     failure: str
-    contents: edits.Contents
+    contents: Contents
 
 
 class Prepared(NamedTuple):
@@ -83,8 +90,8 @@ def prepare(workspaces: Workspaces, task_id: str, commit: str, say: Callable[[st
         worktree = repository.worktrees.add(_unused_name(repository, name), commit)
         try:
             failure = _set_up(workspaces, worktree, commit, say)
-            own_repository._create_repository(worktree, commit)
-            record = _Record(commit, settings, failure, edits._read_contents(worktree))
+            _create_repository(worktree, commit)
+            record = _Record(commit, settings, failure, _read_contents(worktree))
             write_atomically(worktree.git_dir / _RECORD, msgspec.msgpack.encode(record))
         except BaseException:
             _remove(workspaces, worktree)
@@ -165,7 +172,7 @@ def _entries(root: Path) -> Iterator[Path]:
 
 def _has_edits(worktree: Worktree) -> bool:
     if record := _read_record(worktree):
-        return edits._differs_from(worktree, record.contents)
+        return _differs_from(worktree, record.contents)
     return (worktree.git_dir / _RECORD).exists()  # otherwise its preparation was interrupted
 
 
@@ -208,3 +215,95 @@ def _read_record(worktree: Worktree) -> _Record | None:
         return msgspec.msgpack.decode(content_of(worktree.git_dir / _RECORD), type=_Record)
     except msgspec.DecodeError:
         return None
+
+
+def _create_repository(worktree: Worktree, commit: str) -> None:
+    """Replace the worktree's link to its agent's git directory with a repository that has `commit` as HEAD.
+
+    The repository has its own objects, so no garbage collection elsewhere damages it. No process may be
+    running in the worktree, and `worktree.git` must not be used afterwards.
+    """
+    clone = worktree.clone
+    git = _users_git(worktree)
+    git_dir = worktree.path / ".git"
+    untrusted_files.remove(worktree.path, ".git")
+    Git(None, worktree.path.parent, {**git.env, "GIT_DEFAULT_REF_FORMAT": "files"}).run(
+        *("-c", "protocol.file.allow=always", "clone", "--quiet", "--bare", "--template="),
+        *("--", str(clone.git_dir), str(git_dir)),
+    )
+    # The user's hooks and file monitor may be paths in the working tree, where they are the agent's files.
+    own = [
+        ("core.bare", "false"),
+        ("core.logAllRefUpdates", "true"),
+        ("core.hooksPath", os.devnull),
+        ("core.fsmonitor", ""),
+    ]
+    includes = [("include.path", str(file)) for file in clone.config_files]
+    replace_file(git_dir / "config", settings.formatted([*includes, *clone.format_settings, *own]))
+    excluded = content_of(clone.git_dir / "info/exclude") + content_of(worktree.agent.ignore_file)
+    replace_file(git_dir / "info/exclude", excluded)
+    replace_file(git_dir / "info/attributes", content_of(clone.git_dir / "info/attributes"))
+    if keys := clone.git_crypt_keys():
+        (git_dir / "git-crypt").symlink_to(keys)
+    if git.resolve(commit) is None:  # a clone of a shallow repository has only the commits of its branches
+        git.fetch(clone.git_dir, commit)
+    git.run("update-ref", "--no-deref", "HEAD", commit)
+    git.run("read-tree", commit)
+    for name in submodules.paths(git):  # `git status` would obey their settings, which setup could write
+        with suppress(NotADirectoryError):
+            untrusted_files.remove(worktree.path, f"{name}/.git")
+    git.run("update-index", "-q", "--refresh")
+
+
+def _users_git(worktree: Worktree) -> Git:
+    """Return a runner for git commands in the repository that `_create_repository` gives a worktree."""
+    return Git(worktree.path / ".git", worktree.path, worktree.clone.worktree_environment())
+
+
+class Contents(Struct, frozen=True):
+    """Fingerprints of a directory's files and of its git repository."""
+
+    git: bytes
+    files: dict[bytes, bytes]
+    installed: dict[bytes, bytes]  # the files of dependencies, to which running the project adds caches
+
+
+def _read_contents(worktree: Worktree) -> Contents:
+    """Return the current contents of a worktree that has the user's own repository."""
+    git = _users_git(worktree)
+    contents = Contents(hashlib.sha256(b"".join(git.run(*each) for each in _GIT_STATE)).digest(), {}, {})
+    for file, is_installed in _files(worktree.path, is_installed=False):
+        name = file.relative_to(worktree.path)
+        if is_installed:  # there are too many to read
+            status = file.lstat()
+            contents.installed[bytes(name)] = b"%d %d" % (status.st_size, status.st_mtime_ns)
+        else:
+            contents.files[bytes(name)] = fingerprint(worktree.path, str(name))
+    return contents
+
+
+def _differs_from(worktree: Worktree, before: Contents) -> bool:
+    """Return True if there are edits, new files or commits since `before`, or if that cannot be ruled out."""
+    try:
+        now = _read_contents(worktree)
+    except (GitError, OSError):
+        return os.path.lexists(worktree.path)
+    is_patched = any(now.installed.get(name, old) != old for name, old in before.installed.items())
+    return is_patched or (now.git, now.files) != (before.git, before.files)
+
+
+def _files(directory: Path, *, is_installed: bool, is_root: bool = True) -> Iterator[tuple[Path, bool]]:
+    """Yield each file outside the caches that tools rebuild, and whether it is part of a dependency."""
+    with os.scandir(directory) as listing:
+        entries = {entry.name: entry.is_dir(follow_symlinks=False) for entry in listing}
+    if is_root:
+        entries.pop(".git", None)
+    elif directory.name == "node_modules" or "pyvenv.cfg" in entries:
+        is_installed = True
+    elif "CACHEDIR.TAG" in entries:
+        return
+    for name in entries.keys() - _CACHES:
+        if entries[name]:
+            yield from _files(directory / name, is_installed=is_installed, is_root=False)
+        else:
+            yield directory / name, is_installed

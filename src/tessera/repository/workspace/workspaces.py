@@ -6,9 +6,10 @@ Progress is recorded in each worktree's git directory, so that any process can c
 from __future__ import annotations
 
 import hashlib
+import os
 import re
-from collections.abc import Callable, Mapping
-from contextlib import AbstractContextManager, nullcontext, suppress
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
 from typing import Final, Literal
 
@@ -27,15 +28,15 @@ from tessera.repository.git.worktree import Worktree
 from tessera.repository.git.worktrees import CHECK_WORKTREE
 from tessera.repository.processes import caches, included_files, known_secrets, ports, strays
 from tessera.repository.processes.launcher import NO_VARIABLES, CommandResult, Launcher, never
-from tessera.repository.sandbox import allowed_hosts, choice
+from tessera.repository.sandbox import allowed_hosts, sandbox
 from tessera.repository.sandbox.launcher import SandboxLauncher
 from tessera.repository.sandbox.policy import NO_ACCESS, Access
 from tessera.repository.sandbox.sandbox import Sandbox, SandboxUnavailable
 from tessera.repository.transcript import recording
 from tessera.repository.workspace import agent_settings
-from tessera.repository.workspace.installation_pool import Pool
+from tessera.repository.workspace.installation_pool import Pool, Reuse, Run
 from tessera.repository.workspace.installations import inputs
-from tessera.repository.workspace.installations.reuse import Reuse, Run
+from tessera.wake.system.processes import started
 
 ERROR_CHARS_MAX: Final = 1_500  # of a failed command's output
 SCRATCH_PREFIX: Final = "tessera-agent."  # of agents' private temporary directories
@@ -62,7 +63,7 @@ class SetupFailed(Exception):
     @property
     def cause(self) -> str:
         """The message for an agent, without advice about settings that only the user can change."""
-        return str(self).removesuffix(f"\n{choice.DENIAL_HINT}")
+        return str(self).removesuffix(f"\n{sandbox.DENIAL_HINT}")
 
 
 class _Preparation(msgspec.Struct, frozen=True):
@@ -345,7 +346,7 @@ class Workspaces:
             cause = f"failed with exit code {result.code}"
         printed = _STACK_FRAME.sub("", result.output)
         output = f":\n{last_lines(printed, ERROR_CHARS_MAX)}" if printed else " and printed nothing"
-        hint = "" if self.sandbox is None else choice.denial_hint(result.output)
+        hint = "" if self.sandbox is None else sandbox.denial_hint(result.output)
         return f"the {setting} command `{command}` {cause}{output}{note or hint}"
 
 
@@ -355,3 +356,31 @@ def _read(worktree: Worktree) -> _Preparation | None:
 
 def _write(worktree: Worktree, preparation: _Preparation) -> None:
     write_atomically(worktree.git_dir / _PREPARATION, msgspec.json.encode(preparation), sync=False)
+
+
+@contextmanager
+def temporary_worktree(
+    workspaces: Workspaces, commit: str, prefix: str, suffix: str = "", *, is_disposable: bool = False
+) -> Iterator[Worktree]:
+    """Context manager that yields a temporary worktree at `commit`, and deletes it on exit.
+
+    The worktree's name is `prefix`, the process id and `suffix`. Any worktrees left over from crashed
+    processes are deleted first, if they have the same prefix. May raise `GitError` or `OSError`.
+    """
+    repository = workspaces.repository
+    name = f"{prefix}{os.getpid()}{suffix}"
+    for old in repository.worktrees.all():
+        pid = old.name.removeprefix(prefix).partition(".")[0]
+        if old.name.startswith(prefix) and (old.name == name or started(int(pid)) is None):
+            _discard(workspaces, old)
+    repository.clone.import_commit(commit)
+    worktree = repository.worktrees.add(name, commit, is_disposable=is_disposable)
+    try:
+        yield worktree
+    finally:
+        _discard(workspaces, worktree)
+
+
+def _discard(workspaces: Workspaces, worktree: Worktree) -> None:
+    workspaces.release(worktree)
+    workspaces.repository.worktrees.discard(worktree)

@@ -37,7 +37,7 @@ from tessera.repository.git.worktree import Worktree
 from tessera.repository.permissions.rules import REFUSE, Request
 from tessera.repository.processes import known_secrets
 from tessera.repository.processes.launcher import CommandResult
-from tessera.repository.sandbox.choice import denial_hint
+from tessera.repository.sandbox.sandbox import denial_hint
 from tessera.repository.spec import WorkerSpec
 from tessera.repository.transcript import recording
 from tessera.repository.transcript.text_buffer import MARGIN_CHARS

@@ -22,8 +22,12 @@ from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.permissions.rules import REFUSE, Request
 from tessera.repository.sandbox.policy import Access
-from tessera.repository.workspace.temporary import temporary_worktree
-from tessera.repository.workspace.workspaces import SCRATCH_PREFIX, SetupFailed, Workspaces
+from tessera.repository.workspace.workspaces import (
+    SCRATCH_PREFIX,
+    SetupFailed,
+    Workspaces,
+    temporary_worktree,
+)
 from tessera.team.agents.acp_client.acp_process import AcpProcess, CannotStart
 from tessera.team.agents.acp_client.conversation import Conversation
 from tessera.team.agents.costs.turn_usage import TurnUsage

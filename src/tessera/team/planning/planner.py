@@ -21,7 +21,7 @@ from tessera.repository.config import Agents
 from tessera.repository.git.command import GitError
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.git.worktrees import PLAN_WORKTREE
-from tessera.repository.workspace import temporary
+from tessera.repository.workspace import workspaces
 from tessera.repository.workspace.workspaces import SCRATCH_PREFIX, SetupFailed, Workspaces
 from tessera.team.agents.costs.allowance import Allowance
 from tessera.team.agents.costs.shares import Share
@@ -136,7 +136,7 @@ class Planner:
         with ExitStack() as cleanup:
             try:
                 worktree = cleanup.enter_context(
-                    temporary.temporary_worktree(self.workspaces, commit, PLAN_WORKTREE)
+                    workspaces.temporary_worktree(self.workspaces, commit, PLAN_WORKTREE)
                 )
             except (GitError, OSError) as error:
                 raise InvalidRequest(self.workspaces.repository.explain_worktree_error(error)) from error

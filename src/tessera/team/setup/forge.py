@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 from tessera.core.network.proxies import is_loopback
 from tessera.repository import config
 from tessera.repository.forge_address import GITHUB
-from tessera.repository.forges import logins
+from tessera.repository.forges import tokens
 from tessera.repository.git.checkout import Checkout
 
 Kind = Literal["github", "gitea", "forgejo"]
@@ -68,8 +68,8 @@ def probe(root: str) -> Kind | None:
     """
     import httpx
 
+    from tessera.repository.forges.client import Transport
     from tessera.repository.forges.model import ForgeError
-    from tessera.repository.forges.transport import Transport
 
     with closing(Transport(PROBE_SECONDS)) as transport, suppress(ForgeError, httpx.InvalidURL):
         with transport.stream("GET", httpx.URL(f"{root}/api/v1/version"), {}) as response:
@@ -127,9 +127,9 @@ def _guesses(remote: _Remote, env: Mapping[str, str]) -> Iterator[tuple[Kind, st
     name = remote.name.removeprefix("www.")
     if kind := "github" if name.endswith(".ghe.com") else _KNOWN.get(name):
         yield kind, f"https://{name}/{remote.path}"
-    if remote.origin.partition("://")[2] in (*logins.gh_hosts(env), env.get("GH_HOST")):
+    if remote.origin.partition("://")[2] in (*tokens.gh_hosts(env), env.get("GH_HOST")):
         yield "github", url
-    for login in logins.tea_logins(env):
+    for login in tokens.tea_logins(env):
         if remote.is_ssh:
             hosts = filter(None, (_parse(login.url), _parse(f"ssh://{login.ssh_host}")))
             if any(host.name == remote.name for host in hosts):

@@ -25,7 +25,7 @@ from tessera.repository.config import FILE, TeamConfig
 from tessera.repository.git.checkout import CONTROL_DIRECTORY
 from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
-from tessera.repository.sandbox import choice
+from tessera.repository.sandbox import sandbox
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.agents.launching.programs import TESSERA
 from tessera.team.supervisor import (
@@ -158,15 +158,15 @@ class RunningTeam:
 
     def _run(self, signals: Signals, run: Run, plans: Plans, agreement: Agreement) -> bool:
         if self._workspaces.sandbox is not None:
-            self._say(choice.sandbox_summary(self._workspaces.sandbox))
-            for warning in choice.missing_path_warnings(
+            self._say(sandbox.sandbox_summary(self._workspaces.sandbox))
+            for warning in sandbox.missing_path_warnings(
                 self._workspaces.sandbox.settings, self._repository.root
             ):
                 self._say(f"warning: {warning}")
         else:
-            self._say(choice.TURNED_OFF)
+            self._say(sandbox.TURNED_OFF)
             if self._settings.forge is not None and self._settings.forge.is_polled:
-                self._say(choice.FORGE_WARNING)
+                self._say(sandbox.FORGE_WARNING)
         self._clean_up_after_all()  # an earlier team may have been killed
         spec = parts.lander_spec(self._settings, self._repository.root)
         if not Preflight(spec, self._workspaces, agreement, self._say).run(signals):

@@ -17,7 +17,7 @@ from tessera.repository.config import FILE, Agents, TeamConfig
 from tessera.repository.git import remote
 from tessera.repository.git.checkout import Checkout
 from tessera.repository.git.command import GitError
-from tessera.repository.git.credentials import NO_LOGIN, require_token_command_outside
+from tessera.repository.git.remote import NO_LOGIN, require_token_command_outside
 from tessera.team.agents.launching import missing_access, programs
 
 if TYPE_CHECKING:
@@ -74,7 +74,7 @@ def require_forge(
     forge = settings.forge
     if forge is None:
         return
-    from tessera.repository.forges import access, connect
+    from tessera.repository.forges import connect
 
     require_token_command_outside(forge, checkout.root)
     landing = replace(settings.landing, sign=checkout.signs(settings.landing.sign))
@@ -85,7 +85,7 @@ def require_forge(
         landing = replace(landing, into=landing.into or checkout.current_branch())
     try:
         uses_token = bool(
-            landing.push and remote.try_push(checkout, landing.push, access.PROBE_BRANCH, forge, runtime)
+            landing.push and remote.try_push(checkout, landing.push, connect.PROBE_BRANCH, forge, runtime)
         )
     except GitError as error:
         if NO_LOGIN.search(str(error)) or _PUSH_DENIED.search(str(error)):

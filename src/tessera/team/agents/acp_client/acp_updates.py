@@ -11,7 +11,7 @@ from tessera.queue.transcripts.models import EntryKind
 from tessera.repository.permissions.rules import Request
 from tessera.repository.permissions.tool_calls import ToolCall
 from tessera.repository.transcript import tool_calls
-from tessera.repository.transcript.recorder import Recorder, Stream
+from tessera.repository.transcript.recording import Recorder, Stream
 
 # Makes the adapters of Claude Code and Codex report each command's output and exit code.
 CAPABILITIES: Final = {"terminal_output_delta": True}

@@ -15,7 +15,7 @@ from tessera.repository.config import FILE, TeamConfig
 from tessera.repository.git.checkout import Checkout
 from tessera.repository.hosts import AllowList
 from tessera.repository.processes import program_settings
-from tessera.repository.sandbox import allowed_hosts, certificates, variables
+from tessera.repository.sandbox import allowed_hosts, package_settings, toolchains
 from tessera.team.agents.launching import mcp_servers
 
 _PROXIES: Final = ("HTTPS_PROXY", "HTTP_PROXY", "https_proxy", "http_proxy")  # hidden if they have a password
@@ -48,7 +48,7 @@ def warnings(team_config: TeamConfig, environ: Mapping[str, str]) -> Iterator[st
         )
     names, paths = _cloud_credentials(team_config, {**environ, **team_config.workspace.env})
     names += _PROXIES if sandbox.network == "open" else ()  # otherwise Tessera's own proxy connects
-    passed = {*variables.passed_variables(environ, sandbox.env), *team_config.workspace.env}
+    passed = {*toolchains.passed_variables(environ, sandbox.env), *team_config.workspace.env}
     names = [name for name in dict.fromkeys(names) if name in environ and name not in passed]
     readable = [Path(path).expanduser() for path in (*sandbox.read, *sandbox.write)]
     paths = [
@@ -115,8 +115,8 @@ def _cloud_credentials(team_config: TeamConfig, environ: Mapping[str, str]) -> t
                 names += _AWS
                 paths += ["~/.aws", *(seen.get(name, "") for name in _AWS if name.endswith("_FILE"))]
             if program is claude.CLAUDE:
-                names += certificates.CLIENT_CERTIFICATE_VARIABLES
-                paths += [seen.get(name, "") for name in certificates.CLIENT_CERTIFICATE_VARIABLES]
+                names += package_settings.CLIENT_CERTIFICATE_VARIABLES
+                paths += [seen.get(name, "") for name in package_settings.CLIENT_CERTIFICATE_VARIABLES]
             if "aiplatform" in urls:
                 names.append("GOOGLE_APPLICATION_CREDENTIALS")
                 paths.append(seen.get("GOOGLE_APPLICATION_CREDENTIALS", "~/.config/gcloud"))

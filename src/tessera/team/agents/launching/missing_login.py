@@ -7,7 +7,7 @@ from typing import Final
 from tessera.changes.names import TEAM_QUEUE
 from tessera.core.failures.account_errors import AccountError
 from tessera.repository import blockers
-from tessera.repository.sandbox.choice import DENIAL_HINT
+from tessera.repository.sandbox.sandbox import DENIAL_HINT
 from tessera.worker import Context
 
 _IN_SANDBOX: Final = (

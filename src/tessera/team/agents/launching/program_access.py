@@ -14,7 +14,7 @@ from tessera.agent_programs.record import AgentProgram
 from tessera.repository import hosts, untrusted_files
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.processes import environment, program_settings
-from tessera.repository.sandbox import certificates, toolchains
+from tessera.repository.sandbox import package_settings, toolchains
 from tessera.repository.sandbox.launcher import SandboxLauncher
 from tessera.repository.sandbox.policy import NO_ACCESS, Access
 from tessera.repository.workspace.workspaces import Workspaces
@@ -100,7 +100,9 @@ def _model_access(program: AgentProgram, environ: Mapping[str, str], model: str 
     urls = (environment.expand(url, seen) for provider in providers for url in provider.urls)
     return Access(
         read=tuple(
-            certificates.public_certificates(seen.get(name, "") for name in certificates.AUTHORITY_VARIABLES)
+            package_settings.public_certificates(
+                seen.get(name, "") for name in package_settings.AUTHORITY_VARIABLES
+            )
         ),
         env=(*program.option_variables, *program.path_variables, *names),
         hosts=tuple(dict.fromkeys(filter(None, map(hosts.entry_for_url, urls)))),

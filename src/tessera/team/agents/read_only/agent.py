@@ -10,7 +10,7 @@ from typing import Final, Protocol
 from tessera.core.failures.account_errors import ProgramError, diagnose_output
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.processes import strays
-from tessera.repository.sandbox.choice import denial_hint
+from tessera.repository.sandbox.sandbox import denial_hint
 from tessera.repository.transcript import recording
 from tessera.repository.workspace.workspaces import ERROR_CHARS_MAX, Workspaces
 from tessera.team.agents.launching import named_programs

@@ -29,8 +29,8 @@ from tessera.repository.git.markerless_conflicts import UNDECIDED_NOTE
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.git.worktrees import name_of
-from tessera.repository.workspace.installations import installation
-from tessera.repository.workspace.installations.reuse import Reuse
+from tessera.repository.workspace import installation
+from tessera.repository.workspace.installation_pool import Reuse
 from tessera.repository.workspace.workspaces import SetupFailed, Workspaces
 from tessera.team.agents.checkpoint import Checkpoint
 from tessera.team.agents.committing import ignored_files

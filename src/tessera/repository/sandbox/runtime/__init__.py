@@ -1,1 +1,0 @@
-"""The sandbox-runtime backend, on macOS and Linux. docs/reference/sandbox.md lists its limits."""
