@@ -12,7 +12,8 @@ import pytest
 from tessera.repository.blockers import NEEDS_ANSWER
 from tessera.repository.config import Agents, Budget
 from tessera.team.agents import acp
-from tessera.team.agents.agent_limits import account_pauses, failure_streak
+from tessera.team.agents.agent_limits import failure_streak
+from tessera.team.agents.agent_limits.accounts import account_pauses
 from tessera.team.agents.launching import programs
 from tessera.team.agents.launching.programs import TESSERA
 from tests.support.team.in_process import draining, invoke

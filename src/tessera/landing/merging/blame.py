@@ -6,6 +6,7 @@ from typing import Final
 
 from tessera.core.canonical_json import json_text
 from tessera.landing.lifecycle.outcomes import NeedsChanges
+from tessera.landing.lifecycle.prompt_text import NOT_YOUR_FAILURE
 from tessera.landing.lifecycle.work import Cause, split_brief
 from tessera.landing.merging import failure_line
 from tessera.landing.merging.candidate import Candidate
@@ -14,7 +15,6 @@ from tessera.repository import blockers, config
 from tessera.repository.blocked_hosts import HostsNeeded
 from tessera.repository.blockers import Blocked, Kind
 from tessera.repository.checks.results import CheckFailure, CheckResult
-from tessera.team.agents.prompts.task_prompt import NOT_YOUR_FAILURE
 from tessera.worker import Context
 
 RETRY: Final = "retry"

@@ -6,12 +6,12 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from tessera.landing.lifecycle.prompt_text import MAY_NEED_NO_CHANGE, quoted
 from tessera.landing.pull_requests import addressing, texts
 from tessera.landing.pull_requests.activity import Activity
 from tessera.queue.models import Note
 from tessera.repository.forges.model import Check, Comment, Forge, Review, Verdict
 from tessera.repository.forges.quotations import without_untrusted
-from tessera.team.agents.prompts.task_prompt import MAY_NEED_NO_CHANGE, quoted
 
 COMMENT_CHARS_MAX: Final = 65_536  # GitHub's own limit
 REQUESTS_CHARS_MAX: Final = 60_000  # in one round; the remaining comments wait for the next

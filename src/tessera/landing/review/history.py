@@ -13,6 +13,7 @@ from tessera.changes.reviews import diffs, questions
 from tessera.changes.reviews.verdicts import Review, Revision, Verdict, review_in
 from tessera.core.limits import PAGE_MAX
 from tessera.landing.lifecycle import tasks
+from tessera.landing.lifecycle.prompt_text import whole_request
 from tessera.landing.lifecycle.work import Cause, fitted, split_brief
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.history import History
@@ -98,7 +99,7 @@ def baseline(repository: Repository, worktree: Worktree, candidate: Candidate, o
 def completed(review: Review, candidate: Candidate, whole: diffs.Diff, changes: diffs.Diff | None) -> Review:
     """Return `review` with the task's description, the earlier comments and both diffs, cut to fit."""
     brief = split_brief(candidate.task.brief)[0]
-    description = _cut(task_prompt.whole_request(brief) if brief else "", DESCRIPTION_BYTES_MAX)
+    description = _cut(whole_request(brief) if brief else "", DESCRIPTION_BYTES_MAX)
     comments = _comments(candidate)
     room = CONTENT_CHARS_MAX - len(msgspec.json.encode([description, comments]))
     packed = diffs.pack(whole, room)

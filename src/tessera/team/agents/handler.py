@@ -43,7 +43,7 @@ from tessera.repository.transcript import recording
 from tessera.repository.transcript.text_buffer import MARGIN_CHARS
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.agents import checkpoint
-from tessera.team.agents.agent_limits import AgentLimits
+from tessera.team.agents.agent_limits.claim_gate import AgentLimits
 from tessera.team.agents.agent_tools import tools_scope
 from tessera.team.agents.checkpoint import Checkpoint
 from tessera.team.agents.committing import results

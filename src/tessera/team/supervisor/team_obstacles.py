@@ -13,7 +13,7 @@ from tessera.library import Tessera
 from tessera.queue.models import Question
 from tessera.repository import blockers
 from tessera.repository.config import Agents
-from tessera.team.agents.agent_limits import account_pauses
+from tessera.team.agents.agent_limits.accounts import account_pauses
 from tessera.team.agents.costs.allowance import Allowance
 from tessera.team.agents.launching.choices import choices_of
 

@@ -16,6 +16,7 @@ from tessera.changes.calls import call_in
 from tessera.changes.related_tasks import steps_of
 from tessera.core.errors import RateLimited, Unavailable
 from tessera.landing.lifecycle import issue_messages
+from tessera.landing.lifecycle.prompt_text import MAY_NEED_NO_CHANGE
 from tessera.landing.lifecycle.tasks import attempts_of
 from tessera.queue.models import Note
 from tessera.team.agents.checkpoint import Checkpoint
@@ -83,5 +84,5 @@ class Mailbox:
     def _paragraphs(self, note: Note) -> str:
         text = f"# Message from {note.worker}\n\n{note.text}"
         if issue_messages.is_from_issue(note):
-            return f"{text}\n\n({task_prompt.MAY_NEED_NO_CHANGE})"
+            return f"{text}\n\n({MAY_NEED_NO_CHANGE})"
         return f"{text}\n\n({task_prompt.MAY_RETITLE})" if call_in(self.context.lease.brief).change else text

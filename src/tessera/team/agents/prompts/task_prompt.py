@@ -7,6 +7,7 @@ import textwrap
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
+from tessera.landing.lifecycle.prompt_text import MAY_NEED_NO_CHANGE, NOT_YOUR_FAILURE, quoted, text_of, whole_request
 from tessera.api.briefing.sections import as_text, bullets, indented, section
 from tessera.changes.acceptance import REPORT
 from tessera.changes.calls import CALL, Change, Snapshot, call_in
@@ -26,13 +27,7 @@ from tessera.repository.spec import WorkerSpec
 
 OUTPUT_CHARS_MAX: Final = 20_000  # of an earlier task's output
 TESTS_SHOWN_MAX: Final = 30
-DONE: Final = "DONE"
 COMMANDS_STOPPED: Final = "Any commands that you left running were stopped, so their files may be incomplete."
-MAY_NEED_NO_CHANGE: Final = "A remark or a question may need no change, only a reply in your final message."
-NOT_YOUR_FAILURE: Final = (
-    "The check also fails without your change. Fix only what your change has caused, unless the task or"
-    " the user asks for more. On the target branch:"
-)
 _RESPONSES: Final = (Cause.COMMENTS, Cause.PULL_REQUEST)  # their `why` says whether anything must change
 _PLACE: Final = """\
 You have a git worktree of your own: {path}, on the branch {branch}.
@@ -291,22 +286,10 @@ def unfinished_work(place: TaskBranch) -> str:
     return f"Your worktree has unfinished work on this task: `git diff {place.base[:12]}` shows it."
 
 
-def whole_request(brief: dict[str, Any]) -> str:
-    """Format a task's input for a reviewer. A workflow's follow-up comes after the prompts that led to it."""
-    return "\n\n".join([*call_in(brief).prompts, text_of(brief)])
 
 
-def text_of(brief: dict[str, Any]) -> str:
-    """Format `brief`, the task's input, as text, omitting metadata about its source plan or issue."""
-    is_report = brief.get(REPORT) is True
-    hidden = (SOURCE, ORIGIN, CALL, REPORT) if is_report else (SOURCE, ORIGIN, CALL)
-    text = as_text({name: value for name, value in brief.items() if name not in hidden})
-    return f"{text}\n\nThis task asks for a report. Put it in your final message." if is_report else text
 
 
-def quoted(introduction: str, output: str) -> str:
-    """Return `introduction` followed by `output` as an indented block, for use in a prompt."""
-    return f"{introduction}\n\n{textwrap.indent(output, '    ')}"
 
 
 def answered(question: Question) -> str:
@@ -314,9 +297,6 @@ def answered(question: Question) -> str:
     return attributed(question.answered_by, f"has answered: {json_text(question.answer)}")
 
 
-def last_line(answer: str) -> str:
-    """Return the last line of an agent's answer, without leading Markdown such as `**` or `#`."""
-    return answer.rstrip().rpartition("\n")[2].lstrip(" *`_#")
 
 
 def _because(returned: Returned) -> str:

@@ -5,6 +5,7 @@ Why: docs/decisions/coding-agents.md#an-agent-reports-its-outcome
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
 from tessera.api.briefing.sections import bullets
@@ -18,7 +19,7 @@ from tessera.repository.transcript import recording
 from tessera.team.agents.checkpoint import Checkpoint
 from tessera.team.agents.prompts import task_prompt
 from tessera.team.agents.turns.background import Background
-from tessera.team.agents.turns.reports import ACCEPT, Report, marked_in
+from tessera.team.agents.turns.reports import ACCEPT, Outcome, Report
 from tessera.worker import Context, Park
 
 MESSAGE_BYTES_MAX: Final = 4_000  # of an agent's message in a question
@@ -31,6 +32,17 @@ _STALE: Final = "Files changed after the outcome was reported."
 _CHANGED: Final = "The report says that no change is needed, but files have changed."
 _RUNNING: Final = "The turn ended while background commands were running, so files may be incomplete."
 _GIVEN_UP: Final = "The changes are the same as those that an earlier attempt gave up on."
+
+_LINE_START: Final = r"(?:^|\r)[ \t*`_#\u2600-\u27bf\ufe0f\U0001f300-\U0001faff]*"  # Markdown and emoji
+# In order of precedence. Each pattern captures the report's message, and allows Markdown around the marker.
+_UNFINISHED: Final[dict[Outcome, str]] = {
+    "gave_up": rf"{_LINE_START}FAILED[*`_]*:[ *]*(.*)",
+    "need_input": rf"{_LINE_START}NEED INPUT[*`_]*:[ *]*(.*)",
+}
+_FINISHED: Final[dict[Outcome, str]] = {
+    "done": r"\A(.*)^[ *`_#]*DONE[\s*`_.]*\Z",
+    "no_change": r"\A(.*)^[ *`_#]*NO CHANGE[\s*`_.]*\Z",
+}
 
 
 class Ending:
@@ -189,3 +201,15 @@ class Ending:
 def _asked(handover: Handover) -> list[Question]:
     """Return the questions that the agent asked with `ask`, as opposed to those of its worker."""
     return [asked for asked in handover.questions if asked.park is None and asked.purpose == "general"]
+
+
+def marked_in(message: str, *, success: bool) -> Report | None:
+    """Return the report of a marker in an agent's final message, or None if there is no marker.
+
+    With `success`, look for `DONE` and `NO CHANGE`. Otherwise look for `FAILED:` and `NEED INPUT:`.
+    """
+    message = re.sub(r"\x1b\[[\d;]*[mK]", "", message)  # terminal colors
+    for outcome, pattern in (_FINISHED if success else _UNFINISHED).items():
+        if found := re.search(pattern, message, re.MULTILINE | re.DOTALL):
+            return Report(outcome, found[1].strip() if success else found[1].strip(" *\n"))
+    return None
