@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from tessera.cli.mcp import set_up, set_up_plans
-from tessera.cli.mcp.claude_permission import ASK_RULES
+from tessera.cli.mcp import registration, set_up
 from tessera.errors import InvalidRequest
+from tessera.team.setup.permission_rules import CLAUDE_ASK_RULES
 from tests.cli.set_up_home import files, git, home, install, run  # noqa: F401
 from tests.support import allowed_set_up, opencode_version
 
@@ -25,7 +25,7 @@ def allow(*args):
 
 
 def remove(*clients):
-    set_up_plans.removal(set_up.current_repository(), clients).apply()
+    registration.plan_removal(set_up.current_repository(), clients).apply()
 
 
 def write(path, text):
@@ -43,7 +43,7 @@ def test_a_plan_names_each_file_once_and_writes_nothing():
 
     assert len(paths) == len(set(paths))
     assert {str(Path(name).absolute()) for name in (CLAUDE, CODEX, ".git/info/exclude")} < set(paths)
-    assert set_up_plans.removal(set_up.current_repository(), CLIENTS).changes == []
+    assert registration.plan_removal(set_up.current_repository(), CLIENTS).changes == []
     assert everything() == before
     assert not Path(".git/tessera").exists()
 
@@ -54,7 +54,7 @@ def test_several_clients_are_set_up_from_a_worktree_and_removed(monkeypatch):
     allow(*CLIENTS)
 
     assert allow(*CLIENTS) == []
-    permissions = {"allow": ["mcp__tessera"], "ask": list(ASK_RULES)}
+    permissions = {"allow": ["mcp__tessera"], "ask": list(CLAUDE_ASK_RULES)}
     assert json.loads(("../api" / CLAUDE).read_text()) == {"permissions": permissions}
     assert git("status", "--short") == git("status", "--short", cwd="../api") == ""
     remove("claude", "codex")
@@ -121,7 +121,7 @@ def test_an_earlier_set_up_gains_the_rules_that_ask():
     write(CLAUDE, '{"permissions": {"allow": ["mcp__tessera"]}}')
     allow("claude")
 
-    assert json.loads(CLAUDE.read_text())["permissions"]["ask"] == list(ASK_RULES)
+    assert json.loads(CLAUDE.read_text())["permissions"]["ask"] == list(CLAUDE_ASK_RULES)
     remove("claude")
     assert everything() == before
 
@@ -156,7 +156,7 @@ def test_tracked_settings_get_no_permission():
 
     warning = allow("claude")[-1]
     assert "claude --allowedTools mcp__tessera" in warning
-    assert ASK_RULES[0] in warning
+    assert CLAUDE_ASK_RULES[0] in warning
     assert CLAUDE.read_text() == "{}"
 
 

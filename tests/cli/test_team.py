@@ -106,7 +106,7 @@ def test_after_removal_git_still_ignores_the_link_to_the_store(run):
 
 
 def test_it_warns_that_the_sandbox_hides_a_registrys_settings(run, monkeypatch):
-    monkeypatch.setattr(sandbox, "plan", lambda *_: sandbox.SandboxPlan(registry_files=("~/.npmrc",)))
+    monkeypatch.setattr(sandbox, "plan_sandbox", lambda *_: sandbox.SandboxPlan(registry_files=("~/.npmrc",)))
 
     assert "the sandbox hides the credentials in ~/.npmrc" in run("team", "--yes").stderr
 

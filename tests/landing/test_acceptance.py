@@ -15,7 +15,7 @@ from tessera.landing.dependencies import task_status
 from tessera.landing.lifecycle import tasks
 from tessera.repository.git.checkout import Checkout
 from tessera.team.agents.starting.dependency_gate import Gate
-from tessera.team.supervisor.drain import Drain
+from tessera.team.supervisor.idle import Drain
 from tessera.testing import World
 from tests.support.team.cli_runner import InProcess
 from tests.support.team.project import Project

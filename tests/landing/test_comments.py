@@ -23,7 +23,7 @@ from tessera.repository.forges.model import ForgeNotFound, ForgeUnavailable
 from tessera.repository.forges.rest import RestForge
 from tessera.team.agents.committing import results
 from tessera.team.agents.prompts import mailbox
-from tessera.team.supervisor import drain
+from tessera.team.supervisor import idle
 from tests.repository.forges.fixtures import *  # noqa: F403
 from tests.repository.forges.team import TOKEN_VARIABLE
 from tests.support.last_release import released_source
@@ -156,12 +156,12 @@ def test_a_comment_from_the_tokens_owner_during_the_last_check_stops_the_merge(p
 
 
 def test_nothing_lands_during_an_outage_and_only_a_long_one_ends_a_drain(project, workers, monkeypatch):
-    monkeypatch.setattr(drain, "BLOCKED_SECONDS", 0)
-    monkeypatch.setattr(drain, "BLOCKED_POLL_SECONDS", 0)
+    monkeypatch.setattr(idle, "BLOCKED_SECONDS", 0)
+    monkeypatch.setattr(idle, "BLOCKED_POLL_SECONDS", 0)
     workers.rules = None
     issue, _ = workers.issue("Keep logs", "echo 30 > days", "echo 90 > days")
     workers.step()
-    draining = drain.Drain(project.store, [QUEUE], real_runtime())
+    draining = idle.Drain(project.store, [QUEUE], real_runtime())
     with mock.patch.object(RestForge, "issue", side_effect=ForgeUnavailable("down")):
         workers.step()
         assert not draining.is_stuck()

@@ -9,7 +9,7 @@ from tessera.changes.names import JOIN_KIND
 from tessera.cli.monitoring.dashboard import read_dashboard
 from tessera.landing.dependencies import blocked
 from tessera.landing.lifecycle import tasks as landing_tasks
-from tessera.team.supervisor import drain
+from tessera.team.supervisor import idle
 from tessera.testing import World
 from tests.support.long_runs import LONG
 from tests.support.team.cli_runner import InProcess, advice_in
@@ -99,11 +99,11 @@ def test_a_task_that_was_ready_waits_for_the_requeue_and_its_landing(
     scenario.add("b", depends_on=["a"])
     scenario.fail("a")
     landing = scenario.finish(store.requeue("a"))
-    watcher = drain.Drain(store, ["work"], world.runtime())
+    watcher = idle.Drain(store, ["work"], world.runtime())
     scenario.block(landing)
     scenario.work()
     assert not watcher.is_stuck()
-    world.pass_seconds(drain.BLOCKED_SECONDS)
+    world.pass_seconds(idle.BLOCKED_SECONDS)
     assert watcher.is_stuck()
     assert scenario.started == []
 

@@ -11,7 +11,7 @@ from tessera.core.runtime import real_runtime
 from tessera.landing.lifecycle.pull_request_state import FROM_PEOPLE, link_of
 from tessera.repository.forges.github_checks import Checks
 from tessera.repository.forges.model import Check, ForgeError, ForgeUnavailable
-from tessera.team.supervisor.drain import Drain
+from tessera.team.supervisor.idle import Drain
 from tests.landing.pull_request_actions import head
 from tests.repository.forges.fixtures import *  # noqa: F403
 from tests.repository.forges.team import Team

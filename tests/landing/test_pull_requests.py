@@ -21,8 +21,8 @@ from tessera.landing.pull_requests.branch import Branches
 from tessera.repository import config
 from tessera.repository.git.command import GitKilled
 from tessera.repository.git.repository import Repository
-from tessera.team.supervisor import leftovers, reported
-from tessera.team.supervisor.drain import Drain
+from tessera.team.supervisor import cleanup, reported
+from tessera.team.supervisor.idle import Drain
 from tests.landing.pull_request_actions import accept, head, merge_with_own_message, workers  # noqa: F401
 from tests.repository.forges.fixtures import *  # noqa: F403
 from tests.repository.forges.github.team import GitHubTeam
@@ -136,10 +136,12 @@ def test_feedback_reaches_the_agent_once_and_the_pull_request_is_merged(
     workers.reach("a", "CI", rounds=3)
     checkout = Repository(project.path, real_runtime()).checkout
     tasks = reported.of_queue(store, QUEUE)
-    assert [line for line in leftovers.report(checkout, "main", tasks) if "not merged" in line] == [
+    assert [line for line in cleanup.report_leftovers(checkout, "main", tasks) if "not merged" in line] == [
         f"not merged: the pull request {pull['html_url']}"
     ]
-    assert "not merged" not in "".join(leftovers.report(checkout, "main", tasks, with_pull_requests=False))
+    assert "not merged" not in "".join(
+        cleanup.report_leftovers(checkout, "main", tasks, with_pull_requests=False)
+    )
     _, about_ci, about_review = workers.prompts("a")
     assert all(text in about_ci for text in ("assert 1 == 2", "3 warnings"))
     assert all(text in about_review for text in ("Count further.", "on a:1:\n\n    Use three."))

@@ -279,7 +279,7 @@ def test_unchecked_work_is_published_only_while_another_clone_needs_it(
     project.write_config({"command": "touch $TESSERA_TASK_ID"}, landing={"push": "origin", "check": "false"})
     remote.hook("update", f"echo $1 >> {tmp_path}/pushed")
     project.task("a")
-    monkeypatch.setattr("tessera.team.supervisor.drain.BLOCKED_SECONDS", 0)
+    monkeypatch.setattr("tessera.team.supervisor.idle.BLOCKED_SECONDS", 0)
     cli.run("up", "--drain", code=1)
     assert not (tmp_path / "pushed").exists()
 

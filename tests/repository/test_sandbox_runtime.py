@@ -60,7 +60,7 @@ def test_a_sandbox_that_leaks_is_refused(sandbox_exec):
 
     for leak in (*sandbox_runtime._FORBIDDEN, "a port that `network` does not list"):
         assert leak in str(refusal.value)
-    assert init.plan(None, (), print).backend is None
+    assert init.plan_sandbox(None, (), print).backend is None
 
 
 @pytest.mark.parametrize(
@@ -112,7 +112,7 @@ def test_the_supported_version_is_installed_on_demand(sandbox_exec, work, monkey
 
 def test_macos_chooses_it_and_keeps_git_away_from_unnoticed_daemons(sandbox_exec, project, monkeypatch):
     monkeypatch.setattr(sandbox_runtime, "probe_problem", lambda _: None)
-    assert init.plan(None, (), print).backend == "sandbox-runtime"
+    assert init.plan_sandbox(None, (), print).backend == "sandbox-runtime"
     repository = Repository(project.path, real_runtime())
     workspaces = Workspaces(repository, config.Workspace(), print, Sandbox.open(config.Sandbox(), print))
     worktree = repository.worktrees.begin("a", 1, repository.local_target())[0]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from tessera.cli.common import options
-from tessera.cli.mcp import set_up, set_up_plans
+from tessera.cli.mcp import registration, set_up
 
 
 @click.command()
@@ -13,7 +13,9 @@ from tessera.cli.mcp import set_up, set_up_plans
 @click.option("--dry-run", is_flag=True)
 @options.takes_url
 def command(url: str, clients: tuple[str, ...], dry_run: bool) -> None:
-    plan = set_up_plans.installation(set_up.current_repository(), clients, ["jobs"], url, allows_tools=True)
+    plan = registration.plan_installation(
+        set_up.current_repository(), clients, ["jobs"], url, allows_tools=True
+    )
     for line in [*(change.path for change in plan.changes), *plan.warnings]:
         click.echo(line)
     if not dry_run:

@@ -13,7 +13,7 @@ from tessera.core.models import decode
 from tessera.models import TaskBatch
 from tessera.queue.inbox.entries import entry
 from tessera.queue.inbox.facts import Facts
-from tessera.team.supervisor.drain import Drain
+from tessera.team.supervisor.idle import Drain
 from tessera.worker import Worker
 
 pytestmark = pytest.mark.costly

@@ -27,7 +27,7 @@ BANNED = {
         "team/on_demand/main.py",
         "team/on_demand/models.py",
         "team/on_demand/repair.py",
-        "team/on_demand/verify.py",
+        "team/supervisor/verification_process.py",
         "team/supervisor/worker_process.py",
         "worker/monitoring.py",
         "core/runtime.py",

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import pytest
 
-from tessera.cli.mcp.set_up_plans import CRASHES_MAX
+from tessera.cli.mcp.registration import CRASHES_MAX
 from tessera.core.task_addresses import recipient_of, sender_of
 from tessera.team.joined import joining
 from tessera.team.joined.leases import heartbeats

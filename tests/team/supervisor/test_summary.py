@@ -16,8 +16,8 @@ from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.repository import blockers
 from tessera.repository.git.repository import Repository
 from tessera.repository.spec import WorkerSpec
-from tessera.team.supervisor import drain, leftovers
-from tessera.team.supervisor.drain import Drain
+from tessera.team.supervisor import cleanup, idle
+from tessera.team.supervisor.idle import Drain
 from tessera.team.supervisor.progress import OpenQuestions, TaskProgress
 from tessera.testing import World
 from tessera.worker import Release, Report, reports
@@ -120,7 +120,7 @@ def test_a_branch_that_another_machine_squashed_is_deleted(project: Project) -> 
         project.git("branch", f"tessera/a/{attempt}", commit)
     scenario.add("a")
     scenario.land(scenario.finish("a", commit))
-    leftovers.delete_landed(project.store, repository, task_status.of_queue(project.store, "work"))
+    cleanup.delete_landed(project.store, repository, task_status.of_queue(project.store, "work"))
     assert project.branches() == ["main", "tessera/a/1"]
 
 
@@ -230,7 +230,7 @@ def test_drain_ends_when_only_blocked_tasks_remain(
     project: Project, cli: InProcess, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The exit code is 1, and the suggested command continues after the user has fixed the problem."""
-    monkeypatch.setattr(drain, "BLOCKED_SECONDS", 0)
+    monkeypatch.setattr(idle, "BLOCKED_SECONDS", 0)
     project.write_config({"command": "echo Theirs. > README"})
     project.write("README", "Mine.")
     project.task("a")
@@ -246,7 +246,7 @@ def test_when_a_drain_is_stuck(store: tessera.Tessera, world: World) -> None:
     scenario = Scenario(store)
 
     def is_stuck_after(seconds: int) -> bool:
-        world.pass_seconds(drain.BLOCKED_POLL_SECONDS)
+        world.pass_seconds(idle.BLOCKED_POLL_SECONDS)
         watcher.is_stuck()
         world.pass_seconds(seconds)
         return watcher.is_stuck()
@@ -280,7 +280,7 @@ def test_a_landing_that_changes_state_between_reads_is_awaited(store, world, mon
     """The landing is leased whenever the ready ones are listed, but not just before, or not just after."""
     Scenario(store)
     store.enqueue(queue="work.landing", kind=landing_tasks.KIND, brief={})
-    find_all = drain.find_all
+    find_all = idle.find_all
 
     def find_while_leased(*args, **filters):
         lease = store.claim("work.landing", "lander")
@@ -289,5 +289,5 @@ def test_a_landing_that_changes_state_between_reads_is_awaited(store, world, mon
             store.release(lease.task_id, lease.fencing_token)
         return found
 
-    monkeypatch.setattr(drain, "find_all", find_while_leased)
+    monkeypatch.setattr(idle, "find_all", find_while_leased)
     assert Drain(store, ["work"], world.runtime()).is_landing()

@@ -28,7 +28,7 @@ from tessera.repository.git.checkout import Checkout
 from tessera.repository.git.repository import Repository
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.server import lifecycle
-from tessera.team.supervisor import leftovers, parts, web_ui_key
+from tessera.team.supervisor import cleanup, parts, web_ui_key
 from tessera.testing import World
 from tests.server.pages.ui_client import Page
 from tests.support.team.cli_runner import InProcess, advice_in
@@ -413,9 +413,9 @@ def test_leftovers(project: Project) -> None:
     created["is:over"].git.run("checkout", "--detach")
     (created["is:over"].path / "a.txt").write_text("one\n")
 
-    leftovers.collect(project.store, repository, Workspaces(repository, config.Workspace(), print))
-    leftovers.delete_merged(repository, main)
-    saved, unknown, waits = leftovers.report(repository.checkout, main)
+    cleanup.remove_unused(project.store, repository, Workspaces(repository, config.Workspace(), print))
+    cleanup.delete_merged(repository, main)
+    saved, unknown, waits = cleanup.report_leftovers(repository.checkout, main)
     branch = saved.partition("...")[2]
     assert project.git("show", f"{branch}:a.txt") == "one"
     assert "unknown+1 (0.0 MB)" in unknown

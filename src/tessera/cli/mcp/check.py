@@ -6,7 +6,7 @@ import tessera
 from tessera.core.errors import TesseraError, Unauthorized, Unavailable
 
 
-def find_problem(url: str, key: str | None) -> str | None:
+def _find_store_problem(url: str, key: str | None) -> str | None:
     """Check that the store is reachable and the API key is valid.
 
     Return a description of the problem and its fix, or None if there is no problem.

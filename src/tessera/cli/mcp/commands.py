@@ -113,8 +113,9 @@ def install(
     """
     from tessera.cli.common.agent_files import change
     from tessera.cli.leases.guide import change_skill
-    from tessera.cli.mcp import config_files, set_up
-    from tessera.cli.mcp.check import find_problem
+    from tessera.cli.mcp import set_up
+    from tessera.cli.mcp.check import _find_store_problem
+    from tessera.team.setup import mcp_config
 
     if flags["skill"] and flags["delegate"]:
         raise click.UsageError("--skill and --delegate cannot be combined: the skill is for workers")
@@ -136,13 +137,13 @@ def install(
         click.echo(
             f"warning: {client} uses the team's server named {name} here. Choose another --name", err=True
         )
-    path = path or config_files.default_path(client, os.environ)
+    path = path or mcp_config.default_path(client, os.environ)
     team_root = _team_root() if flags["delegate"] and not flags["remove"] else None
     entry = (
-        None if flags["remove"] else config_files.entry(client, url, key_file, team_root, wide=tools == "all")
+        None if flags["remove"] else mcp_config.entry(client, url, key_file, team_root, wide=tools == "all")
     )
-    change(path, config_files.text_with(client, path, name, entry), yes=flags["yes"], emit=emit)
-    problem = None if entry is None else find_problem(url, key_file and options.read_key(key_file))
+    change(path, mcp_config.text_with(client, path, name, entry), yes=flags["yes"], emit=emit)
+    problem = None if entry is None else _find_store_problem(url, key_file and options.read_key(key_file))
     if problem is not None and team_root is not None and "://" not in url:
         problem = "the team has no store; start it with `tessera up`"
     if problem is not None:

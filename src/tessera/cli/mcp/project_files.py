@@ -12,33 +12,33 @@ from pathlib import Path
 from typing import Final
 
 from tessera.agent_programs.record import table
-from tessera.cli.mcp import claude_permission, config_files
 from tessera.core.documents.agent_files import text_of
 from tessera.core.errors import InvalidRequest
 from tessera.core.locations.repository_store import Repository
+from tessera.team.setup import mcp_config, permission_rules
 from tessera.team.setup.set_up_record import CHECKOUT_FILES, Installed, checkouts
 
-EXCLUDED_FILES: Final = {**CHECKOUT_FILES, "claude": claude_permission.FILE}
+EXCLUDED_FILES: Final = {**CHECKOUT_FILES, "claude": permission_rules.FILE}
 
 
-def files(client: str, repository: Repository, environ: Mapping[str, str]) -> list[Path]:
+def project_files(client: str, repository: Repository, environ: Mapping[str, str]) -> list[Path]:
     """Return the files that configure a client for a repository."""
     if client == "claude":
         return [Path(environ.get("CLAUDE_CONFIG_DIR") or Path.home(), ".claude.json")]
     return [checkout / CHECKOUT_FILES[client] for checkout in checkouts(repository)]
 
 
-def text_with(
-    client: str, path: Path, repository: Repository, name: str, entry: config_files.Entry | None
+def project_text_with(
+    client: str, path: Path, repository: Repository, name: str, entry: mcp_config.Entry | None
 ) -> str:
     """Return the text of a client's file with the repository's server `name` set, or removed if None."""
-    return config_files.text_with(client, path, name, entry, _section(path, repository))
+    return mcp_config.text_with(client, path, name, entry, _section(path, repository))
 
 
 def has_server(client: str, path: Path, repository: Repository, name: str) -> bool:
     """Return False if a client's file is known to lack the repository's server `name`."""
     with suppress(InvalidRequest, OSError):
-        return name in config_files.servers_in(client, path, _section(path, repository))
+        return name in mcp_config.servers_in(client, path, _section(path, repository))
     return True
 
 
@@ -46,7 +46,7 @@ def has_all_tools(installed: Installed, repository: Repository) -> bool:
     """Return True if a server was set up with `--tools all`."""
     for path in map(Path, installed.files):
         with suppress(InvalidRequest, OSError):
-            servers = config_files.servers_in(installed.client, path, _section(path, repository))
+            servers = mcp_config.servers_in(installed.client, path, _section(path, repository))
             if entry := table(servers, installed.name):
                 return "--tools" in (entry.get("args") or entry.get("command") or ())
     return False

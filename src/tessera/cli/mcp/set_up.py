@@ -9,11 +9,11 @@ import click
 
 from tessera.cli.common import options
 from tessera.cli.common.agent_files import confirm
-from tessera.cli.mcp import set_up_plans
-from tessera.cli.mcp.config_files import start_command
+from tessera.cli.mcp import registration
 from tessera.core.errors import InvalidRequest
 from tessera.core.locations import repository_store
 from tessera.team.setup import set_up_record
+from tessera.team.setup.mcp_config import start_command
 
 _NEXT: Final = """\
 This repository is set up. Start or restart an agent in it, and add a task from another terminal:
@@ -45,7 +45,7 @@ def install(request: Request, queues: list[str], url: str, key_file: str | None,
     """Set up the current repository. `url` is the value of `--store`."""
     client = request.client
     name = request.name
-    plan = set_up_plans.installation(
+    plan = registration.plan_installation(
         current_repository(), [client], queues, url, key_file, name=name, settings=request.settings, wide=wide
     )
     _ask_and_apply(plan, request)
@@ -69,7 +69,7 @@ def remove(request: Request) -> None:
     if not is_installed(client, request.name):
         request.emit({"paths": [], "changed": False}, f"This repository is not set up for {client}.")
         return
-    plan = set_up_plans.removal(repository, [client], name=request.name)
+    plan = registration.plan_removal(repository, [client], name=request.name)
     _ask_and_apply(plan, request)
     kept = options.without_password(repository_store.recorded(repository) or "the store")
     request.emit(
@@ -78,7 +78,7 @@ def remove(request: Request) -> None:
     )
 
 
-def _ask_and_apply(plan: set_up_plans.Plan, request: Request) -> None:
+def _ask_and_apply(plan: registration.Plan, request: Request) -> None:
     for change in plan.changes:
         click.echo(change.shown, err=True)
     if plan.changes and not request.yes:

@@ -9,7 +9,7 @@ from tessera.agent_programs.record import table
 from tessera.core.documents.json_editing import edited
 from tessera.team.setup.ask_rules import OPENCODE_SHELLS, PATTERNS
 
-_ASKS: Final = dict.fromkeys(PATTERNS, "ask")
+_OPENCODE_ASKS: Final = dict.fromkeys(PATTERNS, "ask")
 
 
 def opencode_text_with(text: str) -> str:
@@ -17,7 +17,7 @@ def opencode_text_with(text: str) -> str:
     settings = json.loads(text)
     permission = settings.get("permission", {})
     rules = permission if isinstance(permission, dict) else {"*": permission}
-    own = {shell: table(rules, shell) | _ASKS for shell in OPENCODE_SHELLS}
+    own = {shell: table(rules, shell) | _OPENCODE_ASKS for shell in OPENCODE_SHELLS}
     return edited(text, settings | {"permission": rules | own})
 
 
@@ -25,7 +25,9 @@ def opencode_text_without(text: str) -> str:
     """Undo `opencode_text_with`."""
     settings = json.loads(text.strip() or "{}")
     rules = table(settings, "permission")
-    kept = {tool: rule for tool, rule in rules.items() if tool not in OPENCODE_SHELLS or rule != _ASKS}
+    kept = {
+        tool: rule for tool, rule in rules.items() if tool not in OPENCODE_SHELLS or rule != _OPENCODE_ASKS
+    }
     if kept == rules:
         return text
     settings["permission"] = kept

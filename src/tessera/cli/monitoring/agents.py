@@ -57,7 +57,7 @@ class Agents(AgentReasons):
                 continue
             from tessera.cli.mcp import project_files
 
-            for file in project_files.files(installed.client, self._repository, os.environ):
+            for file in project_files.project_files(installed.client, self._repository, os.environ):
                 if not project_files.has_server(installed.client, file, self._repository, installed.name):
                     yield Reason(f"{file} does not set up {installed.client}", installed.command)
 
@@ -76,7 +76,7 @@ class Agents(AgentReasons):
         return []
 
     def _not_started(self, installed: Installed) -> Reason:
-        from tessera.cli.mcp import config_files
+        from tessera.team.setup import mcp_config
 
         if problem := next(self.set_up_problems(), None):
             return problem._replace(text=f"no agent has joined, and {problem.text}")
@@ -85,7 +85,7 @@ class Agents(AgentReasons):
         )
         return Reason(
             text,
-            config_files.start_command(installed.client, installed.name, is_allowed=installed.allows_tools),
+            mcp_config.start_command(installed.client, installed.name, is_allowed=installed.allows_tools),
         )
 
     def _without_bridge(self, queue: str) -> Reason | None:
@@ -96,15 +96,15 @@ class Agents(AgentReasons):
 
         if user_registry(real_runtime()).name_of(self._repository.root) is None:
             return None
-        from tessera.cli.mcp import config_files
+        from tessera.team.setup import mcp_config
 
         files = {
             "claude": self._repository.root / ".mcp.json",
-            "codex": config_files.default_path("codex", os.environ),
+            "codex": mcp_config.default_path("codex", os.environ),
         }
         for client, file in files.items():
             with suppress(TesseraError, OSError):
-                if self._store in map(store_id, config_files.worker_stores(client, file)):
+                if self._store in map(store_id, mcp_config.worker_stores(client, file)):
                     text = f"no bridge is running, so nothing wakes {client} for it"
                     return Reason(text, f"tessera wake bridge --queue {queue}", is_certain=False)
         return None

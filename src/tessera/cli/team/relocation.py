@@ -13,7 +13,7 @@ from tessera.team.supervisor import consent as consents
 from tessera.team.supervisor import processes
 
 
-def end_supervisor(records: Records) -> None:
+def _end_supervisor_of_old_location(records: Records) -> None:
     """Stop the supervisor that started before a move. A copy only forgets the original's."""
     running = records.running()
     if running is None or running.is_on_demand:
@@ -21,7 +21,7 @@ def end_supervisor(records: Records) -> None:
     records.forget_supervisor()
 
 
-def cancel_copies(records: Records, root: Path, store: Tessera) -> list[str]:
+def _cancel_copied_tasks(records: Records, root: Path, store: Tessera) -> list[str]:
     """Cancel the original's unfinished tasks in a copy of its store. Return a warning if there were any."""
     consent = records.consent()
     original = consents.original_of(consent, root) if consent else None

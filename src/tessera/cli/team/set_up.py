@@ -17,7 +17,6 @@ from msgspec.structs import replace
 from tessera.agent_programs import TESTED, marker_in
 from tessera.cli.common import confinement, options
 from tessera.cli.common.agent_files import confirm
-from tessera.cli.mcp import config_files
 from tessera.cli.team import leads, relocation, settings_source, summary, verifying
 from tessera.cli.workers import plan_prompt
 from tessera.core.errors import Forbidden, InvalidRequest
@@ -32,12 +31,12 @@ from tessera.repository.git.clone import content_of
 from tessera.repository.sandbox import allowed_hosts
 from tessera.team.agents.launching import missing_access
 from tessera.team.on_demand import proposals
-from tessera.team.setup import edits
+from tessera.team.setup import edits, mcp_config
 from tessera.team.started import restarts, stalls
 from tessera.team.started.proposal import Proposal
 from tessera.team.started.records import Consent, Records
 from tessera.team.supervisor import consent as consents
-from tessera.team.supervisor import processes, team_service, undo, validation
+from tessera.team.supervisor import lead_tasks, processes, undo, validation
 
 _BRANCHES: Final = "landing.branch_per_change"
 _KEPT: Final = f"as you last agreed, because {config.FILE} is missing. To write a new one: tessera init"
@@ -61,8 +60,8 @@ def run(programs: list[str], url: str, key_file: str | None, answers: Answers) -
     records = Records(_repository())
     earlier = records.consent()
     checkout = Checkout(_root(records, earlier), runtime)
-    clients = leads.choose(records.repository, programs, is_set_up=earlier is not None)
-    source = settings_source.find(checkout, earlier, programs, no_sandbox=answers.no_sandbox)
+    clients = leads.choose_leads(records.repository, programs, is_set_up=earlier is not None)
+    source = settings_source._find_settings(checkout, earlier, programs, no_sandbox=answers.no_sandbox)
     _require_agents(source.settings, programs)
     requested, proposal = _proposal(checkout, source.settings, answers)
     offered = _offered(records, source.settings, answers)
@@ -70,7 +69,7 @@ def run(programs: list[str], url: str, key_file: str | None, answers: Answers) -
     chosen = {**requested, **proposal.edits}
     settings = edits.applied(source.settings, chosen)
     key_file = str(Path(key_file).absolute()) if key_file else (earlier.key_file if earlier else None)
-    pending = leads.pending(records.repository, clients, url, key_file)
+    pending = leads.pending_for_leads(records.repository, clients, url, key_file)
     is_here = earlier is not None and earlier.root == str(checkout.root)
     changed = consents.changes(earlier, settings) if earlier else []
     rows = summary.settings(settings, checkout, is_own=bool(source.draft))
@@ -107,17 +106,17 @@ def run(programs: list[str], url: str, key_file: str | None, answers: Answers) -
     if earlier is None and _prefers_branches(checkout, settings, answers):
         chosen = {**chosen, _BRANCHES: True}
     if earlier and not is_here:
-        relocation.end_supervisor(records)
+        relocation._end_supervisor_of_old_location(records)
     settings = edits.applied(source.settings, chosen)
     created = source.save(chosen, earlier.created if earlier else "")
     state_directory.confirm_settings(checkout)
-    leads.install(records.repository, clients, url, key_file)
+    leads.install_leads(records.repository, clients, url, key_file)
     _prepare(checkout, settings, runtime)
     consent = consents.renewed(earlier, checkout.root, settings)
     added = list(dict.fromkeys([*consent.added_leads, *pending.new_clients]))
     with _opened(records, key_file) as store:
-        team_service.define_queue(store)
-        cancelled = relocation.cancel_copies(records, checkout.root, store)
+        lead_tasks.define_lead_queues(store)
+        cancelled = relocation._cancel_copied_tasks(records, checkout.root, store)
         records.save(replace(consent, key_file=key_file, created=created, added_leads=added))
         records.stopped.unlink(missing_ok=True)
         if offered:
@@ -137,8 +136,8 @@ def remove(url: str, key_file: str | None, *, yes: bool) -> None:
         return
     if not yes:
         confirm("Stop the started agents, and undo the set-up?")
-    team_service.stop(records.repository.root, signal.SIGTERM)
-    leads.remove(records.repository, consent.added_leads, url, key_file or consent.key_file)
+    lead_tasks.stop(records.repository.root, signal.SIGTERM)
+    leads.remove_leads(records.repository, consent.added_leads, url, key_file or consent.key_file)
     root = Path(consent.root)
     is_own = consent.created and content_of(root / config.FILE) == consent.created.encode()
     is_in_use = processes.is_held(root / CONTROL_DIRECTORY / processes.LOCK)
@@ -149,7 +148,7 @@ def remove(url: str, key_file: str | None, *, yes: bool) -> None:
         checkout = Checkout(root, runtime)
         if not checkout.git.succeeds("ls-files", "--error-unmatch", config.FILE):
             (root / config.FILE).unlink()
-        undo.clear(checkout, config.Workspace(), "", [], click.echo, runtime)
+        undo.remove_everything(checkout, config.Workspace(), "", [], click.echo, runtime)
     else:
         if records.belongs(root):
             undo.remove_spare_files(Checkout(root, runtime), click.echo, runtime)
@@ -237,7 +236,7 @@ def _resume(records: Records, store: Tessera) -> None:
     if (
         has_work
         and not marker_in(os.environ)
-        and (problem := restarts.start(records, os.environ, renews=True))
+        and (problem := restarts.start_supervisor(records, os.environ, renews=True))
     ):
         click.echo(f"warning: no agent continues the work. {problem}", err=True)
 
@@ -281,6 +280,6 @@ def _warn(checkout: Checkout, warnings: list[str]) -> None:
 def _conclude(clients: list[str], consent: Consent) -> None:
     lead = clients[0]
     other = next((each for each in consent.agents if each.program != lead), consent.agents[0])
-    command = config_files.start_command(lead, leads.SERVER, is_allowed=True)
+    command = mcp_config.start_command(lead, leads.SERVER, is_allowed=True)
     click.echo(f"Start or restart `{command}` here, and ask it: Have {other.program} review my changes.")
     click.echo(f"To watch the team in a browser: {summary.WEB_UI}")

@@ -15,7 +15,8 @@ from tessera.core.errors import InvalidRequest
 from tessera.repository import config
 from tessera.repository.git.checkout import Checkout
 from tessera.team.on_demand import proposals
-from tessera.team.setup import detection, edits, sandbox, template
+from tessera.team.setup import detection, edits, sandbox
+from tessera.team.setup import draft as template
 from tessera.team.started.records import Consent
 from tessera.team.supervisor import consent as consents
 
@@ -23,7 +24,7 @@ AGENTS_PER_PROGRAM: Final = 3
 
 
 @dataclass(frozen=True)
-class Source:
+class _SettingsSource:
     """A team's settings. `draft` is the text of a new `swarm.toml`, which has not been written yet."""
 
     path: Path
@@ -42,25 +43,27 @@ class Source:
         return created
 
 
-def find(checkout: Checkout, earlier: Consent | None, programs: list[str], *, no_sandbox: bool) -> Source:
+def _find_settings(
+    checkout: Checkout, earlier: Consent | None, programs: list[str], *, no_sandbox: bool
+) -> _SettingsSource:
     """Return a checkout's settings. The other arguments matter only if it has no `swarm.toml`."""
     path = checkout.root / config.FILE
     if path.exists():
-        return Source(path, consents.read(checkout.root))
+        return _SettingsSource(path, consents.read(checkout.root))
     if earlier:  # a new file would be in the way of `git stash pop`
         with suppress(InvalidRequest):  # the consent is of another version
-            return Source(path, consents.agreed(earlier), is_from_consent=True)
+            return _SettingsSource(path, consents.agreed(earlier), is_from_consent=True)
     return _drafted(checkout, programs or installed_programs(), no_sandbox=no_sandbox)
 
 
-def _drafted(checkout: Checkout, programs: list[str], *, no_sandbox: bool) -> Source:
+def _drafted(checkout: Checkout, programs: list[str], *, no_sandbox: bool) -> _SettingsSource:
     """Return the settings that `tessera init` would write."""
     from tessera.team.setup import forge
 
     detected = detection.detect(checkout)
     choices = template.Choices(dict.fromkeys(programs), AGENTS_PER_PROGRAM)
     found = forge.detect(checkout, detected.remote, os.environ) if detected.remote else None
-    plan = sandbox.plan(False if no_sandbox else None, detected.toolchains, warn)
+    plan = sandbox.plan_sandbox(False if no_sandbox else None, detected.toolchains, warn)
     warnings = [
         f"the sandbox hides the credentials in {name}. If installing packages needs them, uncomment"
         f" `read` under [sandbox] in {config.FILE}, and run `tessera team` again"
@@ -68,4 +71,6 @@ def _drafted(checkout: Checkout, programs: list[str], *, no_sandbox: bool) -> So
     ]
     path = checkout.root / config.FILE
     draft = template.render(choices, detected, plan, found)
-    return Source(path, consents.for_team(config.parse(draft.encode(), path), checkout.root), draft, warnings)
+    return _SettingsSource(
+        path, consents.for_team(config.parse(draft.encode(), path), checkout.root), draft, warnings
+    )

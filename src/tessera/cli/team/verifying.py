@@ -30,7 +30,7 @@ from tessera.team.started.records import Records
 from tessera.team.started.verification import AGREEMENT, Verification
 from tessera.team.supervisor import consent as consents
 from tessera.team.verification import in_checkout
-from tessera.team.verification.settings_digest import current, digest_of
+from tessera.team.verification.settings_digest import current_verification, digest_of
 
 POLL_SECONDS: Final = 0.1
 UNATTENDED_SECONDS: Final = 20  # for which a script waits for the outcome
@@ -46,7 +46,7 @@ def run(
     If `asks` is false, there are no questions, and a long verification continues in the background.
     """
     settings = consents.approved(records).settings
-    last = current(records, settings)
+    last = current_verification(records, settings)
     if again or (_is_needed(settings, checkout) and (last is None or _is_outdated(last, checkout))):
         last = _verify(records, checkout, settings, runtime, waits=again or accepts, is_attended=asks)
     elif last and not last.is_clean:
@@ -68,7 +68,7 @@ def run(
 
 def show(records: Records) -> None:
     """Print what the last verification of the agreed settings has found, if anything."""
-    last = current(records, consents.approved(records).settings)
+    last = current_verification(records, consents.approved(records).settings)
     if last and not last.is_clean:
         _show(last.describe())
 
@@ -110,7 +110,7 @@ def _verify(
     if not _follow(is_running, records.verification_log, seconds, runtime):
         click.echo("It continues in the background, and changes wait for it. For the outcome: tessera team")
         return None
-    last = current(records, settings)
+    last = current_verification(records, settings)
     if last is None or last == earlier:
         if waits:
             raise InvalidRequest("the verification has not finished: fix the cause above, and run it again")

@@ -78,7 +78,7 @@ def _import(name: str, *directories: str) -> ModuleType:
     is_imported = name in sys.modules
     token = is_loading_app.set(True)
     try:
-        module = django_setup.import_module(name, [*directories, os.getcwd()])
+        module = django_setup._import_with_django(name, [*directories, os.getcwd()])
     except Terminated:
         raise
     except (Exception, SystemExit) as error:

@@ -97,7 +97,7 @@ def init(
     from tessera.repository import config
     from tessera.repository.git.checkout import Checkout
     from tessera.repository.git.remote import is_configured
-    from tessera.team.setup import detection, sandbox, template
+    from tessera.team.setup import detection, draft, sandbox
 
     runtime = real_runtime()
     checkout = Checkout(Path.cwd(), runtime, create_first_commit=not print_only)
@@ -117,17 +117,15 @@ def init(
             err=True,
         )
     detected = detection.detect(checkout)
-    plan = sandbox.plan(use_sandbox, detected.toolchains, partial(click.echo, err=True))
+    plan = sandbox.plan_sandbox(use_sandbox, detected.toolchains, partial(click.echo, err=True))
     if issues is not None and not issues.strip():
         raise click.BadParameter(
             "the label is empty: name the issue label that the agents should work on", param_hint="--issues"
         )
     forge = _forge(checkout, push or detected.remote, is_needed=pull_requests or issues is not None)
     push = push or (detected.remote if pull_requests else None)
-    choices = template.Choices(
-        programs, count, live, setup, check, into, push, pull_requests, issues, command
-    )
-    text = template.render(choices, detected, plan, forge)
+    choices = draft.Choices(programs, count, live, setup, check, into, push, pull_requests, issues, command)
+    text = draft.render(choices, detected, plan, forge)
     settings = config.parse(text.encode(errors="surrogateescape"), path)
     if print_only:
         click.echo(text, nl=False)

@@ -14,7 +14,7 @@ from tessera.worker import Worker
 from tessera.worker.reports import log
 
 
-def enforce(
+def enforce_budgets(
     worker: Worker,
     store: Tessera,
     queues: Sequence[str],

@@ -26,7 +26,7 @@ FAILED: Final = {111: 1, 112: 2}  # with the command's exit codes
 FROZEN_SECONDS_MAX: Final = 120  # for which C code may keep every other thread from running
 
 
-def _report(file: str, has_metrics: bool, runtime: Runtime) -> None:
+def _write_metrics_forever(file: str, has_metrics: bool, runtime: Runtime) -> None:
     while True:
         faulthandler.dump_traceback_later(FROZEN_SECONDS_MAX, exit=True, file=2)  # works without the GIL
         if has_metrics and monitoring.started.wait(1):
@@ -35,13 +35,15 @@ def _report(file: str, has_metrics: bool, runtime: Runtime) -> None:
         runtime.sleep(1)
 
 
-def _run(file: str, *arguments: str) -> None:
+def _run_worker_process(file: str, *arguments: str) -> None:
     faulthandler.enable()
     has_metrics = settings.for_worker(os.environ).metrics_port is not None
     if has_metrics:
         del os.environ["TESSERA_METRICS_PORT"]  # the supervisor listens there
         metrics.collect()
-    threading.Thread(target=_report, args=(file, has_metrics, real_runtime()), daemon=True).start()
+    threading.Thread(
+        target=_write_metrics_forever, args=(file, has_metrics, real_runtime()), daemon=True
+    ).start()
     try:
         main(arguments, prog_name="tessera", obj=Path(file).name)
     except SystemExit as ending:
@@ -49,4 +51,4 @@ def _run(file: str, *arguments: str) -> None:
 
 
 if __name__ == "__main__":
-    _run(*sys.argv[1:])
+    _run_worker_process(*sys.argv[1:])

@@ -109,7 +109,7 @@ def up(
     from tessera.repository.git.checkout import Checkout
     from tessera.repository.git.repository import Repository
     from tessera.repository.sandbox.sandbox import Sandbox
-    from tessera.team.supervisor import default_store, processes, team_service, units, validation
+    from tessera.team.supervisor import default_store, lead_tasks, processes, units, validation
     from tessera.team.supervisor.advice import Advice
     from tessera.team.supervisor.console import Console
     from tessera.team.supervisor.preflight import Agreement
@@ -188,7 +188,7 @@ def up(
         repository = Repository(checkout, runtime, team_config.landing, say, team_config.forge)
         console.open_log(repository.clone.state)
         with (
-            team_service.taken_over(checkout.root, env["TESSERA_STORE"], runtime) as team,
+            lead_tasks.taken_over(checkout.root, env["TESSERA_STORE"], runtime) as team,
             options.opened(env["TESSERA_STORE"], _service_key(url, key_file), makes=True) as store,
         ):
             while tasks and plan:
@@ -299,8 +299,8 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
     from tessera.landing.dependencies import task_status
     from tessera.repository import config
     from tessera.repository.git.checkout import CONTROL_DIRECTORY, Checkout
-    from tessera.team.supervisor import leftovers, processes, reported, team_service, web_ui_key
-    from tessera.team.supervisor.undo import clear
+    from tessera.team.supervisor import cleanup, lead_tasks, processes, reported, web_ui_key
+    from tessera.team.supervisor.undo import remove_everything
     from tessera.worker.command_handler import store_environment
 
     runtime = real_runtime()
@@ -310,7 +310,7 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
     if finish:
         click.echo("waiting for running tasks: `tessera top` shows them, and `tessera down` stops them now")
     number = FINISH if finish else signal.SIGTERM
-    was_running = team_service.stop(checkout.root, number)
+    was_running = lead_tasks.stop(checkout.root, number)
     was_running |= processes.end(control / processes.LOCK, number)
     click.echo("the agents have stopped" if was_running else "no agents were running")
     workspace = config.Workspace()
@@ -324,13 +324,15 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
             with options.opened(url, key, makes=False, retries=1) as store:
                 tasks = [task for queue in team_config.queues for task in reported.of_queue(store, queue)]
     if not undo:
-        for line in leftovers.report(checkout, target, tasks):
+        for line in cleanup.report_leftovers(checkout, target, tasks):
             click.echo(line)
         return
     if web_ui_key.exists(checkout):
         with options.opened(url, key, makes=False) as store:
             web_ui_key.revoke_all(store, checkout)
-    clear(checkout, workspace, store_environment(url, None)["TESSERA_STORE"], tasks, click.echo, runtime)
+    remove_everything(
+        checkout, workspace, store_environment(url, None)["TESSERA_STORE"], tasks, click.echo, runtime
+    )
 
 
 @click.command()

@@ -84,12 +84,12 @@ def _or_app(body: options.Body) -> options.Body:
 
 
 def _supervise(processes: int, params: dict[str, Any], runtime: Runtime) -> int:
-    from tessera.cli.workers.supervisor import Supervisor
+    from tessera.cli.workers.processes import WorkerProcesses
 
     if params["once"] or params["live"]:
         raise click.UsageError("--processes cannot be used with --once or --live")
     stdin = sys.stdin.buffer.read() if params["key_file"] == "-" else b""
-    return Supervisor(processes, params["grace"], stdin, runtime).run(drain=params["drain"])
+    return WorkerProcesses(processes, params["grace"], stdin, runtime).run(drain=params["drain"])
 
 
 def _must_exist(ctx: click.Context, param: click.Parameter, command: tuple[str, ...]) -> tuple[str, ...]:
@@ -372,7 +372,7 @@ def work(
         if has_budget:
             from tessera.cli.workers import queue_budgets
 
-            queue_budgets.enforce(
+            queue_budgets.enforce_budgets(
                 runner, store, queues, agents, worker or default_name(), poll_seconds, runtime
             )
         command_worker.run(runner, params, shutdown, breaker, runtime, is_watched=_is_watched())

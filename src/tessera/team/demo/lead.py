@@ -29,7 +29,7 @@ _META: Final = {  # this revision of MCP needs no handshake
 }
 
 
-class Lead(ExitStack):
+class ScriptedLead(ExitStack):
     """A context manager that owns the lead's session and MCP server. The lead is busy until `end_turn`."""
 
     def __init__(self, place: Scratch, log: TextIO) -> None:

@@ -27,7 +27,7 @@ from tessera.queue.models import Question
 from tessera.repository import blockers
 from tessera.team.agents.launching.programs import TESSERA
 from tessera.team.demo.agent import LABEL, POLL_SECONDS, SCRIPT
-from tessera.team.demo.lead import WAKE_HOME, Lead
+from tessera.team.demo.lead import WAKE_HOME, ScriptedLead
 from tessera.team.demo.scratch import Scratch
 
 WAIT_SECONDS_MAX: Final = 240
@@ -85,7 +85,7 @@ class Story(ExitStack):
         wakes = self._start("wake", "serve", ready="listening", TESSERA_WAKE_HOME=WAKE_HOME)
         self._required["the wake service"] = wakes
         self.wait(0)
-        self._lead = self.enter_context(Lead(self._place, self._log))
+        self._lead = self.enter_context(ScriptedLead(self._place, self._log))
         self._required["the lead's MCP server"] = self._lead.server
 
     def start_web_ui(self) -> None:

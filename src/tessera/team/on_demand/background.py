@@ -15,7 +15,7 @@ from tessera.repository.git.clone import content_of
 from tessera.team.started.records import Records
 from tessera.team.supervisor import processes
 
-_PROGRAM: Final = (sys.executable, "-P", "-m", "tessera.team.on_demand.verify")
+_PROGRAM: Final = (sys.executable, "-P", "-m", "tessera.team.supervisor.verification_process")
 
 
 def start(records: Records, root: Path, target: str, settings: str) -> Callable[[], bool]:

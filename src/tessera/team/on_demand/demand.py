@@ -16,7 +16,7 @@ from tessera.library import Tessera
 from tessera.monitoring.triage.models import FoundTask
 from tessera.repository import blockers
 from tessera.repository.git.checkout import Checkout
-from tessera.team.supervisor.team_service import unblocked
+from tessera.team.supervisor.lead_tasks import unblocked
 
 # A blocked task is retried after a share of the time for which it has been blocked, within these bounds.
 RETRY_SECONDS_MIN: Final = 30
@@ -25,16 +25,16 @@ CHANGES_READ_MAX: Final = 10
 _NANOSECONDS_PER_US: Final = 1_000
 
 
-class Demand(NamedTuple):
+class _Demand(NamedTuple):
     """The recipients whose workers are needed."""
 
     busy: set[str | None]  # a worker stays for a while afterwards
     brief: set[str | None]  # only to retry a blocked task
 
 
-def read(
+def _read_demand(
     store: Tessera, tasks: Sequence[FoundTask], available: Container[str], checkout: Checkout, now_us: int
-) -> Demand:
+) -> _Demand:
     """Return the demand of the ready and leased `tasks`. Only the `available` recipients can start one."""
     paused = {queue.name for queue in store.queues() if queue.paused} if tasks else set()
     tasks = [
@@ -43,7 +43,7 @@ def read(
         if task.state == "leased" or (recipient_of(task.labels) in available and task.queue not in paused)
     ]
     runnable = list(unblocked(store, tasks))
-    demand = Demand({recipient_of(task.labels) for task in runnable}, set())
+    demand = _Demand({recipient_of(task.labels) for task in runnable}, set())
     first = [task for task in runnable if task.queue == TEAM_QUEUE][:CHANGES_READ_MAX]
     # A change's lander starts while its agent works, so that the finished change need not wait for it.
     changes = (call_in(store.task(task.task_id).brief).change for task in first)

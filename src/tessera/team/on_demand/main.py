@@ -28,11 +28,11 @@ from tessera.repository.git.checkout import CONTROL_DIRECTORY, Checkout
 from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
 from tessera.repository.processes import known_secrets
-from tessera.team.on_demand import changes, named_files
-from tessera.team.started.records import Consent, Records, Start, Started, Supervisor
+from tessera.team.on_demand import named_files
+from tessera.team.started.records import Consent, Records, Start, Started, SupervisorReport
 from tessera.team.supervisor import consent as consents
-from tessera.team.supervisor import parts, processes, progress
-from tessera.team.verification import briefing
+from tessera.team.supervisor import new_changes, parts, processes, progress
+from tessera.team.verification import baseline as briefing
 from tessera.wake.reporting.presence import this_process
 
 LOG_BYTES_MAX: Final = 2_000_000  # a longer log is emptied at the next start
@@ -85,15 +85,17 @@ def _prepare(request: Start, records: Records, runtime: Runtime) -> Started:
     settings = (
         Workspace(include=()) if request.worktree == "read" else team_config.workspace
     )  # a copy gets none
-    ignored = named_files.lacking(checkout, directory, request.text, settings)
+    ignored = named_files.ignored_files_in(checkout, directory, request.text, settings)
     if request.worktree == "read":
         return Started(call=_snapshot(records, consent, team_config, ignored, runtime), notice=notice)
-    change = changes.describe(checkout, directory, team_config.landing, request.text, request.place, ignored)
+    change = new_changes.describe(
+        checkout, directory, team_config.landing, request.text, request.place, ignored
+    )
     if change.is_uncommitted and (snapshot := _snapshot(records, consent, team_config, (), runtime).snapshot):
         omitted = tuple(each for each in snapshot.omitted if not each.startswith(f"{FILE} "))
         change = msgspec.structs.replace(change, missing=omitted)
     owner = checkout if checkout.root == root else Checkout(root)
-    baseline = briefing.for_change(records, owner, team_config, change.base or change.target)
+    baseline = briefing.describe_baseline(records, owner, team_config, change.base or change.target)
     return Started(call=Call(change=change), notice=notice, baseline=baseline)
 
 
@@ -151,7 +153,7 @@ def _take_over(records: Records, stack: ExitStack, runtime: Runtime) -> processe
                 raise
             runtime.sleep(LOCK_POLL_SECONDS)
         else:
-            records.save(Supervisor(this_process(), is_on_demand=True))
+            records.save(SupervisorReport(this_process(), is_on_demand=True))
             return signals
     return None
 
@@ -179,7 +181,7 @@ def _supervise(records: Records, signals: processes.Signals, runtime: Runtime) -
 
     try:
         while _run(records, signals, say, runtime):
-            records.save(Supervisor(this_process(), is_on_demand=True))
+            records.save(SupervisorReport(this_process(), is_on_demand=True))
     except Exception as error:
         if refusal := records.refusal():  # a reason that ends with its cause needs no report
             say(refusal)
@@ -187,14 +189,14 @@ def _supervise(records: Records, signals: processes.Signals, runtime: Runtime) -
         say(_described(error) if isinstance(error, TesseraError) else traceback.format_exc())
         problem = f"The supervisor has stopped: {_described(error).rstrip('.')}. Its log is {records.log}"
         with suppress(OSError):
-            records.save(Supervisor(this_process(), is_on_demand=True, problem=problem))
+            records.save(SupervisorReport(this_process(), is_on_demand=True, problem=problem))
 
 
 def _run(
     records: Records, signals: processes.Signals, say: Callable[[str], object], runtime: Runtime
 ) -> bool:
     """Run the agents until they are idle, or the settings change. Return True if another run is needed."""
-    from tessera.team.on_demand.supervisor import POLL_SECONDS, OnDemand
+    from tessera.team.supervisor.background import POLL_SECONDS, OnDemand
     from tessera.worker.command_handler import store_environment
 
     consent = consents.approved(records).consent

@@ -18,7 +18,7 @@ _QUOTED: Final = re.compile(r"""[`"]([^`"\n\0]{1,255})[`"]""")
 _WORD: Final = re.compile(r"""[^\s`"'()\[\]<>,;:#@\0]+""")
 
 
-def lacking(checkout: Checkout, directory: Path, text: str, settings: Workspace) -> list[str]:
+def ignored_files_in(checkout: Checkout, directory: Path, text: str, settings: Workspace) -> list[str]:
     """Return the paths in `text` that git ignores, except those that `settings` copy or install.
 
     A path may be relative to the lead's `directory` or to its checkout.
@@ -40,7 +40,7 @@ def lacking(checkout: Checkout, directory: Path, text: str, settings: Workspace)
     ]
 
 
-def among(files: Iterable[str], text: str, directory: Path, root: Path) -> list[str]:
+def _named_among(files: Iterable[str], text: str, directory: Path, root: Path) -> list[str]:
     """Return the `files` of the checkout `root` that `text` names, by their paths or by the ends of those."""
     paths = _paths_in(text, directory, root)
     endings = tuple(f"/{name}" for name in _names_in(text))

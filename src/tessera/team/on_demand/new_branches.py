@@ -14,12 +14,12 @@ from tessera.repository.git.checkout import BRANCH_PREFIXES, HEADS, TAKE_OVER_PR
 from tessera.repository.git.checkout_files import flush
 from tessera.repository.git.command import GitError
 
-WORDS_MAX: Final = 5
-CHARS_MAX: Final = 40
+BRANCH_WORDS_MAX: Final = 5
+BRANCH_CHARS_MAX: Final = 40
 _ANOTHER: Final = "Choose another name."
 
 
-def name_for(text: str, *others: str) -> str:
+def _branch_name_for(text: str, *others: str) -> str:
     """Return a name such as `add-csv-export-3f2a91`, which is the same only for the same request."""
     title = (
         unicodedata.normalize("NFKD", text.strip().partition("\n")[0])
@@ -27,23 +27,23 @@ def name_for(text: str, *others: str) -> str:
         .decode()
         .lower()
     )
-    words = "-".join(re.findall(r"[a-z0-9]+", title)[:WORDS_MAX])[:CHARS_MAX].rstrip("-")
+    words = "-".join(re.findall(r"[a-z0-9]+", title)[:BRANCH_WORDS_MAX])[:BRANCH_CHARS_MAX].rstrip("-")
     return f"{words or 'change'}-{hashlib.sha256(ascii((text, others)).encode()).hexdigest()[:6]}"
 
 
-def is_reserved(name: str) -> bool:
+def _is_reserved_branch(name: str) -> bool:
     """Return True if Tessera uses a branch's name for agents' attempts, which it deletes."""
     return f"{name}/".startswith((*BRANCH_PREFIXES, TAKE_OVER_PREFIX))
 
 
-def require_valid(checkout: Checkout, name: str) -> None:
+def _require_valid_branch(checkout: Checkout, name: str) -> None:
     """Raise `InvalidRequest` unless a change's branch may be called `name`."""
     is_special = name in ("HEAD", "@") or name.startswith(("-", "refs/")) or not name.isprintable()
-    if is_special or is_reserved(name) or not checkout.git.succeeds("check-ref-format", HEADS + name):
+    if is_special or _is_reserved_branch(name) or not checkout.git.succeeds("check-ref-format", HEADS + name):
         raise InvalidRequest(f"branch: {name!r} cannot be the name of a branch", next=_ANOTHER)
 
 
-def ensure(checkout: Checkout, name: str, base: str) -> str:
+def _ensure_branch(checkout: Checkout, name: str, base: str) -> str:
     """Create the branch `name` from `base`, unless Tessera has created it before. Return its own base.
 
     Raise `InvalidRequest` if another branch has that name.

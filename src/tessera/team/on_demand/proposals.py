@@ -18,7 +18,7 @@ from tessera.repository.config import FILE, TeamConfig
 from tessera.repository.git.clone import content_of
 from tessera.team.setup import edits
 from tessera.team.setup.edits import Edits
-from tessera.team.started.proposal import NAMES, Proposal
+from tessera.team.started.proposal import PROPOSABLE_SETTINGS, Proposal
 from tessera.team.started.records import Consent, Records
 from tessera.team.supervisor import consent as consents
 
@@ -28,8 +28,10 @@ TRIED: Final = ("workspace.install", "workspace.setup", "landing.check")
 
 def applied(settings: TeamConfig, proposal: Proposal) -> TeamConfig:
     """Return the settings after a proposal. Raise `InvalidRequest` if a lead may not make it."""
-    if not proposal.settings.keys() <= set(NAMES):
-        raise InvalidRequest(f"you can propose only {', '.join(NAMES)}. Only the user can edit the others")
+    if not proposal.settings.keys() <= set(PROPOSABLE_SETTINGS):
+        raise InvalidRequest(
+            f"you can propose only {', '.join(PROPOSABLE_SETTINGS)}. Only the user can edit the others"
+        )
     if any(redact(line) != line for line in proposal.lines):
         raise InvalidRequest("a value seems to be a secret. Name its variable in sandbox.env instead")
     try:

@@ -21,7 +21,7 @@ from tessera.repository.git.checkout import CONTROL_DIRECTORY, HEADS, Checkout
 from tessera.repository.git.clone import content_of
 from tessera.repository.git.command import GitError
 from tessera.team.on_demand import background, proposals
-from tessera.team.started.proposal import NAMES, Proposal, Repair, Repaired
+from tessera.team.started.proposal import PROPOSABLE_SETTINGS, Proposal, Repair, Repaired
 from tessera.team.started.records import Records
 from tessera.team.started.verification import Verification
 from tessera.team.supervisor import consent as consents
@@ -68,7 +68,7 @@ class _Repair:
             restart = " They must restart `tessera up`, which has the earlier ones." if is_up else ""
             return f"The user has accepted the settings.{restart}\n{self._of_agreed()}"
         if not proposal.settings:
-            return f"{self._of_agreed()}\nRead {self._root / FILE}. You can propose: {', '.join(NAMES)}."
+            return f"{self._of_agreed()}\nRead {self._root / FILE}. You can propose: {', '.join(PROPOSABLE_SETTINGS)}."
         if proposals.applied(self._settings, proposal) == self._settings:
             if request.step == "store":
                 raise InvalidRequest("these settings are in effect already")

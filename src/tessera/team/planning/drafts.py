@@ -11,7 +11,7 @@ from tessera.repository.config import TeamConfig
 from tessera.team.supervisor import validation
 
 
-def validate(settings: TeamConfig, draft: Path, allow_warnings: bool) -> None:
+def validate_draft(settings: TeamConfig, draft: Path, allow_warnings: bool) -> None:
     """Raise `InvalidRequest` if a drafted plan has no open task or cannot be run by this team.
 
     Warnings from parsing the plan also count as errors, unless `allow_warnings` is set.
@@ -25,7 +25,7 @@ def validate(settings: TeamConfig, draft: Path, allow_warnings: bool) -> None:
         raise InvalidRequest("\n".join(warnings))
 
 
-def publish(draft: Path, output: Path, *, replace: bool) -> None:
+def publish_draft(draft: Path, output: Path, *, replace: bool) -> None:
     """Copy a drafted plan to `output`.
 
     Raise `InvalidRequest` if that fails, or if `output` exists and `replace` is false.
@@ -38,7 +38,7 @@ def publish(draft: Path, output: Path, *, replace: bool) -> None:
         raise InvalidRequest(f"cannot write {output}: {error.strerror}. The plan is in {draft}") from None
 
 
-def tree(settings: TeamConfig, file: Path) -> str:
+def task_tree(settings: TeamConfig, file: Path) -> str:
     """Return the tasks of a plan as `tessera up --dry-run` shows them."""
     plan = reading.read(file)
     return preview.tree(plan, tasks.of(plan, settings.queues[0]))

@@ -94,7 +94,7 @@ class Planner:
                     self.say(f"cost: {dollars}{used.tokens:,} tokens")
 
     async def _converse(self, agent: Agent, goal: str) -> Path:
-        request = prompt.first(goal)
+        request = prompt._first_prompt(goal)
         rounds = 0
         saved = ""
         while True:
@@ -117,7 +117,7 @@ class Planner:
                         f" tessera up {shlex.quote(str(draft))} --dry-run"
                     ) from None
                 self.say(f"answer {rounds} of at most {ROUNDS_MAX} is invalid: {visible(str(error))}")
-                request = prompt.correction(str(error).replace(f"{draft}:", "line "))
+                request = prompt._correction_prompt(str(error).replace(f"{draft}:", "line "))
             else:
                 return draft
 
@@ -127,7 +127,7 @@ class Planner:
         directory.mkdir(exist_ok=True)
         descriptor, name = tempfile.mkstemp(".md", "draft-", directory)
         with open(descriptor, "wb") as file:
-            file.write(prompt.plan_in(answer).encode(errors="replace"))
+            file.write(prompt.extract_plan(answer).encode(errors="replace"))
         return Path(os.path.relpath(name))
 
     @contextmanager

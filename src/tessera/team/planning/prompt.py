@@ -43,26 +43,26 @@ _HEADING: Final = re.compile(r"^#+ ", re.MULTILINE)
 _FENCE: Final = re.compile(r"^(`{3,}|~{3,})[ \w]*\n", re.MULTILINE)
 
 
-def first(goal: str) -> str:
+def _first_prompt(goal: str) -> str:
     """Return the prompt that asks for a plan."""
     return _INSTRUCTIONS + goal
 
 
-def conversion(name: str, text: str, wishes: str | None) -> str:
+def conversion_goal(name: str, text: str, wishes: str | None) -> str:
     """Return the goal of converting the document `name` to a plan. `wishes` is the user's own text."""
     return "\n\n".join(
         filter(None, [_CONVERSION.format(name=name), wishes, f"<document>\n{text}\n</document>"])
     )
 
 
-def correction(problem: str) -> str:
+def _correction_prompt(problem: str) -> str:
     """Return the prompt that asks for a rejected plan to be fixed."""
     return (
         f"The plan cannot be used:\n\n{problem}\n\nReply with the complete, corrected plan and nothing else."
     )
 
 
-def plan_in(answer: str) -> str:
+def extract_plan(answer: str) -> str:
     """Extract the Markdown plan from an agent's answer, dropping any preamble or code fence."""
     text = strip_escapes(answer).replace("\r\n", "\n").strip() + "\n"
     if box := _BOX.search(text):

@@ -8,8 +8,8 @@ import shlex
 from collections.abc import Sequence
 from typing import Final
 
+from tessera.team.setup.ci import Job, build_options
 from tessera.team.setup.toolchain import MAKEFILES, Directory, Toolchain, matches, strings, table
-from tessera.team.setup.workflows import Job, definitions
 
 _RUST_TEST: Final = re.compile(r"#\[(\w+::|cfg\(|rs)?test\b|//[/!] *```")
 
@@ -78,7 +78,7 @@ def meson(directory: Directory, jobs: Sequence[Job]) -> Toolchain | None:
         return None
     files = (name for name in directory.files if posixpath.basename(name) == "meson.build")
     has_tests = any(re.search(r"(?m)^\s*test\s*\(", directory.text(name)) for name in files)
-    values = definitions(jobs, r"\bmeson (setup|.*-D)")
+    values = build_options(jobs, r"\bmeson (setup|.*-D)")
     options = "".join(f" -D{name}={value}" for name, value in values.items())
     return Toolchain(
         name="Meson",

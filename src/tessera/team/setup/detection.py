@@ -13,8 +13,8 @@ from tessera.core.text.safe_text import shortened
 from tessera.repository.config import Landing, Part
 from tessera.repository.git import submodules
 from tessera.repository.git.checkout import Checkout
-from tessera.team.setup import evidence, installing, projects, siblings, workflows
-from tessera.team.setup.installing import Commands
+from tessera.team.setup import ci, evidence, installing, projects, siblings
+from tessera.team.setup.installing import _SetupCommands
 from tessera.team.setup.toolchain import Directory, Toolchain
 
 GAP_CHARS_MAX: Final = 100
@@ -43,7 +43,7 @@ class Detected(Struct, frozen=True):
     read: tuple[str, ...]  # what the sandbox must expose
     remote: str | None
     signs: bool
-    jobs: tuple[workflows.Job, ...]
+    jobs: tuple[ci.Job, ...]
 
     @property
     def tests(self) -> str | None:
@@ -66,7 +66,7 @@ def detect(checkout: Checkout) -> Detected:
         files=set(git.fields("ls-files", "-z", "--cached", "--others", "--exclude-standard")),
         committed=set(git.fields("ls-tree", "-r", "-z", "--name-only", "HEAD")),
     )
-    jobs = tuple(workflows.read(root))
+    jobs = tuple(ci.read_jobs(root))
     toolchains = [_SUBMODULES] if submodules.FILE in root.files else []
     toolchains += projects.find(root, _hook_commands(checkout, root))
     toolchains += [_PRE_COMMIT] if _PRE_COMMIT.manifest in root.committed else []
@@ -77,7 +77,11 @@ def detect(checkout: Checkout) -> Detected:
     if sum("VIRTUAL_ENV" in toolchain.env for toolchain in toolchains) > 1:
         del env["VIRTUAL_ENV"]  # tools find each project's own `.venv`
     # Dependencies may be in a submodule, which is not there before the setup.
-    split = installing.split if _SUBMODULES not in toolchains else lambda each: Commands([], each.setup)
+    split = (
+        installing._split_setup
+        if _SUBMODULES not in toolchains
+        else lambda each: _SetupCommands([], each.setup)
+    )
     commands = [(toolchain.directory, split(toolchain)) for toolchain in toolchains]
     checks = _by_directory((toolchain.directory, _check(toolchain, toolchains)) for toolchain in toolchains)
     manifests = (posixpath.normpath(f"{tool.directory}/{tool.manifest}") for tool in toolchains)
@@ -89,7 +93,10 @@ def detect(checkout: Checkout) -> Detected:
         test_commands=tuple(command for toolchain in toolchains for command in toolchain.test_commands),
         env=env,
         uncommitted=tuple(name for name in manifests if name not in root.committed),
-        read=(*siblings.find(root), *dict.fromkeys(path for tool in toolchains for path in tool.read)),
+        read=(
+            *siblings._outside_dependencies(root),
+            *dict.fromkeys(path for tool in toolchains for path in tool.read),
+        ),
         remote=_remote(checkout),
         signs=git.is_enabled("commit.gpgSign"),
         jobs=jobs,

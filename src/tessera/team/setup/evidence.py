@@ -12,9 +12,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from tessera.team.setup.ci import _DELIVERY, _HOUSEKEEPING, Job, JobCommand, _testing_jobs
 from tessera.team.setup.python import PIP, PYTHON
 from tessera.team.setup.toolchain import Directory, Toolchain, table
-from tessera.team.setup.workflows import DELIVERY, HOUSEKEEPING, Job, JobCommand, testing
 
 # Each replacement removes a difference between two ways to write the same command.
 _SPELLINGS: Final = (
@@ -55,7 +55,7 @@ _VERIFIES: Final = re.compile(
 )
 
 
-def apply(toolchain: Toolchain, root: Directory, jobs: Sequence[Job]) -> Toolchain:
+def complete_toolchain(toolchain: Toolchain, root: Directory, jobs: Sequence[Job]) -> Toolchain:
     """Return `toolchain` with the setup, build and test commands of the first CI job that runs its tests.
 
     If no job runs them directly, use one that runs tests by any other command, such as `make test`.
@@ -63,11 +63,13 @@ def apply(toolchain: Toolchain, root: Directory, jobs: Sequence[Job]) -> Toolcha
     is_python = "VIRTUAL_ENV" in toolchain.env
     if not is_python and toolchain.language != "JavaScript":
         return toolchain
-    pattern, complete = (_PYTHON_TEST, _python) if is_python else (_SCRIPT_TEST, _javascript)
+    pattern, complete = (
+        (_PYTHON_TEST, _complete_python) if is_python else (_SCRIPT_TEST, _complete_javascript)
+    )
     commands = (_canonical(step.command) for job in jobs for step in job.steps)
     pytest_runs = {command for command in commands if command.startswith("python -m pytest")}
     direct = [job for job in jobs if any(pattern.match(_canonical(step.command)) for step in job.steps)]
-    for job in direct or testing(jobs):
+    for job in direct or _testing_jobs(jobs):
         steps = [step._replace(command=_canonical(step.command)) for step in job.steps]
         end = max(
             (index + 1 for index, step in enumerate(steps) if pattern.match(step.command)), default=None
@@ -102,7 +104,7 @@ def not_covered(check: str, jobs: Sequence[Job]) -> Iterator[str]:
         for step in job.steps:
             command = _canonical(step.command)
             is_covered = command in covered or (uses_cmake and re.match(r"ctest|cmake|make test$", command))
-            if _VERIFIES.search(command) and not HOUSEKEEPING.search(command) and not is_covered:
+            if _VERIFIES.search(command) and not _HOUSEKEEPING.search(command) and not is_covered:
                 yield step.command
 
 
@@ -134,7 +136,7 @@ def _with_selection(toolchain: Toolchain, steps: Sequence[JobCommand]) -> Toolch
     return replace(toolchain, setup=(install, *others))
 
 
-def _python(toolchain: Toolchain, root: Directory, steps: Sequence[JobCommand]) -> Toolchain:
+def _complete_python(toolchain: Toolchain, root: Directory, steps: Sequence[JobCommand]) -> Toolchain:
     def matching(pattern: re.Pattern[str]) -> list[str]:
         return [
             step.variables + PYTHON + step.command.removeprefix("python")
@@ -172,7 +174,7 @@ def _requirements(command: str, root: Directory) -> Iterator[str]:
                 yield shlex.join(["-e", word] if word.startswith(".") else [word])
 
 
-def _javascript(toolchain: Toolchain, root: Directory, steps: Sequence[JobCommand]) -> Toolchain:
+def _complete_javascript(toolchain: Toolchain, root: Directory, steps: Sequence[JobCommand]) -> Toolchain:
     scripts = table(root.json("package.json"), "scripts")
 
     def matching(pattern: re.Pattern[str]) -> list[str]:
@@ -180,7 +182,7 @@ def _javascript(toolchain: Toolchain, root: Directory, steps: Sequence[JobComman
             f"{toolchain.program} run {name}"
             for name in (step.command.split()[1] for step in steps if pattern.match(step.command))
             if name in scripts
-            and not any(DELIVERY.search(str(scripts.get(hook + name))) for hook in ("pre", "", "post"))
+            and not any(_DELIVERY.search(str(scripts.get(hook + name))) for hook in ("pre", "", "post"))
         ]
 
     tests = toolchain.check or matching(_SCRIPT_TEST)

@@ -14,15 +14,15 @@ from typing import Final
 from tessera.repository.sandbox import toolchains
 from tessera.team.setup.toolchain import Directory, table
 
-DEFAULT: Final = "python3"
+DEFAULT_INTERPRETER: Final = "python3"
 VERSION_SECONDS_MAX: Final = 10
 MINOR_VERSIONS_TRIED: Final = 10  # above a project's minimum
 _INSTALLATIONS: Final = (".pyenv/versions/{}.*/bin", ".local/share/uv/python/cpython-{}.*/bin")
 
 
-def choose(directory: Directory) -> str:
+def _choose_interpreter(directory: Directory) -> str:
     """Return the name or path of an installed Python that suits a project, or else `python3`."""
-    settings = _environment(directory)
+    settings = _users_pyvenv_cfg(directory)
     used = re.search(r"(?m)^version(?:_info)? *= *(3\.\d+)", settings)
     pinned = re.search(r"(?m)^(3\.\d+)", directory.text(".python-version"))
     pyproject = directory.toml("pyproject.toml")
@@ -36,20 +36,20 @@ def choose(directory: Directory) -> str:
     found = (
         program
         for version in versions
-        for program in _candidates(version, homes)
+        for program in _interpreter_candidates(version, homes)
         if _version(_located(program), directory.path) == version
     )
-    return next(found, DEFAULT)
+    return next(found, DEFAULT_INTERPRETER)
 
 
-def hidden_paths(program: str) -> tuple[str, ...]:
+def _paths_hidden_by_sandbox(program: str) -> tuple[str, ...]:
     """Return the paths that `program` needs, and that a sandbox does not expose by default."""
     visible = toolchains.find({}, Path.home())
     needed = toolchains.of_program(Path(program), Path.home())[-1:] if os.path.isabs(program) else []
     return tuple(str(path) for path in needed if not any(map(path.is_relative_to, visible)))
 
 
-def _environment(directory: Directory) -> str:
+def _users_pyvenv_cfg(directory: Directory) -> str:
     """Return the `pyvenv.cfg` of the user's environment for a project, or "" if there is none."""
     active = os.environ.get("VIRTUAL_ENV", "")
     is_inside = Path(active).parent == directory.path
@@ -60,15 +60,15 @@ def _environment(directory: Directory) -> str:
 
 
 def _is_at_least(minor: int, directory: Directory) -> bool:
-    return int(_version(_located(DEFAULT), directory.path).partition(".")[2] or 0) >= minor
+    return int(_version(_located(DEFAULT_INTERPRETER), directory.path).partition(".")[2] or 0) >= minor
 
 
-def _candidates(version: str, homes: list[str]) -> Iterator[str]:
+def _interpreter_candidates(version: str, homes: list[str]) -> Iterator[str]:
     """Yield names first, because a path works only on this machine."""
-    yield from (DEFAULT, f"python{version}")
+    yield from (DEFAULT_INTERPRETER, f"python{version}")
     installed = (path for pattern in _INSTALLATIONS for path in Path.home().glob(pattern.format(version)))
     for home in (*homes, *sorted(map(str, installed))):
-        yield from (os.path.realpath(Path(home, name)) for name in (f"python{version}", DEFAULT))
+        yield from (os.path.realpath(Path(home, name)) for name in (f"python{version}", DEFAULT_INTERPRETER))
 
 
 def _located(program: str) -> str | None:

@@ -35,7 +35,7 @@ _SETUPTOOLS_EXTRA: Final = re.compile(r"""["'](\w+)["']\s*:\s*(\[[^]]*)|^(\w+) *
 def detect(directory: Directory) -> Toolchain | None:
     """Return the directory's Python toolchain, or None if it is not a Python project."""
     runner = _test_runner(directory)
-    python = interpreter.choose(directory)
+    python = interpreter._choose_interpreter(directory)
     found = _uv(directory, python) or _poetry(directory, python) or _pip(directory, python)
     if found is None:
         return _without_manifest(directory, runner)
@@ -56,7 +56,7 @@ def detect(directory: Directory) -> Toolchain | None:
         language="Python",
         covers=tuple(pattern for path in _test_paths(directory) for pattern in _around(path)),
         activation=". .venv/bin/activate",
-        read=interpreter.hidden_paths(python),
+        read=interpreter._paths_hidden_by_sandbox(python),
     )
 
 
@@ -120,7 +120,7 @@ def _uv(directory: Directory, python: str) -> tuple[Toolchain, bool] | None:
     words += ["--all-packages"] if "workspace" in settings else []
     words += [f"--group={name}" for name in test_groups if name not in defaults]
     words += [f"--extra={name}" for name in test_extras]
-    is_chosen = python == interpreter.DEFAULT or ".python-version" in directory.committed
+    is_chosen = python == interpreter.DEFAULT_INTERPRETER or ".python-version" in directory.committed
     words += [] if is_chosen else [f"--python={python}"]
     env = {"UV_PROJECT_ENVIRONMENT": ".venv"}
     installed = [groups.get(str(name)) for name in defaults], test_groups, test_extras
@@ -147,7 +147,7 @@ def _poetry(directory: Directory, python: str) -> tuple[Toolchain, bool] | None:
     env = {"POETRY_VIRTUALENVS_CREATE": "true", "POETRY_VIRTUALENVS_IN_PROJECT": "true"}
     installed = [groups[name] for name in groups if name not in optional], test_groups, test_extras
     has_pytest = _has_pytest(installed, settings.get("dev-dependencies"), _dependencies(directory))
-    create = [] if python == interpreter.DEFAULT else [f"{shlex.quote(python)} -m venv .venv"]
+    create = [] if python == interpreter.DEFAULT_INTERPRETER else [f"{shlex.quote(python)} -m venv .venv"]
     return Toolchain("Poetry", "poetry", _PYPROJECT, (*create, shlex.join(words)), env=env), has_pytest
 
 

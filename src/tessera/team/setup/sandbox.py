@@ -25,7 +25,9 @@ class SandboxPlan(Struct, frozen=True):
     registry_files: tuple[str, ...] = ()  # the user's package manager settings that hold credentials
 
 
-def plan(wanted: bool | None, toolchains: Iterable[Toolchain], say: Callable[[str], object]) -> SandboxPlan:
+def plan_sandbox(
+    wanted: bool | None, toolchains: Iterable[Toolchain], say: Callable[[str], object]
+) -> SandboxPlan:
     """Test the sandbox, unless `wanted` is False. If it is True, raise `SandboxUnavailable` on failure."""
     names = dict.fromkeys(name for toolchain in toolchains for name in toolchain.registry_files)
     files = tuple(f"~/{name}" for name in names if package_settings.has_credentials(Path.home() / name))

@@ -23,7 +23,7 @@ _QUOTED_PATH: Final = re.compile(r"""["'](?:file:|link:|portal:)?(\.\./[^"'\n]* 
 _ARCHIVES: Final = (".whl", ".tgz", ".tar.gz")
 
 
-def find(root: Directory) -> list[str]:
+def _outside_dependencies(root: Directory) -> list[str]:
     """Return the packages outside the repository that it depends on, as entries of `read`."""
     names = [name for name in sorted(root.files) if _DECLARES.search(name)]
     files = [root.path / name for name in names if not NOT_PROJECTS.search(os.path.dirname(name))]

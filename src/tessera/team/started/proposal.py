@@ -7,7 +7,7 @@ from typing import Any, Final, Literal
 
 from msgspec import Struct
 
-NAMES: Final = (
+PROPOSABLE_SETTINGS: Final = (
     *(
         "workspace.install",
         "workspace.setup",
@@ -22,7 +22,7 @@ NAMES: Final = (
 
 
 class Proposal(Struct, frozen=True):
-    """New values of `swarm.toml`, by a name in `NAMES`. None restores the default."""
+    """New values of `swarm.toml`, by a name in `PROPOSABLE_SETTINGS`. None restores the default."""
 
     settings: dict[str, Any]
 

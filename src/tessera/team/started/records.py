@@ -74,7 +74,7 @@ class Consent(msgspec.Struct, frozen=True):
         return reserved_address(f"*lander.{reviewer}", self.team)
 
 
-class Supervisor(msgspec.Struct, frozen=True):
+class SupervisorReport(msgspec.Struct, frozen=True):
     """The last report of the process that runs the team's agents. It may outlast that process."""
 
     process: Process
@@ -179,11 +179,11 @@ class Records:
         """Return why no agent may start, with the remedy, or "" if the user allows it."""
         return self.missing_consent() or (_STOPPED if self.stopped.exists() else "")
 
-    def supervisor(self) -> Supervisor | None:
+    def supervisor(self) -> SupervisorReport | None:
         """Return the supervisor's last report, or None."""
-        return lenient.read(self._supervisor, Supervisor)
+        return lenient.read(self._supervisor, SupervisorReport)
 
-    def running(self) -> Supervisor | None:
+    def running(self) -> SupervisorReport | None:
         """Return the report of the supervisor that is running now, or None."""
         report = self.supervisor()
         return report if report and report.process.is_running() else None
@@ -193,11 +193,11 @@ class Records:
         report = self.running()
         return report is None or (renews and report.is_resting)
 
-    def save(self, record: Consent | Supervisor | Verification | Proposal) -> None:
+    def save(self, record: Consent | SupervisorReport | Verification | Proposal) -> None:
         """Replace the record of the same type."""
         paths = {
             Consent: self._consent,
-            Supervisor: self._supervisor,
+            SupervisorReport: self._supervisor,
             Verification: self._verification,
             Proposal: self._proposal,
         }

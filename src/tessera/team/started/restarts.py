@@ -14,7 +14,7 @@ from tessera.changes.names import LIMITS_QUEUE, TEAM_QUEUES
 from tessera.core.runtime import Runtime
 from tessera.core.times.timestamps import instant_us
 from tessera.team.started.launching import launch
-from tessera.team.started.records import Records, Start, Supervisor
+from tessera.team.started.records import Records, Start, SupervisorReport
 from tessera.team.started.stalls import unfinished
 from tessera.wake.reporting.presence import Process
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from tessera.library import Tessera
 
 
-def start(records: Records, environ: Mapping[str, str], *, renews: bool = False) -> str:
+def start_supervisor(records: Records, environ: Mapping[str, str], *, renews: bool = False) -> str:
     """Start the supervisor, unless it runs. Return why it cannot run, or "". See `Start` for `renews`."""
     consent = records.consent()
     if (refusal := records.refusal()) or consent is None or not records.needs_start(renews=renews):
@@ -30,7 +30,7 @@ def start(records: Records, environ: Mapping[str, str], *, renews: bool = False)
     problem = launch(Start(renews=renews), Path(consent.root), environ).problem
     if problem and not records.running():
         with suppress(OSError):  # a full disk is reported separately
-            records.save(Supervisor(Process(0, ""), is_on_demand=True, problem=problem))
+            records.save(SupervisorReport(Process(0, ""), is_on_demand=True, problem=problem))
     return problem
 
 
@@ -70,4 +70,4 @@ class Restarts:
             return ""
         has_work = any(task.state != "waiting" for task in unfinished(self._records, store))
         self._since_us = now_us
-        return start(self._records, self._environ()) if has_work else ""
+        return start_supervisor(self._records, self._environ()) if has_work else ""

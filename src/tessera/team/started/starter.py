@@ -156,7 +156,7 @@ class Starter:
         report = self._records.supervisor()
         seconds = RETRY_SECONDS if before or (report and report.problem) else RESTART_SECONDS
         if has_work and now_us >= self._started_us + seconds * SECOND_US:
-            restarts.start(self._records, self._environ(), renews=renews)
+            restarts.start_supervisor(self._records, self._environ(), renews=renews)
             self._note_start(before)
             self._started_us = self._runtime.elapsed_us()
         elif self._restarts and now_us >= self._polled_us + RESTART_SECONDS * SECOND_US:

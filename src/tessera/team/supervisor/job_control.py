@@ -21,7 +21,7 @@ from tessera.core.system.supervised_process import SupervisedProcess
 from tessera.repository.processes import strays
 from tessera.storage.writers import exclusive_writers
 
-TRIES_MAX: Final = 50
+PAUSE_TRIES_MAX: Final = 50
 SETTLE_SECONDS: Final = 0.02  # for a signal to take effect, or for a transaction to end
 PAUSED: Final = b"\nthe team is paused. To continue it: fg\n"
 
@@ -53,7 +53,7 @@ def _workers_stopped(pids: Collection[int], store_url: str, runtime: Runtime) ->
     """Stop processes at a moment when none has a SQLite store's write lock, which other commands need."""
     try:
         _send(pids, signal.SIGSTOP)
-        for _ in range(TRIES_MAX):
+        for _ in range(PAUSE_TRIES_MAX):
             runtime.sleep(SETTLE_SECONDS)
             writers = exclusive_writers(store_url).intersection(pids)
             if not writers:
@@ -71,7 +71,7 @@ def _commands_stopped(owners: Collection[int]) -> Iterator[None]:
     """Stop what the processes `owners` have started in worktrees, including what it forks meanwhile."""
     stopped: list[psutil.Process] = []
     try:
-        for _ in range(TRIES_MAX):
+        for _ in range(PAUSE_TRIES_MAX):
             found = strays.started_by(owners).difference(stopped)
             if not found:
                 break

@@ -21,7 +21,7 @@ from tessera.repository.config import FILE
 from tessera.repository.git.checkout import HEADS, TAKE_OVER_PREFIX
 from tessera.repository.git.repository import Repository
 
-_RECORD: Final = "targets.json"  # in the state directory
+_TARGETS_FILE: Final = "targets.json"  # in the state directory
 
 
 class _Run(msgspec.Struct, frozen=True):
@@ -31,14 +31,14 @@ class _Run(msgspec.Struct, frozen=True):
     stopped_at: str | None  # by the store's clock; None while it runs, and after a crash
 
 
-def record(repository: Repository, queues: Sequence[str], stopped_at: str | None = None) -> None:
+def record_target(repository: Repository, queues: Sequence[str], stopped_at: str | None = None) -> None:
     """Record that the tasks in `queues` are meant for the current target, unless added after `stopped_at`."""
-    runs = _read(repository) | dict.fromkeys(queues, _Run(repository.target, stopped_at))
-    with atomic_write(repository.clone.state / _RECORD) as file:
+    runs = _read_targets(repository) | dict.fromkeys(queues, _Run(repository.target, stopped_at))
+    with atomic_write(repository.clone.state / _TARGETS_FILE) as file:
         file.write(msgspec.json.encode(runs))
 
 
-def require_unchanged(store: Tessera, repository: Repository, queues: Sequence[str]) -> None:
+def require_same_target(store: Tessera, repository: Repository, queues: Sequence[str]) -> None:
     """Raise `InvalidRequest` if `into` is not set, and unfinished work is meant for another branch."""
     target = repository.target
     git = repository.checkout.git
@@ -47,7 +47,7 @@ def require_unchanged(store: Tessera, repository: Repository, queues: Sequence[s
             f"no agent was started, because work would land in {target}, which you have taken over. Switch"
             f" back to the target branch, or set `into` under [landing] in {FILE}"
         )
-    for queue, run in () if repository.landing.into else _read(repository).items():
+    for queue, run in () if repository.landing.into else _read_targets(repository).items():
         if queue not in queues or run.target == target or not (task_id := _unfinished(store, queue, run)):
             continue
         exists = git.resolve(HEADS + run.target) is not None
@@ -72,8 +72,10 @@ def _unfinished(store: Tessera, queue: str, run: _Run) -> str | None:
     return None
 
 
-def _read(repository: Repository) -> dict[str, _Run]:
+def _read_targets(repository: Repository) -> dict[str, _Run]:
     try:
-        return msgspec.json.decode((repository.clone.state / _RECORD).read_bytes(), type=dict[str, _Run])
+        return msgspec.json.decode(
+            (repository.clone.state / _TARGETS_FILE).read_bytes(), type=dict[str, _Run]
+        )
     except (FileNotFoundError, msgspec.DecodeError):
         return {}

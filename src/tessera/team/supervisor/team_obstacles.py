@@ -18,7 +18,7 @@ from tessera.team.agents.costs.allowance import Allowance
 from tessera.team.agents.launching.choices import choices_of
 
 
-class Route(NamedTuple):
+class _Route(NamedTuple):
     """A worker that takes the tasks of an address, and the agents that it needs for them, if any."""
 
     address: str
@@ -27,7 +27,7 @@ class Route(NamedTuple):
     allowance: Allowance
 
 
-class Obstacles:
+class _Obstacles:
     """The open questions and the paused accounts at one moment."""
 
     def __init__(self, store: Tessera, broken: Mapping[str, str], now_us: int) -> None:
@@ -40,12 +40,12 @@ class Obstacles:
             self._questions = list(blockers.all_open_questions(store, LIMITS_QUEUE))
             self._pauses = account_pauses(store)
 
-    def of(self, route: Route) -> str:
+    def of(self, route: _Route) -> str:
         """Describe a broken worker, a spent budget, repeated failures or a pause. Return "" without one."""
         asked = self.question(route)
         return self._broken.get(route.worker) or (asked.question if asked else self._pause(route))
 
-    def question(self, route: Route) -> Question | None:
+    def question(self, route: _Route) -> Question | None:
         """Return the question whose answer a working route waits for, if any."""
         for asked in self._questions if route.block and route.worker not in self._broken else ():
             is_own = (asked.purpose, asked.asked_by) == ("failures", route.worker)
@@ -57,7 +57,7 @@ class Obstacles:
                 return asked
         return None
 
-    def _pause(self, route: Route) -> str:
+    def _pause(self, route: _Route) -> str:
         """Describe a usage limit or an outage, unless the agents have another account."""
         if route.block is None:
             return ""

@@ -22,10 +22,10 @@ from tessera.repository.git.worktrees import CHECK_WORKTREE
 from tessera.repository.workspace import try_directories
 from tessera.repository.workspace.installation_pool import Pool
 from tessera.repository.workspace.workspaces import Workspaces
-from tessera.team.supervisor import console, leftovers
+from tessera.team.supervisor import cleanup, console
 
 
-def clear(
+def remove_everything(
     checkout: Checkout,
     workspace: Workspace,
     location: str,
@@ -48,7 +48,7 @@ def clear(
         _remove_worktrees(repository, workspaces)
         _remove_spare_files(workspaces, say)
         repository.clone.import_commit(head)
-        leftovers.delete_merged(repository, head)
+        cleanup.delete_merged(repository, head)
         for name in (console.LOG, console.OLDER_LOG):
             (repository.clone.state / name).unlink(missing_ok=True)
         has_worktrees = bool(repository.worktrees.all()) or any(
@@ -57,7 +57,7 @@ def clear(
     if not has_worktrees:
         state_directory.remove(checkout)
     state_directory.remove_tree(control)
-    for line in leftovers.report(checkout, head, tasks):
+    for line in cleanup.report_leftovers(checkout, head, tasks):
         say(line)
     fetched = checkout.git.refs(FETCHED_REFS)
     for ref in fetched:
@@ -94,7 +94,7 @@ def _remove_spare_files(workspaces: Workspaces, say: Callable[[str], object]) ->
 
 
 def _remove_worktrees(repository: Repository, workspaces: Workspaces) -> None:
-    leftovers.end_orphans(repository)
+    cleanup.end_orphans(repository)
     for worktree in repository.worktrees.all():
         workspaces.remove(worktree, f"Unfinished: {worktree.name}")
     if check_worktree := repository.worktrees.find(CHECK_WORKTREE):

@@ -29,17 +29,17 @@ from tessera.repository.sandbox import sandbox
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.agents.launching.programs import TESSERA
 from tessera.team.supervisor import (
+    cleanup,
     console,
     job_control,
     last_target,
-    leftovers,
     parts,
     plan_record,
     reported,
     web_ui_key,
 )
 from tessera.team.supervisor.advice import Advice
-from tessera.team.supervisor.drain import Drain
+from tessera.team.supervisor.idle import Drain
 from tessera.team.supervisor.preflight import Agreement, Preflight
 from tessera.team.supervisor.processes import LOCK, Signals, only_one, stop_all, supervised_worker
 from tessera.team.supervisor.progress import OpenQuestions
@@ -50,7 +50,7 @@ from tessera.team.supervisor.waiting import PeopleWatch
 
 if TYPE_CHECKING:
     from tessera.team.supervisor.app_workers import AppWorkers
-    from tessera.team.supervisor.team_service import TeamService
+    from tessera.team.supervisor.lead_tasks import LeadTasks
 
 POLL_SECONDS: Final = 0.5
 MAINTENANCE_SECONDS: Final = 300  # between key renewals, and between searches for leftovers
@@ -90,7 +90,7 @@ class RunningTeam:
         app: AppWorkers | None = None,
         *,
         drain: bool = False,
-        team: TeamService | None = None,
+        team: LeadTasks | None = None,
     ) -> None:
         """Set up the team and create any missing queues, without starting a process.
 
@@ -115,7 +115,7 @@ class RunningTeam:
         self._polls = settings.forge is not None and settings.forge.is_polled
         self._has_lost_forge = False
         self._define_queues()
-        last_target.require_unchanged(store, repository, settings.queues)
+        last_target.require_same_target(store, repository, settings.queues)
         root = repository.root
         if not landing.push and (others := other_clones.holding_leases(store, settings.queues, root)):
             raise InvalidRequest(other_clones.explanation(others))
@@ -172,7 +172,7 @@ class RunningTeam:
         if not Preflight(spec, self._workspaces, agreement, self._say).run(signals):
             self._say("stopped before any agent started")
             return self._drain.is_empty()
-        last_target.record(self._repository, self._settings.queues)
+        last_target.record_target(self._repository, self._settings.queues)
         reporter = RunReporter(self._store, self._repository, self._advice, self._say)
         run = msgspec.structs.replace(
             run, queues=tuple(self._settings.queues), started_at=self._drain.started_at
@@ -200,7 +200,7 @@ class RunningTeam:
         run = plans.updated(run)
         self._clean_up_after_all()
         with suppress(OSError):  # a full disk must not prevent the summary
-            last_target.record(self._repository, self._settings.queues, self._store.counts().as_of)
+            last_target.record_target(self._repository, self._settings.queues, self._store.counts().as_of)
         self._warn_of_other_clones()
         self._sync_checkout()
         with suppress(GitError, OSError):
@@ -297,8 +297,8 @@ class RunningTeam:
         return progress is not None and progress.is_current(self._store.counts())
 
     def _maintain(self) -> None:
-        leftovers.collect(self._store, self._repository, self._workspaces)
-        leftovers.release_leases(self._store, self._exited.__contains__)
+        cleanup.remove_unused(self._store, self._repository, self._workspaces)
+        cleanup.release_leases(self._store, self._exited.__contains__)
         self._exited.clear()
         checkout = self._repository.checkout
         is_renewed = self._serves_web_ui and web_ui_key.renew(self._store, checkout, self._runtime)
@@ -306,10 +306,8 @@ class RunningTeam:
             self._say(f"the key for the web UI is in {web_ui_key.shown_path(checkout, self._runtime)}")
 
     def _clean_up_after_all(self) -> None:
-        leftovers.collect(self._store, self._repository, self._workspaces)
-        leftovers.release_leases(
-            self._store, lambda worker: other_clones.is_own(worker, self._repository.root)
-        )
+        cleanup.remove_unused(self._store, self._repository, self._workspaces)
+        cleanup.release_leases(self._store, lambda worker: other_clones.is_own(worker, self._repository.root))
         if self._team:
             self._team.release_snapshots(self._store, self._repository)
 
@@ -336,12 +334,12 @@ class RunningTeam:
         tasks = [task for queue in run.queues for task in reported.of_queue(store, queue)]
         try:
             target = repository.local_target()
-            leftovers.delete_merged(repository, target)
+            cleanup.delete_merged(repository, target)
         except Blocked:
             target = repository.checkout.commit_of("HEAD")
-        leftovers.delete_landed(store, repository, tasks)
+        cleanup.delete_landed(store, repository, tasks)
         repository.branches.collect_garbage()
-        for line in leftovers.report(repository.checkout, target, tasks, with_pull_requests=False):
+        for line in cleanup.report_leftovers(repository.checkout, target, tasks, with_pull_requests=False):
             self._say(line)
         reporter.end(run, tasks, self._people.other_questions())
         return is_success(tasks, run.listed, self._drain.started_at) and not run.is_incomplete

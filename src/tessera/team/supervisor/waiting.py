@@ -20,7 +20,7 @@ from tessera.queue.models import Question, TaskView
 from tessera.repository import blockers
 from tessera.team.agents.agent_limits import approvals
 
-POLL_SECONDS: Final = 3  # longer than an idle worker takes to claim a task
+PEOPLE_POLL_SECONDS: Final = 3  # longer than an idle worker takes to claim a task
 IDLE_FACTOR: Final = 20  # the pause after a search, as a multiple of its duration
 PAUSE_SECONDS_MAX: Final = 60
 _STOPS_AGENT: Final = ("budget", "permission", "session")  # purposes of a running task's questions
@@ -66,7 +66,7 @@ class PeopleWatch:
         situation = self._situation()
         now_us = self._runtime.elapsed_us()
         pause_us = min(IDLE_FACTOR * (now_us - started_us), PAUSE_SECONDS_MAX * SECOND_US)
-        self._poll_at_us = now_us + max(pause_us, POLL_SECONDS * SECOND_US)
+        self._poll_at_us = now_us + max(pause_us, PEOPLE_POLL_SECONDS * SECOND_US)
         if situation is None or situation == self._reported:
             return False
         if situation != self._seen:

@@ -20,7 +20,7 @@ from tessera.team.agents.agent_limits.claim_gate import AgentLimits
 from tessera.team.agents.command import ShellCommandHandler
 from tessera.team.agents.handler import Settings
 from tessera.team.agents.starting.dependency_gate import Gate
-from tessera.team.supervisor import leftovers
+from tessera.team.supervisor import cleanup
 from tessera.team.verification import gate as verification
 from tessera.worker import Worker
 from tessera.worker.attempt import Handler
@@ -87,7 +87,7 @@ def agent_worker(
     workspaces = Workspaces.open(repository, spec.workspace, spec.sandbox, say)
     for queue in spec.queues if spec.lands else ():
         landing_tasks.define_queue_for(store, queue)
-    leftovers.end_orphans(repository)
+    cleanup.end_orphans(repository)
     limits = AgentLimits(store, spec, say, runtime)
     settings = Settings(spec, repository, workspaces, limits, store_env, say, runtime)
     worker = Worker(

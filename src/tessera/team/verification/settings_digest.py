@@ -22,7 +22,7 @@ def digest_of(settings: TeamConfig | WorkerSpec) -> str:
     return hashlib.sha256(msgspec.json.encode((workspace, settings.sandbox, relevant, skips))).hexdigest()
 
 
-def current(records: Records, team_config: TeamConfig) -> Verification | None:
+def current_verification(records: Records, team_config: TeamConfig) -> Verification | None:
     """Return the last verification, unless it is of other settings."""
     last = records.verification()
     return last if last and last.settings == digest_of(team_config) else None

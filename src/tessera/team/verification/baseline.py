@@ -11,12 +11,12 @@ from tessera.repository.git import state_directory
 from tessera.repository.git.checkout import Checkout
 from tessera.team.started.records import Records
 from tessera.team.started.verification import REPAIR
-from tessera.team.verification.settings_digest import current
+from tessera.team.verification.settings_digest import current_verification
 
 
-def for_change(records: Records, checkout: Checkout, settings: TeamConfig, target: str) -> str:
+def describe_baseline(records: Records, checkout: Checkout, settings: TeamConfig, target: str) -> str:
     """Return the obstacle or the tests that already fail, with the likely causes, or ""."""
-    last = current(records, settings)
+    last = current_verification(records, settings)
     state = state_directory.find(checkout)
     if last is None or state is None:
         return ""

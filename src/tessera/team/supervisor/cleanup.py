@@ -48,7 +48,7 @@ def end_orphans(repository: Repository) -> None:
     sweep(SCRATCH_PREFIX)
 
 
-def collect(store: Tessera, repository: Repository, workspaces: Workspaces) -> None:
+def remove_unused(store: Tessera, repository: Repository, workspaces: Workspaces) -> None:
     """Clean up orphaned processes, stale locks, and the worktrees and branches that nothing needs.
 
     A worktree's changes are committed to its branch before the worktree is removed.
@@ -59,7 +59,9 @@ def collect(store: Tessera, repository: Repository, workspaces: Workspaces) -> N
     worktrees = repository.worktrees.all()  # before the sessions, so that a new session is never missed
     live = {listing.WORKTREE + entry.name for entry in listing.entries(repository.root)}
     for worktree in worktrees:
-        with suppress(NotFound, Forbidden, GitError):  # it is another store's, or damaged: `report` lists it
+        with suppress(
+            NotFound, Forbidden, GitError
+        ):  # it is another store's, or damaged: `report_leftovers` lists it
             if _is_unused(store, repository, worktree, live):
                 workspaces.remove(worktree, f"Unfinished: {worktree.name}")
     try_directories.remove_unused(workspaces)
@@ -114,7 +116,7 @@ def delete_landed(store: Tessera, repository: Repository, tasks: Iterable[UserTa
                 repository.branches.delete(branch, if_part_of=str(output.get("commit")))
 
 
-def report(
+def report_leftovers(
     checkout: Checkout, target: str, tasks: Iterable[UserTask] = (), *, with_pull_requests: bool = True
 ) -> Iterator[str]:
     """Yield report lines about task branches not merged into `target`, and about leftover worktrees.
@@ -142,7 +144,7 @@ def report(
             del unmerged[branch]
     failed = {name for name, task in by_name.items() if task.status is Status.FAILED}
     yield from _unmerged_branches(checkout, target, unmerged, failed)
-    yield from _worktrees(checkout)
+    yield from _kept_worktrees(checkout)
 
 
 def _unmerged_branches(
@@ -170,7 +172,7 @@ def _unmerged_branches(
         yield f"other branches that are not merged: {more:,}. To list them: {_LIST_BRANCHES}"
 
 
-def _worktrees(checkout: Checkout) -> Iterator[str]:
+def _kept_worktrees(checkout: Checkout) -> Iterator[str]:
     parents = (*state_directory.areas(state_directory.find(checkout)), checkout.root / CONTROL_DIRECTORY)
     paths = sorted(path for parent in parents for path in parent.glob("worktrees/*"))
     paths = [path for path in paths if path.name != CHECK_WORKTREE and not path.is_symlink()]

@@ -32,10 +32,10 @@ from tessera.repository.spec import WorkerSpec
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.on_demand import demand
 from tessera.team.started.records import Records
+from tessera.team.supervisor import cleanup, parts, validation
 from tessera.team.supervisor import consent as consents
-from tessera.team.supervisor import leftovers, parts, validation
+from tessera.team.supervisor.lead_tasks import LeadTasks, only_for_lead_tasks
 from tessera.team.supervisor.processes import stop_all, supervised_worker
-from tessera.team.supervisor.team_service import TeamService, only_for_team
 
 POLL_SECONDS: Final = 0.5  # of this process, and of an idle agent
 IDLE_SECONDS: Final = 30  # in which a follow-up finds its worker still running
@@ -64,10 +64,10 @@ class OnDemand:
         self._env = env
         self._say = say
         self._runtime = runtime
-        own = only_for_team(settings)
+        own = only_for_lead_tasks(settings)
         self._repository = Repository(root, runtime, own.landing, say, settings.forge)
         self._workspaces = Workspaces.open(self._repository, settings.workspace, settings.sandbox, say)
-        self._service = TeamService(records, consent, runtime, is_on_demand=True)
+        self._service = LeadTasks(records, consent, runtime, is_on_demand=True)
         specs = self._service.join(store, settings, parts.agent_specs(own, root))
         self._specs = [replace(spec, poll_seconds=POLL_SECONDS) for spec in specs if spec.addresses]
         self._lander = self._service.lander(settings)
@@ -148,7 +148,9 @@ class OnDemand:
         tasks = list(self._service.tasks(store, "ready", "leased"))
         if tasks or self.has_tasks():
             self._unfinished_at_us = now_us
-        needed = demand.read(store, tasks, available, self._repository.checkout, self._runtime.now_us())
+        needed = demand._read_demand(
+            store, tasks, available, self._repository.checkout, self._runtime.now_us()
+        )
         for spec in (self._lander,) if self._is_finishing else (self._lander, *self._specs):
             if needed.busy.intersection(spec.addresses):
                 self._busy_at_us[spec.name] = now_us
@@ -216,5 +218,5 @@ class OnDemand:
         return other_clones.is_own(worker, self._repository.root)
 
     def _clean_up(self, has_exited: Callable[[str], bool]) -> None:
-        leftovers.collect(self._store, self._repository, self._workspaces)
-        leftovers.release_leases(self._store, has_exited)
+        cleanup.remove_unused(self._store, self._repository, self._workspaces)
+        cleanup.release_leases(self._store, has_exited)

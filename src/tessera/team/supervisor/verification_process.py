@@ -21,7 +21,7 @@ from tessera.team.on_demand import proposals
 from tessera.team.started.records import Records
 from tessera.team.started.verification import Verification
 from tessera.team.supervisor import consent as consents
-from tessera.team.supervisor import parts, processes, progress, team_service
+from tessera.team.supervisor import lead_tasks, parts, processes, progress
 from tessera.team.verification import gate
 from tessera.team.verification.settings_digest import digest_of
 from tessera.team.verification.verifier import Verifier
@@ -49,7 +49,7 @@ def _verify(records: Records, target: str, digest: str, signals: processes.Signa
         settings = proposals.for_trial(settings, proposal)
     if digest != digest_of(settings):
         raise InvalidRequest("the settings have changed meanwhile")
-    landing = replace(team_service.only_for_team(settings).landing, into=target)
+    landing = replace(lead_tasks.only_for_lead_tasks(settings).landing, into=target)
     repository = Repository(root, runtime, landing, progress.say, settings.forge)
     workspaces = Workspaces.open(repository, settings.workspace, settings.sandbox, lambda _: None)
     secrets = known_secrets.of_worker(parts.lander_spec(settings, root), runtime)

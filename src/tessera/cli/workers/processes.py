@@ -23,7 +23,7 @@ POLL_SECONDS: Final = 0.1
 SILENT_SECONDS_MAX: Final = 30  # a process whose metrics are older than this counts as stuck
 
 
-class Supervisor:
+class WorkerProcesses:
     """Runs worker processes, each of which keeps its metrics in a file for the supervisor to serve."""
 
     def __init__(self, count: int, grace: float | None, stdin: bytes, runtime: Runtime) -> None:

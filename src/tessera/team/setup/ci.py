@@ -13,7 +13,7 @@ import yaml
 
 from tessera.team.setup.toolchain import MAKEFILES, Directory, strings, table
 
-DELIVERY: Final = re.compile(r"deploy|publish|\bsudo\b|upload|\bpush\b|(?<![-=])\brelease\b|secrets\.", re.I)
+_DELIVERY: Final = re.compile(r"deploy|publish|\bsudo\b|upload|\bpush\b|(?<![-=])\brelease\b|secrets\.", re.I)
 _GITLAB: Final = ".gitlab-ci.yml"
 _WORKFLOW: Final = re.compile(r"\.(github|gitea|forgejo)/workflows/[^/]+\.ya?ml|\.gitlab-ci\.yml")
 _EVENTS: Final = frozenset(("push", "pull_request", "merge_group", "workflow_call"))
@@ -34,7 +34,7 @@ _RUNS_TESTS: Final = re.compile(
     r"(\b|_)(py|c|run|unit)?test(s|ing)?(\b|_)|\b[tn]ox\b"
     r"|(\b(make|just|task|poe|invoke)( -\S+)* |/)(all|check|ci|cov|coverage|verify)\b"
 )
-HOUSEKEEPING: Final = re.compile(
+_HOUSEKEEPING: Final = re.compile(
     r"\b(install|sync|latest)\b|^(echo|export|cd|git|mkdir|cp|mv|rm|cat|(el)?if|for|curl|wget)\b|^\w+=\S*$"
 )
 
@@ -57,7 +57,7 @@ class Job(NamedTuple):
     calls: list[str]  # reusable workflows
 
 
-def read(root: Directory, project: Directory | None = None) -> Iterator[Job]:
+def read_jobs(root: Directory, project: Directory | None = None) -> Iterator[Job]:
     """Yield the jobs that run for a change, except those that deliver it. Invalid files are skipped.
 
     Only the commands that run in the directory of `project` are portable. Default: the root.
@@ -68,7 +68,7 @@ def read(root: Directory, project: Directory | None = None) -> Iterator[Job]:
             # This loader builds only strings, lists and dicts. Others read the key `on` as True.
             workflow = table(yaml.load(root.text(file), yaml.BaseLoader))  # noqa: S506
             for name, job in _jobs(file, workflow).items():
-                if table(job) and "environment" not in job and not DELIVERY.search(name):
+                if table(job) and "environment" not in job and not _DELIVERY.search(name):
                     steps = list(_steps(project, workflow, job))
                     uses_tox = any(_RUNS_TOX.match(step.command) for step in steps)
                     yield Job(
@@ -80,16 +80,16 @@ def read(root: Directory, project: Directory | None = None) -> Iterator[Job]:
                     )
 
 
-def in_directory(root: Directory, project: Directory) -> list[Job]:
+def jobs_in(root: Directory, project: Directory) -> list[Job]:
     """Return the jobs with commands for a project below the root, reduced to those commands."""
     return [
         job._replace(steps=steps)
-        for job in read(root, project)
+        for job in read_jobs(root, project)
         if (steps := [step for step in job.steps if step.is_portable])
     ]
 
 
-def testing(jobs: Sequence[Job]) -> list[Job]:
+def _testing_jobs(jobs: Sequence[Job]) -> list[Job]:
     """Return the jobs whose name or commands show that they run tests, or else the only job."""
     return [
         job
@@ -97,19 +97,19 @@ def testing(jobs: Sequence[Job]) -> list[Job]:
         if len(jobs) == 1
         or _RUNS_TESTS.search(job.name)
         or any(
-            _RUNS_TESTS.search(step.command) and not HOUSEKEEPING.search(step.command) for step in job.steps
+            _RUNS_TESTS.search(step.command) and not _HOUSEKEEPING.search(step.command) for step in job.steps
         )
     ]
 
 
-def definitions(jobs: Sequence[Job], configures: str) -> dict[str, str]:
+def build_options(jobs: Sequence[Job], configures: str) -> dict[str, str]:
     """Return the literal `-DNAME=VALUE` options that all of CI's test builds share.
 
     `configures` is a regular expression for the commands that configure a build.
     """
     builds = [
         dict(re.findall(r""" ["']?-D ?([\w-]+)(?::\w+)?=["']?([\w+-]+)["']?(?= |$)""", step.command))
-        for job in testing(jobs) or jobs
+        for job in _testing_jobs(jobs) or jobs
         for step in job.steps
         if re.search(configures, step.command)
     ]
@@ -125,7 +125,9 @@ def _jobs(file: str, workflow: dict[str, Any]) -> dict[str, Any]:
     if file == _GITLAB:
         return {name: job for name, job in workflow.items() if not name.startswith(".")}
     events = _EVENTS.intersection(strings(workflow.get("on")))
-    is_delivery = DELIVERY.search(file.replace("push", "")) or list(table(workflow, "on", "push")) == ["tags"]
+    is_delivery = _DELIVERY.search(file.replace("push", "")) or list(table(workflow, "on", "push")) == [
+        "tags"
+    ]
     return table(workflow, "jobs") if events - ({"push", "workflow_call"} if is_delivery else set()) else {}
 
 
@@ -143,7 +145,7 @@ def _steps(root: Directory, workflow: dict[str, Any], job: dict[str, Any]) -> It
             and ("if" not in step or bool(_CACHE_MISS.fullmatch(str(step["if"]))))
             and posixpath.normpath(str(settings.get("working-directory", "."))) == root.name
             and not any(map(_OTHER_SYSTEM.match, strings(job.get("runs-on"))))
-            and not any(map(DELIVERY.search, strings(step.get("name"))))
+            and not any(map(_DELIVERY.search, strings(step.get("name"))))
         )
         env = table(workflow, "env") | table(job, "variables") | table(job, "env") | table(step, "env")
         script = "\n".join(strings(step.get("run")))
@@ -199,5 +201,5 @@ def _commands(script: str, env: dict[str, Any], *, is_portable: bool) -> Iterato
     for line in re.split(r"\n|&&", re.sub(r"(?m)(^|\s)#.*|\\\n", " ", script)):
         command = " ".join(line.split())
         if command and command.isprintable():
-            is_safe = bool(_LITERAL.fullmatch(command)) and not DELIVERY.search(command)
+            is_safe = bool(_LITERAL.fullmatch(command)) and not _DELIVERY.search(command)
             yield JobCommand(command, is_portable and is_safe, variables)

@@ -28,7 +28,7 @@ def describe(
     """
     current = checkout.branch_or_none() or ""
     if place.branch and not place.is_follow_up:
-        new_branches.require_valid(checkout, place.branch)
+        new_branches._require_valid_branch(checkout, place.branch)
     edited = [] if place.uncommitted else _edited(checkout, "normal")
     if place.uncommitted is None:
         has_directory = any(name.endswith("/") for name in edited)
@@ -56,15 +56,15 @@ def _target(checkout: Checkout, current: str, landing: Landing, text: str, place
     wants_own = place.branch != current if place.branch else place.needs_branch or landing.branch_per_change
     if wants_own and not place.uncommitted:
         head = checkout.commit_of("HEAD")
-        name = place.branch or new_branches.name_for(text, head, place.request)
-        return name, new_branches.ensure(checkout, name, place.base or current or head)
+        name = place.branch or new_branches._branch_name_for(text, head, place.request)
+        return name, new_branches._ensure_branch(checkout, name, place.base or current or head)
     target = checkout.current_branch()
     if landing.into not in (None, target):
         raise InvalidRequest(
             f"{target} is checked out, but {FILE} lets changes land only in {landing.into}. The user can"
             " switch to that branch, or remove `into` and run `tessera team`"
         )
-    if new_branches.is_reserved(target.rpartition("/")[0]):
+    if new_branches._is_reserved_branch(target.rpartition("/")[0]):
         raise InvalidRequest(f"{target} is an agent's branch. The user must switch to one of their own")
     return target, ""
 
@@ -75,7 +75,7 @@ def _edited(checkout: Checkout, untracked: str) -> list[str]:
 
 
 def _require_named_edits(edited: list[str], checkout: Checkout, directory: Path, text: str) -> None:
-    if named := named_files.among(edited, text, directory, checkout.root):
+    if named := named_files._named_among(edited, text, directory, checkout.root):
         names = quote("\n".join(snapshots.abridged(named)))
         raise InvalidRequest(
             f"the text names files with uncommitted changes, which the agent would lack:\n{names}",

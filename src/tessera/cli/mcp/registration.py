@@ -15,14 +15,14 @@ import click
 from msgspec.structs import replace
 
 from tessera.cli.common import options
-from tessera.cli.mcp import claude_permission, config_files, project_files, user_commands
+from tessera.cli.mcp import project_files, user_commands
 from tessera.core.documents import agent_files
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import LEASE_SECONDS_MAX
 from tessera.core.locations import repository_store
 from tessera.core.locations.store_paths import DEFAULT_STORE, is_file, path_of
 from tessera.core.models import decode
-from tessera.team.setup import set_up_record
+from tessera.team.setup import mcp_config, permission_rules, set_up_record
 from tessera.wake.gita import gita_entries, gita_registry
 
 CRASHES_MAX: Final = 5  # with this setting, a sleeping laptop or a reboot costs a task no attempt
@@ -51,7 +51,7 @@ class Plan(NamedTuple):
     warnings: Sequence[str] = ()
 
 
-def installation(
+def plan_installation(
     repository: repository_store.Repository,
     clients: Sequence[str],
     queues: list[str],
@@ -80,31 +80,33 @@ def installation(
     warnings: list[str] = []
     for client in dict.fromkeys(clients):
         earlier = before.server(client, name) or set_up_record.Installed(client, name, queues, [])
-        paths = [settings.absolute()] if settings else project_files.files(client, repository, os.environ)
+        paths = (
+            [settings.absolute()] if settings else project_files.project_files(client, repository, os.environ)
+        )
         all_paths += paths
         files = list(dict.fromkeys([*earlier.files, *map(str, paths)]))
         installed = replace(earlier, queues=queues, files=files, settings=settings is not None)
         installed = replace(installed, allows_tools=allows_tools or earlier.allows_tools)
-        entry = config_files.joining_entry(client, url, key_file, name, queues, wide=wide)
+        entry = mcp_config.joining_entry(client, url, key_file, name, queues, wide=wide)
         if wide and _is_ready(installed, "codex"):  # it asks only about the wide set's destructive tools
             entry["default_tools_approval_mode"] = "approve"
         for path in paths:
             changes += _edit(path, partial(_text_with, installed, path, repository, entry))
         own_file = None if settings else set_up_record.CHECKOUT_FILES.get(client)
         if client == "claude" and installed.allows_tools:
-            own_file = claude_permission.FILE
+            own_file = permission_rules.FILE
             file = repository.main / own_file
-            if claude_permission.is_tracked(repository.main):
-                start = config_files.start_command(client, name)
+            if permission_rules.is_claude_file_tracked(repository.main):
+                start = mcp_config.start_command(client, name)
                 warnings.append(
                     f"{file} is tracked by git, so the tools are not allowed in it: run `{start}`. "
                     "To be asked before it answers for you, "
-                    f"put {claude_permission.ASK_RULES[0]} in permissions.ask"
+                    f"put {permission_rules.CLAUDE_ASK_RULES[0]} in permissions.ask"
                 )
             else:
-                found = claude_permission.before(file, name)
+                found = permission_rules.claude_settings_before(file, name)
                 installed = replace(installed, before_permission=found or installed.before_permission)
-                changes += _edit(file, partial(claude_permission.text_with, file, name))
+                changes += _edit(file, partial(permission_rules.claude_text_with, file, name))
         if own_file and not (repository.main / own_file).exists():
             excluded.append(client)
         servers.append(installed)
@@ -117,7 +119,7 @@ def installation(
     return Plan(changes, all_paths, apply, warnings)
 
 
-def removal(
+def plan_removal(
     repository: repository_store.Repository, clients: Sequence[str], *, name: str = "tessera"
 ) -> Plan:
     """Plan to undo the set-up of those `clients` that have one. The store stays."""
@@ -127,17 +129,17 @@ def removal(
     changes: list[Change] = []
     all_paths: list[Path] = []
     for installed in removed:
-        current = project_files.files(
+        current = project_files.project_files(
             installed.client, repository, os.environ
         )  # the repository may have moved
         paths = [path for path in dict.fromkeys([*map(Path, installed.files), *current]) if path.exists()]
         all_paths += paths
         for path in paths:
             changes += _edit(path, partial(_text_without, installed, path, repository, others))
-        if _is_ready(installed, "claude") and not claude_permission.is_tracked(repository.main):
-            file = repository.main / claude_permission.FILE
+        if _is_ready(installed, "claude") and not permission_rules.is_claude_file_tracked(repository.main):
+            file = repository.main / permission_rules.FILE
             asks = any(_is_ready(each, "claude") for each in others)
-            text = partial(claude_permission.text_without, file, name, installed.before_permission)
+            text = partial(permission_rules.claude_text_without, file, name, installed.before_permission)
             changes += _edit(file, partial(text, keeps_asking=asks), blank=())
     unused = _with_excluded_files(removed) - _with_excluded_files(others)
     changes += _exclusion(sorted(unused), repository, excludes=False)
@@ -163,9 +165,9 @@ def _text_with(
     installed: set_up_record.Installed,
     path: Path,
     repository: repository_store.Repository,
-    entry: config_files.Entry,
+    entry: mcp_config.Entry,
 ) -> str:
-    text = project_files.text_with(installed.client, path, repository, installed.name, entry)
+    text = project_files.project_text_with(installed.client, path, repository, installed.name, entry)
     return user_commands.opencode_text_with(text) if _is_ready(installed, "opencode") else text
 
 
@@ -175,7 +177,7 @@ def _text_without(
     repository: repository_store.Repository,
     others: list[set_up_record.Installed],
 ) -> str:
-    text = project_files.text_with(installed.client, path, repository, installed.name, None)
+    text = project_files.project_text_with(installed.client, path, repository, installed.name, None)
     if installed.client != "opencode" or any(_is_ready(each, "opencode") for each in others):
         return text
     return user_commands.opencode_text_without(text)
@@ -256,7 +258,7 @@ def _edit(
         text = new_text()
         if text in (None, *blank) and not path.is_symlink():
             has_own_directory = path.parent.name in (".codex", ".opencode") or path.match(
-                str(claude_permission.FILE)
+                str(permission_rules.FILE)
             )
             agent_files.remove(path, path.parent.parent if has_own_directory else path.parent)
         else:

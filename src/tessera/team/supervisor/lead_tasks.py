@@ -34,11 +34,11 @@ from tessera.repository.spec import WorkerSpec
 from tessera.team.agents.agent_limits.approvals import Approvals
 from tessera.team.agents.costs.allowance import Allowance, is_subscription
 from tessera.team.agents.costs.ledger import Ledger
-from tessera.team.started.records import ANY, Consent, Records, Supervisor
+from tessera.team.started.records import ANY, Consent, Records, SupervisorReport
 from tessera.team.supervisor import consent as consents
 from tessera.team.supervisor import parts, processes
 from tessera.team.supervisor.queues import define_queues
-from tessera.team.supervisor.team_obstacles import Obstacles, Route
+from tessera.team.supervisor.team_obstacles import _Obstacles, _Route
 from tessera.team.verification import gate
 from tessera.team.verification.settings_digest import digest_of
 from tessera.wake.reporting.presence import store_id, this_process
@@ -46,20 +46,20 @@ from tessera.wake.reporting.presence import store_id, this_process
 RETRY_SECONDS: Final = 3  # after a first failure, such as a killed agent; a person is waiting for the result
 
 
-class TeamService:
+class LeadTasks:
     """Gives workers the team's queue, and tells the leads about them."""
 
     def __init__(self, records: Records, consent: Consent, runtime: Runtime, *, is_on_demand: bool) -> None:
         self._records = records
         self._consent = consent
         self._runtime = runtime
-        self._report = Supervisor(this_process(), is_on_demand)
-        self._routes: list[Route] = []
+        self._report = SupervisorReport(this_process(), is_on_demand)
+        self._routes: list[_Route] = []
         self._settings = ""  # a digest
 
     def join(self, store: Tessera, settings: TeamConfig, specs: Sequence[WorkerSpec]) -> list[WorkerSpec]:
         """Return the settings of a team's agent workers, so that they also take the team's tasks."""
-        define_queue(store)
+        define_lead_queues(store)
         self._settings = digest_of(settings)
         if not unchecked.is_missing(settings.landing):
             unchecked.release(store, TEAM_LANDINGS)
@@ -87,7 +87,7 @@ class TeamService:
         """Return the settings of the worker that reviews and lands the changes, in their leads' branches."""
         consent = self._consent
         root = Path(consent.root)
-        team = only_for_team(consents.with_budget(settings))
+        team = only_for_lead_tasks(consents.with_budget(settings))
         reviewers: dict[str, Agents] = {}
         for name, block in team.named_blocks.items():
             for each in (name, block.executable, ANY) if block.is_startable else ():
@@ -107,10 +107,10 @@ class TeamService:
         self._routes += (self._route(to, spec, block) for to, blocks in needed.items() for block in blocks)
         return spec
 
-    def _route(self, address: str, spec: WorkerSpec, block: Agents | None) -> Route:
+    def _route(self, address: str, spec: WorkerSpec, block: Agents | None) -> _Route:
         is_included = block is not None and is_subscription(block.executable, block.model)
         ledger = Ledger(Path(self._consent.root), self._runtime)
-        return Route(
+        return _Route(
             address, spec.name, block, Allowance(ledger, spec.budget, is_included, spec.slots, None, {})
         )
 
@@ -120,7 +120,7 @@ class TeamService:
         `broken` has the reason for each worker that cannot run.
         """
         self._release_changes(store)
-        found = Obstacles(store, broken, self._runtime.now_us())
+        found = _Obstacles(store, broken, self._runtime.now_us())
         routes = group_by(self._routes, lambda route: route.address)
         held = {to: own[0] for to, own in routes.items() if all(map(found.of, own))}
         self.publish(
@@ -185,20 +185,20 @@ def unblocked(store: Tessera, tasks: Iterable[FoundTask]) -> Iterator[FoundTask]
             yield task
 
 
-def only_for_team(settings: TeamConfig) -> TeamConfig:
+def only_for_lead_tasks(settings: TeamConfig) -> TeamConfig:
     """Return settings whose agents take no other tasks, and use no remote."""
     blocks = (replace(block, queue=None, queues=(TEAM_QUEUE,)) for block in settings.agents)
     return replace(settings, agents=tuple(blocks), landing=replace(settings.landing, push=None))
 
 
-def define_queue(store: Tessera) -> None:
+def define_lead_queues(store: Tessera) -> None:
     """Create the team's queue and its merge queue, unless they exist."""
     define_queues(store, [TEAM_QUEUE], backoff_base_seconds=RETRY_SECONDS)
     define_queues(store, [TEAM_LANDINGS])
 
 
 @contextmanager
-def taken_over(root: Path, store_url: str, runtime: Runtime) -> Iterator[TeamService | None]:
+def taken_over(root: Path, store_url: str, runtime: Runtime) -> Iterator[LeadTasks | None]:
     """Context manager in which `tessera up` takes the place of the supervisor that leads start.
 
     It yields None unless `tessera team` has set up this checkout with this store.
@@ -215,9 +215,9 @@ def taken_over(root: Path, store_url: str, runtime: Runtime) -> Iterator[TeamSer
         return
     with locked(records.lock):
         records.stopped.unlink(missing_ok=True)
-        records.save(Supervisor(this_process(), is_on_demand=False))
+        records.save(SupervisorReport(this_process(), is_on_demand=False))
         try:
-            yield TeamService(records, consent, runtime, is_on_demand=False)
+            yield LeadTasks(records, consent, runtime, is_on_demand=False)
         finally:
             records.note_deliberate_exit()
 
