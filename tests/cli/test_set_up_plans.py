@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from tessera.cli.mcp import registration, set_up
+from tessera.cli.mcp import registration
 from tessera.errors import InvalidRequest
 from tessera.team.setup.permission_rules import CLAUDE_ASK_RULES
 from tests.cli.set_up_home import files, git, home, install, run  # noqa: F401
@@ -25,7 +25,7 @@ def allow(*args):
 
 
 def remove(*clients):
-    registration.plan_removal(set_up.current_repository(), clients).apply()
+    registration.plan_removal(registration.current_repository(), clients).apply()
 
 
 def write(path, text):
@@ -43,7 +43,7 @@ def test_a_plan_names_each_file_once_and_writes_nothing():
 
     assert len(paths) == len(set(paths))
     assert {str(Path(name).absolute()) for name in (CLAUDE, CODEX, ".git/info/exclude")} < set(paths)
-    assert registration.plan_removal(set_up.current_repository(), CLIENTS).changes == []
+    assert registration.plan_removal(registration.current_repository(), CLIENTS).changes == []
     assert everything() == before
     assert not Path(".git/tessera").exists()
 
@@ -58,7 +58,7 @@ def test_several_clients_are_set_up_from_a_worktree_and_removed(monkeypatch):
     assert json.loads(("../api" / CLAUDE).read_text()) == {"permissions": permissions}
     assert git("status", "--short") == git("status", "--short", cwd="../api") == ""
     remove("claude", "codex")
-    assert [set_up.is_installed(client, "tessera") for client in CLIENTS] == [False, False, True]
+    assert [registration.is_installed(client, "tessera") for client in CLIENTS] == [False, False, True]
     remove(*CLIENTS)
     assert everything() == before
     assert not Path("../api/.claude").exists()

@@ -12,7 +12,7 @@ from tessera.errors import InvalidRequest
 from tessera.repository import config
 from tessera.repository.git.checkout import Checkout
 from tessera.repository.sandbox.bubblewrap import Bubblewrap
-from tessera.team.setup import sandbox
+from tessera.team.setup import draft
 from tessera.team.started.records import Records
 from tessera.team.supervisor import consent, default_store
 from tests.cli.set_up_home import approved, files, git, home, install, programs, run  # noqa: F401
@@ -106,7 +106,7 @@ def test_after_removal_git_still_ignores_the_link_to_the_store(run):
 
 
 def test_it_warns_that_the_sandbox_hides_a_registrys_settings(run, monkeypatch):
-    monkeypatch.setattr(sandbox, "plan_sandbox", lambda *_: sandbox.SandboxPlan(registry_files=("~/.npmrc",)))
+    monkeypatch.setattr(draft, "plan_sandbox", lambda *_: draft.SandboxPlan(registry_files=("~/.npmrc",)))
 
     assert "the sandbox hides the credentials in ~/.npmrc" in run("team", "--yes").stderr
 

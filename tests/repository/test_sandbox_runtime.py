@@ -22,7 +22,7 @@ from tessera.repository.sandbox.connections import basic_credentials
 from tessera.repository.sandbox.policy import Mode, Policy
 from tessera.repository.sandbox.sandbox import Sandbox, SandboxUnavailable
 from tessera.repository.workspace.workspaces import Workspaces
-from tessera.team.setup import sandbox as init
+from tessera.team.setup import draft as init
 from tests.repository.sandbox_base import base  # noqa: F401
 from tests.repository.sandbox_commands import DAEMON, backend, policy_for, start
 from tests.support.team.project import Project

@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from tessera.cli.common import options
-from tessera.cli.mcp import registration, set_up
+from tessera.cli.mcp import registration
 
 
 @click.command()
@@ -14,7 +14,7 @@ from tessera.cli.mcp import registration, set_up
 @options.takes_url
 def command(url: str, clients: tuple[str, ...], dry_run: bool) -> None:
     plan = registration.plan_installation(
-        set_up.current_repository(), clients, ["jobs"], url, allows_tools=True
+        registration.current_repository(), clients, ["jobs"], url, allows_tools=True
     )
     for line in [*(change.path for change in plan.changes), *plan.warnings]:
         click.echo(line)

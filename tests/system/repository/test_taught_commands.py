@@ -30,7 +30,7 @@ SOURCE_EXCEPTIONS = {
     "team/agents/agent_tools/tools_scope.py": {"documents", "reflex"},
     "server/http/builtin_routes.py": {"guide", "openapi"},
     # Patterns for permission rules, which are not hints.
-    "team/setup/ask_rules.py": {"accept", "resume", "review"},
+    "team/setup/permission_rules.py": {"accept", "resume", "review"},
     # The next step after a low-level command.
     "cli/lite/views.py": {"submit"},
     "cli/tasks/commands.py": {"cancel"},

@@ -14,9 +14,9 @@ from tessera.core.runtime import real_runtime
 from tessera.repository.git.repository import Repository
 from tessera.team.agents.agent_limits import approvals
 from tessera.team.supervisor.advice import Advice
+from tessera.team.supervisor.idle import PeopleWatch
 from tessera.team.supervisor.report import Run
 from tessera.team.supervisor.run_reporter import RunReporter
-from tessera.team.supervisor.waiting import PeopleWatch
 from tests.repository.forges.fixtures import *  # noqa: F403
 from tests.support.team.cli_runner import advice_in
 from tests.support.team.forge_workers import ForgeWorkers

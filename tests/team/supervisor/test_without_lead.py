@@ -9,8 +9,8 @@ import tessera
 from tessera.core.locations.repository_store import recorded, repository_of
 from tessera.core.runtime import real_runtime
 from tessera.team.agents.launching.programs import TESSERA
+from tessera.team.started.launching import Restarts
 from tessera.team.started.records import Records
-from tessera.team.started.restarts import Restarts
 from tessera.team.supervisor import processes
 from tests.support.team import mcp_client
 from tests.support.team.started_team import SCRIPTED

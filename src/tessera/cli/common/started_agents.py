@@ -23,7 +23,7 @@ from tessera.core.runtime import real_runtime
 if TYPE_CHECKING:
     from tessera.library import Tessera
     from tessera.monitoring.attention import Finding
-    from tessera.team.started.restarts import Restarts
+    from tessera.team.started.launching import Restarts
     from tessera.team.started.stalls import Situation
 
 POLL_SECONDS: Final = 1
@@ -107,8 +107,8 @@ class Watch(ExitStack):
     def _restarts(self) -> Restarts | None:
         from tessera.agent_programs import marker_in
         from tessera.core.locations.worktree_owner import is_agents_process
+        from tessera.team.started.launching import Restarts
         from tessera.team.started.records import Records
-        from tessera.team.started.restarts import Restarts
 
         is_barred = is_agents_process() or (marker_in(os.environ) and not self._serves_agent)
         if is_barred or self._repository is None:

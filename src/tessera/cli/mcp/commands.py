@@ -8,14 +8,15 @@ from typing import Any, Final
 
 import click
 
+import tessera
 from tessera.cli.common import options
 from tessera.cli.wake import common
+from tessera.core.errors import TesseraError, Unauthorized, Unavailable
 
 SETS: Final = click.Choice(["core", "all"])
 _ALL_PROJECTS: Final = (
     "note: Codex will use this store in every project. To give each repository its own, add --queue QUEUE."
 )
-
 key_file = click.option(
     "--key-file",
     envvar="TESSERA_KEY_FILE",
@@ -113,8 +114,7 @@ def install(
     """
     from tessera.cli.common.agent_files import change
     from tessera.cli.leases.guide import change_skill
-    from tessera.cli.mcp import set_up
-    from tessera.cli.mcp.check import _find_store_problem
+    from tessera.cli.mcp import registration
     from tessera.team.setup import mcp_config
 
     if flags["skill"] and flags["delegate"]:
@@ -124,16 +124,16 @@ def install(
     if flags["skill"]:
         change_skill(client, name, path, remove=flags["remove"], yes=flags["yes"], emit=emit)
         return
-    request = set_up.Request(client, name, path, flags["yes"], emit)
-    if flags["remove"] and (queues or (path is None and set_up.is_installed(client, name))):
-        set_up.remove(request)
+    request = registration.Request(client, name, path, flags["yes"], emit)
+    if flags["remove"] and (queues or (path is None and registration.is_installed(client, name))):
+        registration.remove(request)
         return
     if queues:
-        set_up.install(request, list(dict.fromkeys(queues)), url, key_file, wide=tools == "all")
+        registration.install(request, list(dict.fromkeys(queues)), url, key_file, wide=tools == "all")
         return
     if client == "codex" and path is None and not (flags["remove"] or flags["delegate"]):
         click.echo(_ALL_PROJECTS, err=True)
-    if flags["delegate"] and not flags["remove"] and set_up.is_installed(client, name):
+    if flags["delegate"] and not flags["remove"] and registration.is_installed(client, name):
         click.echo(
             f"warning: {client} uses the team's server named {name} here. Choose another --name", err=True
         )
@@ -214,3 +214,27 @@ def stdio(
     if not queues:  # a joined agent's `Starter` watches instead, with the environment of its terminal
         click.get_current_context().with_resource(Watch(url, serves_agent=True))
     serve(Launch(url, key, chosen, list(queues), name), held=flags["held"])
+
+
+def _find_store_problem(url: str, key: str | None) -> str | None:
+    """Check that the store is reachable and the API key is valid.
+
+    Return a description of the problem and its fix, or None if there is no problem.
+    """
+    from tessera.core.locations.store_urls import is_service
+    from tessera.opening import existing
+
+    try:
+        if not is_service(url):
+            existing(url)
+            return None
+        with tessera.Client(url, key, retries=0) as service:
+            service.queues_page(limit=1)
+    except Unavailable as error:
+        return f"{error.detail} (if no service is running, start one with `tessera serve`)"
+    except Unauthorized as error:
+        advice = "create a key with `tessera keys issue` and set TESSERA_KEY in the agent's environment"
+        return f"{error.detail} ({advice})"
+    except TesseraError as error:
+        return error.detail
+    return None

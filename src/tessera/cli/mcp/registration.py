@@ -1,4 +1,4 @@
-"""Work out the changes that set up a repository for agent programs, or undo that, without making them.
+"""Register Tessera's tools with a repository's agent programs, for `tessera team` and `mcp install --queue`.
 
 Every change can be repeated, so planning and applying again completes a set-up that was interrupted.
 """
@@ -6,26 +6,182 @@ Every change can be repeated, so planning and applying again completes a set-up 
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Sequence
+import shutil
+from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import click
 from msgspec.structs import replace
 
+from tessera.agent_programs import TESTED
 from tessera.cli.common import options
-from tessera.cli.mcp import project_files, user_commands
+from tessera.cli.common.agent_files import confirm
 from tessera.core.documents import agent_files
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import LEASE_SECONDS_MAX
 from tessera.core.locations import repository_store
+from tessera.core.locations.repository_store import Repository
 from tessera.core.locations.store_paths import DEFAULT_STORE, is_file, path_of
 from tessera.core.models import decode
 from tessera.team.setup import mcp_config, permission_rules, set_up_record
+from tessera.team.setup.mcp_config import start_command
 from tessera.wake.gita import gita_entries, gita_registry
 
+_NEXT: Final = """\
+This repository is set up. Start or restart an agent in it, and add a task from another terminal:
+  {start}
+  tessera enqueue {queue} "What does this repository do?" --wait"""
+SERVER: Final = "tessera"
+QUEUE: Final = "jobs"  # for the tasks of agents that are already running
 CRASHES_MAX: Final = 5  # with this setting, a sleeping laptop or a reboot costs a task no attempt
+
+
+class Request(NamedTuple):
+    """The options of `tessera mcp install` that a set-up uses."""
+
+    client: str
+    name: str
+    settings: Path | None
+    yes: bool
+    emit: Any
+
+
+def current_repository() -> repository_store.Repository:
+    """Return the repository of the current directory. Raise `InvalidRequest` if there is none."""
+    repository = repository_store.repository_of(Path.cwd())
+    if repository is None:
+        raise InvalidRequest(
+            "--queue sets up a git repository: change to one that you own, or run `git init`"
+        )
+    return repository
+
+
+def install(request: Request, queues: list[str], url: str, key_file: str | None, *, wide: bool) -> None:
+    """Set up the current repository. `url` is the value of `--store`."""
+    client = request.client
+    name = request.name
+    plan = plan_installation(
+        current_repository(), [client], queues, url, key_file, name=name, settings=request.settings, wide=wide
+    )
+    _ask_and_apply(plan, request)
+    start = start_command(client, name).replace("--standalone", "--standalone  # and send it any message")
+    advice = _NEXT.format(start=start, queue=queues[0])
+    request.emit(
+        {"paths": list(map(str, plan.paths)), "changed": bool(plan.changes), "queues": queues}, advice
+    )
+
+
+def is_installed(client: str, name: str) -> bool:
+    """Return True if the current repository was set up with this server."""
+    repository = repository_store.repository_of(Path.cwd())
+    return repository is not None and set_up_record.read(repository).server(client, name) is not None
+
+
+def remove(request: Request) -> None:
+    """Undo the set-up of one server. The store stays, and commands still find it."""
+    repository = current_repository()
+    client = request.client
+    if not is_installed(client, request.name):
+        request.emit({"paths": [], "changed": False}, f"This repository is not set up for {client}.")
+        return
+    plan = plan_removal(repository, [client], name=request.name)
+    _ask_and_apply(plan, request)
+    kept = options.without_password(repository_store.recorded(repository) or "the store")
+    request.emit(
+        {"paths": list(map(str, plan.paths)), "changed": True},
+        f"Removed. Restart any running {client}. Tasks, results and records stay in {kept}.",
+    )
+
+
+def _ask_and_apply(plan: Plan, request: Request) -> None:
+    for change in plan.changes:
+        click.echo(change.shown, err=True)
+    if plan.changes and not request.yes:
+        confirm("Make these changes?")
+    plan.apply()
+
+
+class Pending(NamedTuple):
+    """What `install_leads` would do."""
+
+    files: list[Path]
+    new_clients: list[str]
+    warnings: list[str]
+
+
+def choose_leads(repository: Repository, programs: list[str], *, is_set_up: bool) -> list[str]:
+    """Return the programs to set up: those named, or else those of the last run, or else all installed."""
+    allowed = [each.client for each in _servers(repository) if each.allows_tools]
+    if is_set_up and allowed and not programs:
+        return [name for name in TESTED if name in allowed]
+    if missing := [name for name in programs if not shutil.which(name.split()[0] if name.strip() else name)]:
+        raise InvalidRequest(f"{missing[0]!r} is not installed, or not in the PATH")
+    installed = [name for name in TESTED if shutil.which(name)]
+    if not installed:
+        raise InvalidRequest(f"no program that can lead was found: install one of {', '.join(TESTED)}")
+    return [name for name in programs if name in TESTED] or installed
+
+
+def pending_for_leads(repository: Repository, clients: list[str], url: str, key_file: str | None) -> Pending:
+    """Work out the changes, without making them."""
+    plans = [_plan_for_lead(repository, client, url, key_file) for client in clients]
+    files = [change.path or repository.state for plan in plans for change in plan.changes]
+    known = {each.client for each in _servers(repository)}
+    warnings = [warning for plan in plans for warning in plan.warnings]
+    return Pending(list(dict.fromkeys(files)), [each for each in clients if each not in known], warnings)
+
+
+def install_leads(repository: Repository, clients: list[str], url: str, key_file: str | None) -> None:
+    """Give the tools to each client, and allow it to use them."""
+    for client in clients:
+        _plan_for_lead(repository, client, url, key_file).apply()
+
+
+def remove_leads(repository: Repository, added: Collection[str], url: str, key_file: str | None) -> None:
+    """Undo `install_leads`. A client that it has not `added` gets back its earlier set-up."""
+    for installed in _servers(repository):
+        if not installed.allows_tools:
+            continue
+        is_wide = mcp_config.has_all_tools(installed, repository)
+        plan_removal(repository, [installed.client]).apply()
+        if installed.client not in added:
+            _as_before(repository, installed, url, key_file, is_wide=is_wide, allows_tools=False).apply()
+
+
+def _servers(repository: Repository) -> list[set_up_record.Installed]:
+    return [each for each in set_up_record.read(repository).servers if each.name == SERVER]
+
+
+def _plan_for_lead(repository: Repository, client: str, url: str, key_file: str | None) -> Plan:
+    servers = _servers(repository)
+    fresh = set_up_record.Installed(client, SERVER, servers[0].queues if servers else [QUEUE], [])
+    installed = next((each for each in servers if each.client == client), fresh)
+    is_wide = mcp_config.has_all_tools(installed, repository)
+    return _as_before(repository, installed, url, key_file, is_wide=is_wide, allows_tools=True)
+
+
+def _as_before(
+    repository: Repository,
+    earlier: set_up_record.Installed,
+    url: str,
+    key_file: str | None,
+    *,
+    is_wide: bool,
+    allows_tools: bool,
+) -> Plan:
+    settings = Path(earlier.files[-1]) if earlier.settings else None
+    return plan_installation(
+        repository,
+        [earlier.client],
+        earlier.queues,
+        url,
+        key_file,
+        settings=settings,
+        wide=is_wide,
+        allows_tools=allows_tools,
+    )
 
 
 class Change(NamedTuple):
@@ -81,7 +237,7 @@ def plan_installation(
     for client in dict.fromkeys(clients):
         earlier = before.server(client, name) or set_up_record.Installed(client, name, queues, [])
         paths = (
-            [settings.absolute()] if settings else project_files.project_files(client, repository, os.environ)
+            [settings.absolute()] if settings else mcp_config.project_files(client, repository, os.environ)
         )
         all_paths += paths
         files = list(dict.fromkeys([*earlier.files, *map(str, paths)]))
@@ -129,7 +285,7 @@ def plan_removal(
     changes: list[Change] = []
     all_paths: list[Path] = []
     for installed in removed:
-        current = project_files.project_files(
+        current = mcp_config.project_files(
             installed.client, repository, os.environ
         )  # the repository may have moved
         paths = [path for path in dict.fromkeys([*map(Path, installed.files), *current]) if path.exists()]
@@ -167,8 +323,8 @@ def _text_with(
     repository: repository_store.Repository,
     entry: mcp_config.Entry,
 ) -> str:
-    text = project_files.project_text_with(installed.client, path, repository, installed.name, entry)
-    return user_commands.opencode_text_with(text) if _is_ready(installed, "opencode") else text
+    text = mcp_config.project_text_with(installed.client, path, repository, installed.name, entry)
+    return permission_rules.opencode_text_with(text) if _is_ready(installed, "opencode") else text
 
 
 def _text_without(
@@ -177,10 +333,10 @@ def _text_without(
     repository: repository_store.Repository,
     others: list[set_up_record.Installed],
 ) -> str:
-    text = project_files.project_text_with(installed.client, path, repository, installed.name, None)
+    text = mcp_config.project_text_with(installed.client, path, repository, installed.name, None)
     if installed.client != "opencode" or any(_is_ready(each, "opencode") for each in others):
         return text
-    return user_commands.opencode_text_without(text)
+    return permission_rules.opencode_text_without(text)
 
 
 def _is_ready(installed: set_up_record.Installed, client: str) -> bool:
@@ -242,8 +398,8 @@ def _store_changes(
 def _exclusion(
     clients: list[str], repository: repository_store.Repository, *, excludes: bool
 ) -> list[Change]:
-    text = partial(project_files.exclude_text, clients, repository, excludes=excludes)
-    return _edit(project_files.exclude_file(repository), text) if clients else []
+    text = partial(mcp_config.exclude_text, clients, repository, excludes=excludes)
+    return _edit(mcp_config.exclude_file(repository), text) if clients else []
 
 
 def _edit(

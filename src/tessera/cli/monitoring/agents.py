@@ -55,10 +55,10 @@ class Agents(AgentReasons):
         for installed in self._installed:
             if self._repository is None or installed.settings:
                 continue
-            from tessera.cli.mcp import project_files
+            from tessera.team.setup import mcp_config
 
-            for file in project_files.project_files(installed.client, self._repository, os.environ):
-                if not project_files.has_server(installed.client, file, self._repository, installed.name):
+            for file in mcp_config.project_files(installed.client, self._repository, os.environ):
+                if not mcp_config.has_server(installed.client, file, self._repository, installed.name):
                     yield Reason(f"{file} does not set up {installed.client}", installed.command)
 
     @property

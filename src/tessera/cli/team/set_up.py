@@ -7,7 +7,9 @@ from __future__ import annotations
 
 import os
 import signal
+from collections.abc import Sequence
 from contextlib import AbstractContextManager, suppress
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -17,8 +19,11 @@ from msgspec.structs import replace
 from tessera.agent_programs import TESTED, marker_in
 from tessera.cli.common import confinement, options
 from tessera.cli.common.agent_files import confirm
-from tessera.cli.team import leads, relocation, settings_source, summary, verifying
+from tessera.cli.common.confinement import warn
+from tessera.cli.mcp import registration
+from tessera.cli.team import summary, verifying
 from tessera.cli.workers import plan_prompt
+from tessera.cli.workers.init import installed_programs
 from tessera.core.errors import Forbidden, InvalidRequest
 from tessera.core.locations import repository_store
 from tessera.core.runtime import Runtime, real_runtime
@@ -31,15 +36,17 @@ from tessera.repository.git.clone import content_of
 from tessera.repository.sandbox import allowed_hosts
 from tessera.team.agents.launching import missing_access
 from tessera.team.on_demand import proposals
-from tessera.team.setup import edits, mcp_config
-from tessera.team.started import restarts, stalls
-from tessera.team.started.proposal import Proposal
-from tessera.team.started.records import Consent, Records
+from tessera.team.setup import detection, edits, mcp_config
+from tessera.team.setup import draft as sandbox
+from tessera.team.setup import draft as template
+from tessera.team.started import launching, stalls
+from tessera.team.started.records import Consent, Proposal, Records
+from tessera.team.supervisor import cleanup, lead_tasks, processes, validation
 from tessera.team.supervisor import consent as consents
-from tessera.team.supervisor import lead_tasks, processes, undo, validation
 
 _BRANCHES: Final = "landing.branch_per_change"
 _KEPT: Final = f"as you last agreed, because {config.FILE} is missing. To write a new one: tessera init"
+AGENTS_PER_PROGRAM: Final = 3
 
 
 class Answers(NamedTuple):
@@ -60,8 +67,8 @@ def run(programs: list[str], url: str, key_file: str | None, answers: Answers) -
     records = Records(_repository())
     earlier = records.consent()
     checkout = Checkout(_root(records, earlier), runtime)
-    clients = leads.choose_leads(records.repository, programs, is_set_up=earlier is not None)
-    source = settings_source._find_settings(checkout, earlier, programs, no_sandbox=answers.no_sandbox)
+    clients = registration.choose_leads(records.repository, programs, is_set_up=earlier is not None)
+    source = _find_settings(checkout, earlier, programs, no_sandbox=answers.no_sandbox)
     _require_agents(source.settings, programs)
     requested, proposal = _proposal(checkout, source.settings, answers)
     offered = _offered(records, source.settings, answers)
@@ -69,7 +76,7 @@ def run(programs: list[str], url: str, key_file: str | None, answers: Answers) -
     chosen = {**requested, **proposal.edits}
     settings = edits.applied(source.settings, chosen)
     key_file = str(Path(key_file).absolute()) if key_file else (earlier.key_file if earlier else None)
-    pending = leads.pending_for_leads(records.repository, clients, url, key_file)
+    pending = registration.pending_for_leads(records.repository, clients, url, key_file)
     is_here = earlier is not None and earlier.root == str(checkout.root)
     changed = consents.changes(earlier, settings) if earlier else []
     rows = summary.settings(settings, checkout, is_own=bool(source.draft))
@@ -106,17 +113,17 @@ def run(programs: list[str], url: str, key_file: str | None, answers: Answers) -
     if earlier is None and _prefers_branches(checkout, settings, answers):
         chosen = {**chosen, _BRANCHES: True}
     if earlier and not is_here:
-        relocation._end_supervisor_of_old_location(records)
+        _end_supervisor_of_old_location(records)
     settings = edits.applied(source.settings, chosen)
     created = source.save(chosen, earlier.created if earlier else "")
     state_directory.confirm_settings(checkout)
-    leads.install_leads(records.repository, clients, url, key_file)
+    registration.install_leads(records.repository, clients, url, key_file)
     _prepare(checkout, settings, runtime)
     consent = consents.renewed(earlier, checkout.root, settings)
     added = list(dict.fromkeys([*consent.added_leads, *pending.new_clients]))
     with _opened(records, key_file) as store:
         lead_tasks.define_lead_queues(store)
-        cancelled = relocation._cancel_copied_tasks(records, checkout.root, store)
+        cancelled = _cancel_copied_tasks(records, checkout.root, store)
         records.save(replace(consent, key_file=key_file, created=created, added_leads=added))
         records.stopped.unlink(missing_ok=True)
         if offered:
@@ -137,7 +144,7 @@ def remove(url: str, key_file: str | None, *, yes: bool) -> None:
     if not yes:
         confirm("Stop the started agents, and undo the set-up?")
     lead_tasks.stop(records.repository.root, signal.SIGTERM)
-    leads.remove_leads(records.repository, consent.added_leads, url, key_file or consent.key_file)
+    registration.remove_leads(records.repository, consent.added_leads, url, key_file or consent.key_file)
     root = Path(consent.root)
     is_own = consent.created and content_of(root / config.FILE) == consent.created.encode()
     is_in_use = processes.is_held(root / CONTROL_DIRECTORY / processes.LOCK)
@@ -148,10 +155,10 @@ def remove(url: str, key_file: str | None, *, yes: bool) -> None:
         checkout = Checkout(root, runtime)
         if not checkout.git.succeeds("ls-files", "--error-unmatch", config.FILE):
             (root / config.FILE).unlink()
-        undo.remove_everything(checkout, config.Workspace(), "", [], click.echo, runtime)
+        cleanup.remove_everything(checkout, config.Workspace(), "", [], click.echo, runtime)
     else:
         if records.belongs(root):
-            undo.remove_spare_files(Checkout(root, runtime), click.echo, runtime)
+            cleanup.remove_spare_files(Checkout(root, runtime), click.echo, runtime)
         if (root / config.FILE).exists():
             click.echo(f"kept: {config.FILE}. To remove it and the agents' worktrees: tessera down --undo")
     kept = options.without_password(location)
@@ -236,7 +243,7 @@ def _resume(records: Records, store: Tessera) -> None:
     if (
         has_work
         and not marker_in(os.environ)
-        and (problem := restarts.start_supervisor(records, os.environ, renews=True))
+        and (problem := launching.start_supervisor(records, os.environ, renews=True))
     ):
         click.echo(f"warning: no agent continues the work. {problem}", err=True)
 
@@ -280,6 +287,85 @@ def _warn(checkout: Checkout, warnings: list[str]) -> None:
 def _conclude(clients: list[str], consent: Consent) -> None:
     lead = clients[0]
     other = next((each for each in consent.agents if each.program != lead), consent.agents[0])
-    command = mcp_config.start_command(lead, leads.SERVER, is_allowed=True)
+    command = mcp_config.start_command(lead, registration.SERVER, is_allowed=True)
     click.echo(f"Start or restart `{command}` here, and ask it: Have {other.program} review my changes.")
     click.echo(f"To watch the team in a browser: {summary.WEB_UI}")
+
+
+@dataclass(frozen=True)
+class _SettingsSource:
+    """A team's settings. `draft` is the text of a new `swarm.toml`, which has not been written yet."""
+
+    path: Path
+    settings: config.TeamConfig
+    draft: str = ""
+    warnings: Sequence[str] = ()
+    is_from_consent: bool = False
+
+    def save(self, chosen: edits.Edits, created: str) -> str:
+        """Write the draft and the edits. Return the updated `created`, the text that Tessera generated."""
+        if self.draft:
+            created = edits.in_text(self.draft, chosen)
+            self.path.write_text(created, encoding="utf-8")
+        elif edits.applied(self.settings, chosen) != self.settings and not self.is_from_consent:
+            created = proposals.write(self.path, chosen, created)
+        return created
+
+
+def _find_settings(
+    checkout: Checkout, earlier: Consent | None, programs: list[str], *, no_sandbox: bool
+) -> _SettingsSource:
+    """Return a checkout's settings. The other arguments matter only if it has no `swarm.toml`."""
+    path = checkout.root / config.FILE
+    if path.exists():
+        return _SettingsSource(path, consents.read(checkout.root))
+    if earlier:  # a new file would be in the way of `git stash pop`
+        with suppress(InvalidRequest):  # the consent is of another version
+            return _SettingsSource(path, consents.agreed(earlier), is_from_consent=True)
+    return _drafted(checkout, programs or installed_programs(), no_sandbox=no_sandbox)
+
+
+def _drafted(checkout: Checkout, programs: list[str], *, no_sandbox: bool) -> _SettingsSource:
+    """Return the settings that `tessera init` would write."""
+    from tessera.team.setup import forge
+
+    detected = detection.detect(checkout)
+    choices = template.Choices(dict.fromkeys(programs), AGENTS_PER_PROGRAM)
+    found = forge.detect(checkout, detected.remote, os.environ) if detected.remote else None
+    plan = sandbox.plan_sandbox(False if no_sandbox else None, detected.toolchains, warn)
+    warnings = [
+        f"the sandbox hides the credentials in {name}. If installing packages needs them, uncomment"
+        f" `read` under [sandbox] in {config.FILE}, and run `tessera team` again"
+        for name in plan.registry_files
+    ]
+    path = checkout.root / config.FILE
+    draft = template.render(choices, detected, plan, found)
+    return _SettingsSource(
+        path, consents.for_team(config.parse(draft.encode(), path), checkout.root), draft, warnings
+    )
+
+
+def _end_supervisor_of_old_location(records: Records) -> None:
+    """Stop the supervisor that started before a move. A copy only forgets the original's."""
+    running = records.running()
+    if running is None or running.is_on_demand:
+        processes.end(records.lock, signal.SIGTERM)  # a moved file is still locked, and a copied one is not
+    records.forget_supervisor()
+
+
+def _cancel_copied_tasks(records: Records, root: Path, store: Tessera) -> list[str]:
+    """Cancel the original's unfinished tasks in a copy of its store. Return a warning if there were any."""
+    consent = records.consent()
+    original = consents.original_of(consent, root) if consent else None
+    if (
+        original is None
+        or len({repository_store.recorded(each.repository) for each in (original, records)}) == 1
+    ):
+        return []
+    task_ids = [task.task_id for task in stalls.unfinished(records, store)]
+    place = original.repository.root
+    for task_id in task_ids:
+        store.cancel_tasks([task_id], f"This repository is a copy. The task continues in {place}")
+    return [f"this is a copy, so its unfinished tasks are cancelled. They continue in {place}"] * bool(
+        task_ids
+    )

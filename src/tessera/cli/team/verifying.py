@@ -25,12 +25,11 @@ from tessera.repository.git import state_directory
 from tessera.repository.git.checkout import HEADS, Checkout
 from tessera.repository.sandbox import allowed_hosts
 from tessera.team.agents.committing.hook_files import HOOKS
-from tessera.team.on_demand import background
-from tessera.team.started.records import Records
-from tessera.team.started.verification import AGREEMENT, Verification
+from tessera.team.started.records import AGREEMENT, Records, Verification
 from tessera.team.supervisor import consent as consents
+from tessera.team.supervisor import verification_process
 from tessera.team.verification import in_checkout
-from tessera.team.verification.settings_digest import current_verification, digest_of
+from tessera.team.verification.baseline import current_verification, digest_of
 
 POLL_SECONDS: Final = 0.1
 UNATTENDED_SECONDS: Final = 20  # for which a script waits for the outcome
@@ -105,7 +104,7 @@ def _verify(
     earlier = records.verification()
     leave = " Press Enter to leave it to finish in the background." if is_attended else ""
     click.echo(f"Verifying the setup, the check and the hooks on {target}.{leave}")
-    is_running = background.start(records, checkout.root, target, digest_of(settings))
+    is_running = verification_process.start(records, checkout.root, target, digest_of(settings))
     seconds = inf if is_attended or waits else UNATTENDED_SECONDS
     if not _follow(is_running, records.verification_log, seconds, runtime):
         click.echo("It continues in the background, and changes wait for it. For the outcome: tessera team")

@@ -1,21 +1,31 @@
-"""Import the app that `tessera work MODULE:NAME` refers to."""
+"""Import the app that `tessera work MODULE:NAME` refers to, and set up Django if it needs that."""
 
 from __future__ import annotations
 
 import difflib
+import importlib
 import os
+import re
 import sys
 import traceback
+from collections.abc import Iterable
+from importlib.util import find_spec
 from pathlib import Path
 from types import ModuleType
-from typing import Any
+from typing import Any, Final
 
 import click
 
 from tessera.cli.common.options import Terminated
-from tessera.cli.workers import django_setup
+from tessera.core.loggers import get_logger
 from tessera.durable import App, Task
 from tessera.durable.handle import is_loading_app
+
+log = get_logger("tessera")
+_DJANGO_VARIABLE: Final = "DJANGO_SETTINGS_MODULE"
+_DJANGO_DEFAULT: Final = re.compile(
+    rf"""^[^#\n]*setdefault\(\s*["']{_DJANGO_VARIABLE}["'],\s*["']([\w.]+)["']""", re.MULTILINE
+)
 
 
 def load_app(address: str) -> App:
@@ -78,7 +88,7 @@ def _import(name: str, *directories: str) -> ModuleType:
     is_imported = name in sys.modules
     token = is_loading_app.set(True)
     try:
-        module = django_setup._import_with_django(name, [*directories, os.getcwd()])
+        module = _import_with_django(name, [*directories, os.getcwd()])
     except Terminated:
         raise
     except (Exception, SystemExit) as error:
@@ -102,9 +112,71 @@ def _import_failure(name: str, error: BaseException) -> str:
     """Describe an error in the user's module, with its traceback but without the import machinery."""
     report = traceback.TracebackException.from_exception(error)
     frames = [frame for frame in report.stack[1:] if "importlib" not in frame.filename]
-    frames = [frame for frame in frames if frame.filename != django_setup.__file__]
+    frames = [frame for frame in frames if frame.filename != __file__]
     report.stack = traceback.StackSummary.from_list(frames)
     text = f"could not import {name}:\n{''.join(report.format()).rstrip()}"
     if isinstance(error, ModuleNotFoundError):
         text += f"\nThis command runs on {sys.executable}. Install Tessera in your project's environment."
     return text
+
+
+def _import_with_django(name: str, directories: Iterable[str]) -> ModuleType:
+    """Import a module, and set up the Django project that the environment or a `manage.py` names.
+
+    The module is tried first, because it may choose other settings or prepare their environment. So may
+    its tasks, so `manage.py` counts only for a module that cannot be imported without it.
+    """
+    try:
+        module = importlib.import_module(name)
+    except Exception as error:
+        if not _needs_django_setup(error):
+            raise
+        if not (settings := _django_settings(directories)):
+            error.add_note(f"Set {_DJANGO_VARIABLE}, or run the command in the directory of manage.py.")
+            raise
+    else:
+        if (
+            not _django_is_loading()
+            and (settings := os.environ.get(_DJANGO_VARIABLE))
+            and find_spec("django")
+        ):
+            _try_django_setup(settings)  # the tasks may import their models when they run
+        return module
+    _set_up_django(settings)
+    return importlib.import_module(name)
+
+
+def _needs_django_setup(error: Exception) -> bool:
+    errors = sys.modules.get("django.core.exceptions")
+    if errors is None or _django_is_loading():
+        return False
+    return isinstance(error, errors.AppRegistryNotReady | errors.ImproperlyConfigured)
+
+
+def _django_is_loading() -> bool:
+    return "django.apps" in sys.modules and sys.modules["django.apps"].apps.loading
+
+
+def _django_settings(directories: Iterable[str]) -> str | None:
+    """Return the name of the settings module, or None if there is not exactly one."""
+    if os.environ.get(_DJANGO_VARIABLE):
+        return os.environ[_DJANGO_VARIABLE]
+    scripts = filter(Path.is_file, (Path(directory, "manage.py") for directory in directories))
+    found = {
+        name for script in scripts for name in _DJANGO_DEFAULT.findall(script.read_text("utf-8", "replace"))
+    }
+    return found.pop() if len(found) == 1 else None
+
+
+def _set_up_django(settings: str) -> None:
+    import django
+
+    os.environ[_DJANGO_VARIABLE] = settings
+    django.setup()
+
+
+def _try_django_setup(settings: str) -> None:
+    try:
+        _set_up_django(settings)
+    except Exception as error:  # the tasks may not need Django
+        log.warning("Could not set Django up with %s, so tasks cannot use its models: %s", settings, error)

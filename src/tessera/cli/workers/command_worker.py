@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import asyncio
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import click
 
 from tessera.agent_programs import program_of
 from tessera.cli.common import command_lines
+from tessera.cli.workers.worker_spec import AgentFlags, budgets_of
 from tessera.core.runtime import Runtime
+from tessera.library import Tessera
+from tessera.team.agents.agent_limits.approvals import Approvals
 from tessera.worker import Worker
 from tessera.worker.agent_accounts import AgentAccount
 from tessera.worker.circuit_breaker import CircuitBreaker
@@ -65,3 +69,27 @@ def run(
     run_worker(worker, shutdown, once=once, drain=drain)
     if account.problem:
         raise account.problem
+
+
+def enforce_budgets(
+    worker: Worker,
+    store: Tessera,
+    queues: Sequence[str],
+    flags: Mapping[str, Any],
+    name: str,
+    poll_seconds: float,
+    runtime: Runtime,
+) -> None:
+    """Make `worker` claim only from the queues that are within their budgets, and ask for more otherwise."""
+    budgets = budgets_of(AgentFlags(**flags), queues)
+    approvals = Approvals(store, name, log.warning, runtime)
+    lock = asyncio.Lock()
+
+    def open_queues() -> list[str]:
+        return [queue for queue, budget in budgets.items() if approvals.may_spend(queue, budget)]
+
+    async def may_claim() -> float | list[str]:
+        async with lock:
+            return await asyncio.to_thread(open_queues) or poll_seconds
+
+    worker.ask_before_claims(may_claim)

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from tessera.repository.config import Forge, TeamConfig
     from tessera.repository.git.checkout import Checkout
     from tessera.team.setup.detection import Detected
-    from tessera.team.setup.sandbox import SandboxPlan
+    from tessera.team.setup.draft import SandboxPlan
 
 
 @click.command()
@@ -97,7 +97,7 @@ def init(
     from tessera.repository import config
     from tessera.repository.git.checkout import Checkout
     from tessera.repository.git.remote import is_configured
-    from tessera.team.setup import detection, draft, sandbox
+    from tessera.team.setup import detection, draft
 
     runtime = real_runtime()
     checkout = Checkout(Path.cwd(), runtime, create_first_commit=not print_only)
@@ -117,7 +117,7 @@ def init(
             err=True,
         )
     detected = detection.detect(checkout)
-    plan = sandbox.plan_sandbox(use_sandbox, detected.toolchains, partial(click.echo, err=True))
+    plan = draft.plan_sandbox(use_sandbox, detected.toolchains, partial(click.echo, err=True))
     if issues is not None and not issues.strip():
         raise click.BadParameter(
             "the label is empty: name the issue label that the agents should work on", param_hint="--issues"

@@ -1,26 +1,36 @@
-"""`tessera work --processes`: run copies of the command, and replace those that crash or get stuck."""
+"""`tessera work --processes`: run copies of the command, and replace those that crash or get stuck.
+
+The first argument is the file for the process's metrics, and the others are those of `tessera`. A deliberate
+exit has its own codes, because a task or a C library can end the process with 0 or 1 too.
+"""
 
 from __future__ import annotations
 
+import faulthandler
 import os
 import signal
 import sys
+import threading
 from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
-from prometheus_client import CollectorRegistry, Counter, Metric, parser
+from prometheus_client import REGISTRY, CollectorRegistry, Counter, Metric, parser, write_to_textfile
 
-from tessera.cli.workers import supervised
+from tessera.cli.main import main
 from tessera.core import settings
 from tessera.core.limits import SECOND_US
-from tessera.core.runtime import Runtime
+from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.system import temporary_directories
 from tessera.core.system.supervised_process import FINISH, SupervisedProcess
-from tessera.worker import metrics, program, reports, shutdown
+from tessera.worker import metrics, monitoring, program, reports, shutdown
 
 BACKOFF_SECONDS_MAX: Final = 8.0  # short, because healthy tasks wait while one task keeps crashing workers
 POLL_SECONDS: Final = 0.1
 SILENT_SECONDS_MAX: Final = 30  # a process whose metrics are older than this counts as stuck
+ENDED: Final = 110
+FAILED: Final = {111: 1, 112: 2}  # with the command's exit codes
+FROZEN_SECONDS_MAX: Final = 120  # for which C code may keep every other thread from running
 
 
 class WorkerProcesses:
@@ -36,7 +46,7 @@ class WorkerProcesses:
         self._processes = {
             file: SupervisedProcess(
                 f"worker process {file.name}",
-                (sys.executable, "-P", "-m", supervised.__name__, str(file), *sys.argv[1:]),
+                (sys.executable, "-P", "-m", __name__, str(file), *sys.argv[1:]),
                 os.environ,
                 self._runtime,
                 stdin,
@@ -56,7 +66,7 @@ class WorkerProcesses:
             metrics.serve(port, registry, self._problem)
         for number in (signal.SIGTERM, signal.SIGINT, FINISH, *shutdown.hang_up()):
             signal.signal(number, lambda number, _: signals.append(number))
-        final_codes = (*supervised.FAILED, supervised.ENDED) if drain else supervised.FAILED
+        final_codes = (*FAILED, ENDED) if drain else FAILED
         with self._directory:
             while not all(process.has_ended for process in self._processes.values()):
                 while signals:
@@ -67,12 +77,12 @@ class WorkerProcesses:
                     if process.has_exited(reports.log.warning, final_codes):
                         exits.inc()
                         file.unlink(missing_ok=True)
-                    if process.code in supervised.FAILED and not self._kill_at_us:
+                    if process.code in FAILED and not self._kill_at_us:
                         self._forward(signal.SIGTERM)
                     if 0 < self._kill_at_us < self._runtime.elapsed_us():
                         process.finish(signal.SIGKILL)
                 self._runtime.sleep(POLL_SECONDS)
-        return max(supervised.FAILED.get(process.code or 0, 0) for process in self._processes.values())
+        return max(FAILED.get(process.code or 0, 0) for process in self._processes.values())
 
     def collect(self) -> list[Metric]:
         """Return the metrics of all processes, with the label `process`."""
@@ -105,3 +115,31 @@ class WorkerProcesses:
             self._kill_at_us = self._kill_at_us or self._runtime.elapsed_us() + self._stop_seconds * SECOND_US
         for process in self._processes.values():
             process.finish(number)
+
+
+def _write_metrics_forever(file: str, has_metrics: bool, runtime: Runtime) -> None:
+    while True:
+        faulthandler.dump_traceback_later(FROZEN_SECONDS_MAX, exit=True, file=2)  # works without the GIL
+        if has_metrics and monitoring.started.wait(1):
+            with suppress(Exception):  # such as a full disk, or an error in the application's collector
+                write_to_textfile(file, REGISTRY)
+        runtime.sleep(1)
+
+
+def _run_worker_process(file: str, *arguments: str) -> None:
+    faulthandler.enable()
+    has_metrics = settings.for_worker(os.environ).metrics_port is not None
+    if has_metrics:
+        del os.environ["TESSERA_METRICS_PORT"]  # the supervisor listens there
+        metrics.collect()
+    threading.Thread(
+        target=_write_metrics_forever, args=(file, has_metrics, real_runtime()), daemon=True
+    ).start()
+    try:
+        main(arguments, prog_name="tessera", obj=Path(file).name)
+    except SystemExit as ending:
+        sys.exit(ENDED + ending.code if isinstance(ending.code, int) else ending.code)
+
+
+if __name__ == "__main__":
+    _run_worker_process(*sys.argv[1:])

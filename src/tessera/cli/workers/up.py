@@ -300,7 +300,7 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
     from tessera.repository import config
     from tessera.repository.git.checkout import CONTROL_DIRECTORY, Checkout
     from tessera.team.supervisor import cleanup, lead_tasks, processes, reported, web_ui_key
-    from tessera.team.supervisor.undo import remove_everything
+    from tessera.team.supervisor.cleanup import remove_everything
     from tessera.worker.command_handler import store_environment
 
     runtime = real_runtime()

@@ -370,9 +370,9 @@ def work(
             runtime=runtime,
         )
         if has_budget:
-            from tessera.cli.workers import queue_budgets
+            from tessera.cli.workers import command_worker
 
-            queue_budgets.enforce_budgets(
+            command_worker.enforce_budgets(
                 runner, store, queues, agents, worker or default_name(), poll_seconds, runtime
             )
         command_worker.run(runner, params, shutdown, breaker, runtime, is_watched=_is_watched())

@@ -29,8 +29,7 @@ from tessera.team.lead import attempts, change_reports, pull_requests
 from tessera.team.lead.blocking_delegation import ANSWER_CHARS_MAX, TEXT_CHARS_MAX, Delegation, ask_user
 from tessera.team.lead.branches import Branches
 from tessera.team.lead.started_tasks import is_started
-from tessera.team.started.records import relay
-from tessera.team.started.verification import REPAIR, START_ANYWAY
+from tessera.team.started.records import REPAIR, START_ANYWAY, relay
 
 QUESTION_CHARS_MAX: Final = 6_000
 _ANSWER: Final = (

@@ -28,7 +28,6 @@ from tessera.repository.git.checkout import CONTROL_DIRECTORY, Checkout
 from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
 from tessera.repository.processes import known_secrets
-from tessera.team.on_demand import named_files
 from tessera.team.started.records import Consent, Records, Start, Started, SupervisorReport
 from tessera.team.supervisor import consent as consents
 from tessera.team.supervisor import new_changes, parts, processes, progress
@@ -85,7 +84,7 @@ def _prepare(request: Start, records: Records, runtime: Runtime) -> Started:
     settings = (
         Workspace(include=()) if request.worktree == "read" else team_config.workspace
     )  # a copy gets none
-    ignored = named_files.ignored_files_in(checkout, directory, request.text, settings)
+    ignored = new_changes.ignored_files_in(checkout, directory, request.text, settings)
     if request.worktree == "read":
         return Started(call=_snapshot(records, consent, team_config, ignored, runtime), notice=notice)
     change = new_changes.describe(

@@ -18,8 +18,7 @@ from tessera.repository.config import FILE, TeamConfig
 from tessera.repository.git.clone import content_of
 from tessera.team.setup import edits
 from tessera.team.setup.edits import Edits
-from tessera.team.started.proposal import PROPOSABLE_SETTINGS, Proposal
-from tessera.team.started.records import Consent, Records
+from tessera.team.started.records import PROPOSABLE_SETTINGS, Consent, Proposal, Records
 from tessera.team.supervisor import consent as consents
 
 # Any agent could run these commands in its sandbox.

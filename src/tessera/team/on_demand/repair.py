@@ -20,13 +20,18 @@ from tessera.repository.config import FILE, TeamConfig
 from tessera.repository.git.checkout import CONTROL_DIRECTORY, HEADS, Checkout
 from tessera.repository.git.clone import content_of
 from tessera.repository.git.command import GitError
-from tessera.team.on_demand import background, proposals
-from tessera.team.started.proposal import PROPOSABLE_SETTINGS, Proposal, Repair, Repaired
-from tessera.team.started.records import Records
-from tessera.team.started.verification import Verification
+from tessera.team.on_demand import proposals
+from tessera.team.started.records import (
+    PROPOSABLE_SETTINGS,
+    Proposal,
+    Records,
+    Repair,
+    Repaired,
+    Verification,
+)
 from tessera.team.supervisor import consent as consents
-from tessera.team.supervisor import processes
-from tessera.team.verification.settings_digest import digest_of
+from tessera.team.supervisor import processes, verification_process
+from tessera.team.verification.baseline import digest_of
 
 WAIT_SECONDS: Final = 35  # Codex abandons a call after 60 seconds
 POLL_SECONDS: Final = 0.1
@@ -98,7 +103,9 @@ class _Repair:
         wanted = digest_of(settings), Checkout(self._root).git.resolve(HEADS + self._target)
         earlier = found = read()
         if not (found and (found.settings, found.commit) == wanted):
-            has_ended = self._wait(background.start(self._records, self._root, self._target, wanted[0]))
+            has_ended = self._wait(
+                verification_process.start(self._records, self._root, self._target, wanted[0])
+            )
             found = read()
             if not found or found == earlier:
                 log = content_of(self._records.verification_log).decode(errors="replace").strip()

@@ -1,9 +1,10 @@
-"""Run an agent in a throwaway worktree to draft a plan, and ask again if the draft is invalid."""
+"""`tessera plan`: an agent studies the repository in a temporary worktree, and drafts a plan."""
 
 from __future__ import annotations
 
 import asyncio
 import os
+import re
 import shlex
 import signal
 import tempfile
@@ -15,9 +16,12 @@ from typing import Final
 
 from tessera.changes.usage import total_of
 from tessera.core.errors import InvalidRequest
+from tessera.core.system.atomic_write import atomic_write
 from tessera.core.system.temporary_directories import TemporaryDirectory
 from tessera.core.text.safe_text import visible
-from tessera.repository.config import Agents
+from tessera.core.text.terminal_text import strip_escapes
+from tessera.plans import doubts, preview, reading, tasks
+from tessera.repository.config import Agents, TeamConfig
 from tessera.repository.git.command import GitError
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.git.worktrees import PLAN_WORKTREE
@@ -27,10 +31,44 @@ from tessera.team.agents.costs.allowance import Allowance
 from tessera.team.agents.costs.shares import Share
 from tessera.team.agents.read_only import throwaway
 from tessera.team.agents.read_only.agent import Agent, AgentError, OverBudget, ShareUsedUp
-from tessera.team.planning import prompt
+from tessera.team.supervisor import validation
 
 ROUNDS_MAX: Final = 3  # answers, including the first
 _SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+_INSTRUCTIONS: Final = """\
+Study this repository, and write a plan for the goal below. Do not implement it. You can only read: changes
+are discarded, other requests may be refused, and you cannot ask questions, so state your assumptions.
+
+Each task of the plan goes to a separate coding agent, which sees the repository, the task's text and the
+headings above it. Tasks run in parallel unless the plan orders them. Each one is merged separately, so it
+must leave the project working and include its own tests. Prefer a few substantial tasks to many small ones.
+
+Your final message must be the complete plan in Markdown, and nothing else. Use this format:
+
+# Export reports as CSV
+
+- [ ] Add a CSV writer id=writer alone=path:src/export
+  What to change, in which files, and how to verify the result.
+- [ ] Add the --csv option id=option after=writer alone=path:src/cli.py alone=path:tests/test_cli.py
+  Details, indented below the task.
+
+- Use a checkbox only for a task, and put the settings at the end of its first line, without backticks.
+- Give each task a short, unique `id=`.
+- `after=` lists the ids of the tasks whose work it needs, separated by commas.
+- `alone=path:` locks a file or directory that it changes, so that tasks with overlapping paths take turns.
+  Paths are relative to the repository's root, and have no wildcards or spaces.
+
+The goal:
+
+"""
+_CONVERSION: Final = """\
+Convert the document below, {name}, to that format. Keep its scope and its order, and leave out work that it
+marks as finished, cancelled or deferred. The steps and acceptance criteria of one change belong to one task.
+The agents will not see the document, so copy the details that each task needs. Text between the title and the
+first task reaches all of them."""
+_BOX: Final = re.compile(r"^ *(?:[-*+]|\d+[.)]) +\[.\]", re.MULTILINE)
+_HEADING: Final = re.compile(r"^#+ ", re.MULTILINE)
+_FENCE: Final = re.compile(r"^(`{3,}|~{3,})[ \w]*\n", re.MULTILINE)
 
 
 @dataclass(frozen=True)
@@ -94,7 +132,7 @@ class Planner:
                     self.say(f"cost: {dollars}{used.tokens:,} tokens")
 
     async def _converse(self, agent: Agent, goal: str) -> Path:
-        request = prompt._first_prompt(goal)
+        request = _first_prompt(goal)
         rounds = 0
         saved = ""
         while True:
@@ -117,7 +155,7 @@ class Planner:
                         f" tessera up {shlex.quote(str(draft))} --dry-run"
                     ) from None
                 self.say(f"answer {rounds} of at most {ROUNDS_MAX} is invalid: {visible(str(error))}")
-                request = prompt._correction_prompt(str(error).replace(f"{draft}:", "line "))
+                request = _correction_prompt(str(error).replace(f"{draft}:", "line "))
             else:
                 return draft
 
@@ -127,7 +165,7 @@ class Planner:
         directory.mkdir(exist_ok=True)
         descriptor, name = tempfile.mkstemp(".md", "draft-", directory)
         with open(descriptor, "wb") as file:
-            file.write(prompt.extract_plan(answer).encode(errors="replace"))
+            file.write(extract_plan(answer).encode(errors="replace"))
         return Path(os.path.relpath(name))
 
     @contextmanager
@@ -142,3 +180,68 @@ class Planner:
                 raise InvalidRequest(self.workspaces.repository.explain_worktree_error(error)) from error
             self.workspaces.prepare(worktree)
             yield worktree
+
+
+def _first_prompt(goal: str) -> str:
+    """Return the prompt that asks for a plan."""
+    return _INSTRUCTIONS + goal
+
+
+def conversion_goal(name: str, text: str, wishes: str | None) -> str:
+    """Return the goal of converting the document `name` to a plan. `wishes` is the user's own text."""
+    return "\n\n".join(
+        filter(None, [_CONVERSION.format(name=name), wishes, f"<document>\n{text}\n</document>"])
+    )
+
+
+def _correction_prompt(problem: str) -> str:
+    """Return the prompt that asks for a rejected plan to be fixed."""
+    return (
+        f"The plan cannot be used:\n\n{problem}\n\nReply with the complete, corrected plan and nothing else."
+    )
+
+
+def extract_plan(answer: str) -> str:
+    """Extract the Markdown plan from an agent's answer, dropping any preamble or code fence."""
+    text = strip_escapes(answer).replace("\r\n", "\n").strip() + "\n"
+    if box := _BOX.search(text):
+        fences = list(_FENCE.finditer(text, 0, box.start()))
+        if len(fences) % 2:
+            text = text[fences[-1].end() :]
+            text = text.rpartition(f"\n{fences[-1][1]}\n")[0] or text
+        elif not fences and (heading := _HEADING.search(text, 0, box.start())):
+            text = text[heading.start() :]
+    return text.strip() + "\n"
+
+
+def validate_draft(settings: TeamConfig, draft: Path, allow_warnings: bool) -> None:
+    """Raise `InvalidRequest` if a drafted plan has no open task or cannot be run by this team.
+
+    Warnings from parsing the plan also count as errors, unless `allow_warnings` is set.
+    """
+    plan = doubts.settled(reading.read(draft))
+    if not any(item.is_open and item.box is not None for item in plan.items):
+        raise InvalidRequest(f"{draft}:1: the plan has no open task. Start each task with `- [ ]`")
+    planned = tasks.of(plan, settings.queues[0])
+    validation.require_agents_for(planned, settings)
+    if not allow_warnings and (warnings := preview.warnings(plan)):
+        raise InvalidRequest("\n".join(warnings))
+
+
+def publish_draft(draft: Path, output: Path, *, replace: bool) -> None:
+    """Copy a drafted plan to `output`.
+
+    Raise `InvalidRequest` if that fails, or if `output` exists and `replace` is false.
+    """
+    content = draft.read_bytes()
+    try:
+        with atomic_write(output.resolve(), mode=0o666) if replace else output.open("xb") as file:
+            file.write(content)
+    except OSError as error:
+        raise InvalidRequest(f"cannot write {output}: {error.strerror}. The plan is in {draft}") from None
+
+
+def task_tree(settings: TeamConfig, file: Path) -> str:
+    """Return the tasks of a plan as `tessera up --dry-run` shows them."""
+    plan = reading.read(file)
+    return preview.tree(plan, tasks.of(plan, settings.queues[0]))

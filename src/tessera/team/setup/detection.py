@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import posixpath
 import re
-from collections.abc import Iterable, Sequence
-from typing import Final
+import shlex
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import pairwise
+from pathlib import Path
+from typing import Final, NamedTuple
 
 from msgspec import Struct
 
@@ -13,8 +17,9 @@ from tessera.core.text.safe_text import shortened
 from tessera.repository.config import Landing, Part
 from tessera.repository.git import submodules
 from tessera.repository.git.checkout import Checkout
-from tessera.team.setup import ci, evidence, installing, projects, siblings
-from tessera.team.setup.installing import _SetupCommands
+from tessera.repository.manifests import NOT_PROJECTS
+from tessera.team.setup import ci, projects
+from tessera.team.setup.python import PIP
 from tessera.team.setup.toolchain import Directory, Toolchain
 
 GAP_CHARS_MAX: Final = 100
@@ -28,6 +33,16 @@ _PRE_COMMIT: Final = Toolchain(
     downloads={"PRE_COMMIT_HOME": "pre-commit", "PREK_HOME": "prek"},
 )
 _HOOKS: Final = ("pre-commit", "prepare-commit-msg", "commit-msg")
+_MANIFESTS: Final = ("package.json", "pyproject.toml", "setup.py", "Cargo.toml", "go.mod")
+_DECLARES: Final = re.compile(
+    r"(^|/)(package\.json|pnpm-workspace\.yaml|pyproject\.toml|setup\.(py|cfg)|Cargo\.toml|go\.(mod|work)"
+    r"|[^/]*requirements[^/]*(/[^/]+)?\.txt)$"
+)
+_PATH: Final = re.compile(
+    r"""(?:["']|file:/{0,2}?|link:|portal:|\}/|[\s=]|^)(?:\./)?((?:\.\./|/(?!/))[^\s"',;#\[\]()*]+)"""
+)
+_QUOTED_PATH: Final = re.compile(r"""["'](?:file:|link:|portal:)?(\.\./[^"'\n]* [^"'\n]*)["']""")
+_ARCHIVES: Final = (".whl", ".tgz", ".tar.gz")
 
 
 class Detected(Struct, frozen=True):
@@ -53,7 +68,7 @@ class Detected(Struct, frozen=True):
     def not_covered(self, check: str | None) -> list[str]:
         """Return what `check` is known to leave out, such as the linters that CI runs."""
         gaps = [gap for toolchain in self.toolchains for gap in toolchain.gaps if check == self.tests]
-        gaps += evidence.not_covered(check or "", self.jobs)
+        gaps += ci.not_covered(check or "", self.jobs)
         return list(dict.fromkeys(shortened(gap, GAP_CHARS_MAX) for gap in gaps))
 
 
@@ -77,11 +92,7 @@ def detect(checkout: Checkout) -> Detected:
     if sum("VIRTUAL_ENV" in toolchain.env for toolchain in toolchains) > 1:
         del env["VIRTUAL_ENV"]  # tools find each project's own `.venv`
     # Dependencies may be in a submodule, which is not there before the setup.
-    split = (
-        installing._split_setup
-        if _SUBMODULES not in toolchains
-        else lambda each: _SetupCommands([], each.setup)
-    )
+    split = _split_setup if _SUBMODULES not in toolchains else lambda each: _SetupCommands([], each.setup)
     commands = [(toolchain.directory, split(toolchain)) for toolchain in toolchains]
     checks = _by_directory((toolchain.directory, _check(toolchain, toolchains)) for toolchain in toolchains)
     manifests = (posixpath.normpath(f"{tool.directory}/{tool.manifest}") for tool in toolchains)
@@ -94,7 +105,7 @@ def detect(checkout: Checkout) -> Detected:
         env=env,
         uncommitted=tuple(name for name in manifests if name not in root.committed),
         read=(
-            *siblings._outside_dependencies(root),
+            *_outside_dependencies(root),
             *dict.fromkeys(path for tool in toolchains for path in tool.read),
         ),
         remote=_remote(checkout),
@@ -145,3 +156,83 @@ def _remote(checkout: Checkout) -> str | None:
     tracked = checkout.git.text("for-each-ref", "--format=%(HEAD)%(upstream:remotename)", "refs/heads/")
     preferred = [line[1:] for line in tracked.splitlines() if line.startswith("*")]
     return next((name for name in (*preferred, "origin", *remotes) if name in remotes), None)
+
+
+class _SetupCommands(NamedTuple):
+    """A toolchain's part of `install` and of `setup`."""
+
+    install: Sequence[str]
+    setup: Sequence[str]
+
+
+def _split_setup(toolchain: Toolchain) -> _SetupCommands:
+    """Split a toolchain's setup. Everything stays in `setup` unless the package manager allows a split."""
+    commands = toolchain.setup
+    if toolchain.scripts is not None:
+        return _SetupCommands(commands[:1], [*toolchain.scripts, *commands[1:]])
+    if toolchain.name == "pip":  # it cannot leave out the project, but always installs that again
+        words = shlex.split(" ".join(commands))
+        paths = [re.sub(r"\[.*", "", path) for option, path in pairwise(words) if option == "-e"]
+        own = " ".join(f"-e {shlex.quote(path)}" for path in dict.fromkeys(paths))
+        return _SetupCommands(commands, [f"{PIP} --no-deps {own}"] if own else [])
+    if toolchain.name == "uv" and commands:
+        sync, *additions = commands
+        # Bytecode that the tests write is not kept.
+        install = [f"{sync} --no-install-workspace --compile-bytecode", *additions]
+        return _SetupCommands(install, [f"{sync} --inexact" if additions else sync])
+    if toolchain.name == "Poetry":
+        whole = next(command for command in commands if "poetry install" in command)
+        return _SetupCommands(
+            [f"{each} --no-root --compile" if each == whole else each for each in commands], [whole]
+        )
+    return _SetupCommands([], commands)
+
+
+def _outside_dependencies(root: Directory) -> list[str]:
+    """Return the packages outside the repository that it depends on, as entries of `read`."""
+    names = [name for name in sorted(root.files) if _DECLARES.search(name)]
+    files = [root.path / name for name in names if not NOT_PROJECTS.search(os.path.dirname(name))]
+    found: dict[Path, str] = {}
+    for file in files:  # the list grows with the manifests of the dependencies
+        for path, is_absolute in _named_in(root, file):
+            if path not in found and _is_outside(path, root) and _is_package(path):
+                whole = _with_workspace(path, root)
+                found[path] = str(whole) if is_absolute else os.path.relpath(whole, root.path)
+                files += [path / name for name in _MANIFESTS]
+    return sorted(set(found.values()))
+
+
+def _named_in(root: Directory, file: Path) -> Iterator[tuple[Path, bool]]:
+    text = re.sub(r"(?m)(^|\s)(#|//).*", "", root.text(str(file)))
+    if file.name == "package.json":
+        text = str([value for key, value in root.json(str(file)).items() if key != "scripts"])
+    # pip's paths start at the directory in which it runs.
+    directory = file.parents[1] if file.parent.name == "requirements" else file.parent
+    for name in (*_PATH.findall(text), *_QUOTED_PATH.findall(text)):
+        yield Path(os.path.normpath(directory / name)), os.path.isabs(name)
+
+
+def _is_outside(path: Path, root: Directory) -> bool:
+    """Return True unless a path is in the repository, or contains it or the home directory."""
+    real = path.resolve()
+    return not (
+        path.is_relative_to(root.path) or root.path.is_relative_to(real) or Path.home().is_relative_to(real)
+    )
+
+
+def _is_package(path: Path) -> bool:
+    if path.name.endswith(_ARCHIVES):
+        return os.path.isfile(path)
+    return any(os.path.isfile(path / name) for name in _MANIFESTS)
+
+
+def _with_workspace(path: Path, root: Directory) -> Path:
+    """Return the workspace from which a package gets its settings or dependencies, or else its own path."""
+    for parent in (each for each in path.parents if _is_outside(each, root)):
+        is_cargo = (path / "Cargo.toml").exists() and "workspace" in root.toml(f"{parent}/Cargo.toml")
+        is_node = (
+            "workspaces" in root.json(f"{parent}/package.json") or (parent / "pnpm-workspace.yaml").exists()
+        )
+        if is_cargo or (is_node and (path / "package.json").exists()):
+            return parent
+    return path

@@ -1,6 +1,9 @@
 """Edit the MCP server configuration of Claude Code and opencode (JSON), and of Codex (TOML).
 
 API keys are never written. An entry only names the variable or file that holds the key.
+
+Claude Code has a section for each repository in its own settings, which covers all worktrees. The others read
+only a file in the checkout, so each worktree needs a copy, which is excluded from git.
 """
 
 from __future__ import annotations
@@ -9,6 +12,7 @@ import copy
 import re
 import tomllib
 from collections.abc import Mapping
+from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final
@@ -18,6 +22,9 @@ from tessera.agent_programs.opencode import is_version_2
 from tessera.agent_programs.record import table
 from tessera.core.documents.agent_files import json_object, program, text_of, with_json
 from tessera.core.errors import InvalidRequest
+from tessera.core.locations.repository_store import Repository
+from tessera.team.setup import permission_rules
+from tessera.team.setup.set_up_record import CHECKOUT_FILES, Installed, checkouts
 
 KEY_VARIABLE: Final = "TESSERA_KEY"
 TOOL_SECONDS: Final = 60  # a claim may wait for 25 s; this equals Codex's default timeout
@@ -32,8 +39,8 @@ _WAIT_KEY: Final = "mcp_optional_startup_grace_ms"
 _WAIT_LINE: Final = f"{_WAIT_KEY} = 10000  # Written by Tessera, so that the first prompt has its tools"
 # By default, opencode 2 stops its MCP servers after an idle hour, which would leave nothing to wake it.
 _STAYS_LOADED: Final = {"location_idle_timeout": False}
-
 Entry = dict[str, Any]
+EXCLUDED_FILES: Final = {**CHECKOUT_FILES, "claude": permission_rules.FILE}
 
 
 def default_path(client: str, environ: Mapping[str, str]) -> Path:
@@ -256,3 +263,53 @@ def _without_table(text: str, name: str) -> str:
             kept.append(line)
     text = "".join(kept)
     return re.sub(r"\r?\n\Z", "", text) if cutting else text
+
+
+def project_files(client: str, repository: Repository, environ: Mapping[str, str]) -> list[Path]:
+    """Return the files that configure a client for a repository."""
+    if client == "claude":
+        return [Path(environ.get("CLAUDE_CONFIG_DIR") or Path.home(), ".claude.json")]
+    return [checkout / CHECKOUT_FILES[client] for checkout in checkouts(repository)]
+
+
+def project_text_with(client: str, path: Path, repository: Repository, name: str, entry: Entry | None) -> str:
+    """Return the text of a client's file with the repository's server `name` set, or removed if None."""
+    return text_with(client, path, name, entry, _section(path, repository))
+
+
+def has_server(client: str, path: Path, repository: Repository, name: str) -> bool:
+    """Return False if a client's file is known to lack the repository's server `name`."""
+    with suppress(InvalidRequest, OSError):
+        return name in servers_in(client, path, _section(path, repository))
+    return True
+
+
+def has_all_tools(installed: Installed, repository: Repository) -> bool:
+    """Return True if a server was set up with `--tools all`."""
+    for path in map(Path, installed.files):
+        with suppress(InvalidRequest, OSError):
+            servers = servers_in(installed.client, path, _section(path, repository))
+            if entry := table(servers, installed.name):
+                return "--tools" in (entry.get("args") or entry.get("command") or ())
+    return False
+
+
+def _section(path: Path, repository: Repository) -> Path | None:
+    return repository.main if path.name == ".claude.json" else None
+
+
+def exclude_file(repository: Repository) -> Path:
+    """Return the file with the repository's private ignore rules."""
+    return repository.state.parent / "info" / "exclude"
+
+
+def exclude_text(clients: list[str], repository: Repository, *, excludes: bool) -> str:
+    """Return the private ignore rules, with or without those for the files of `clients`."""
+    text = text_of(exclude_file(repository))
+    for client in clients:
+        rule = f"# Written by `tessera mcp install {client}`\n/{EXCLUDED_FILES[client]}\n"
+        if not excludes:
+            text = text.replace(rule, "")
+        elif rule not in text:
+            text += ("\n" if text and not text.endswith("\n") else "") + rule
+    return text

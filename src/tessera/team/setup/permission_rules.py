@@ -1,23 +1,55 @@
-"""The rules with which Claude Code uses an MCP server's tools without asking, but asks before it decides.
+"""Read and edit the permission rules that the set-up adds to the settings of Claude Code and opencode.
+
+`tessera team` writes such rules for Claude Code and opencode. Codex has none, so its shell can never decide.
 
 They belong in the local settings of the main checkout, which also apply in subdirectories and worktrees.
 """
 
 from __future__ import annotations
 
+import json
 import subprocess
+from contextlib import suppress
+from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Final
 
+from tessera.agent_programs.claude import CLAUDE
+from tessera.agent_programs.opencode import OPENCODE
 from tessera.agent_programs.record import table
 from tessera.core.documents.agent_files import json_object, text_of, with_json
+from tessera.core.documents.json_editing import edited
 from tessera.core.errors import InvalidRequest
-from tessera.team.setup.ask_rules import CLAUDE_FILE, PATTERNS
-from tessera.team.setup.set_up_record import Before
+from tessera.core.locations.repository_store import Repository, repository_of
+from tessera.team.setup.set_up_record import CHECKOUT_FILES, Before
 
+PATTERNS: Final = ("*tessera *answer *", "*tessera accept *", "*tessera review *", "*tessera resume *")
+CLAUDE_FILE: Final = Path(".claude/settings.local.json")
+# These match the shell tools of versions 1 and 2. Without `*`, they would replace the user's `"bash": "ask"`.
+OPENCODE_SHELLS: Final = ("bash*", "shell*")
 FILE: Final = CLAUDE_FILE
 # These apply even in the default mode, where a model approves commands, and when permissions are bypassed.
 CLAUDE_ASK_RULES: Final = tuple(f"Bash({pattern})" for pattern in PATTERNS)
+_OPENCODE_ASKS: Final = dict.fromkeys(PATTERNS, "ask")
+
+
+def asks_before(program: str, command: str, directory: Path) -> bool:
+    """Return True if the settings of the repository in `directory` make `program` ask about `command`."""
+    repository = repository_of(directory)
+    patterns = [each for each in PATTERNS if fnmatchcase(command, each)]
+    with suppress(InvalidRequest, OSError):  # the program cannot read such a file either
+        return repository is not None and any(_has_rule(program, repository, each) for each in patterns)
+    return False
+
+
+def _has_rule(program: str, repository: Repository, pattern: str) -> bool:
+    if program == CLAUDE.name:
+        permissions = table(json_object(repository.main / CLAUDE_FILE), "permissions")
+        return f"Bash({pattern})" in (permissions.get("ask") or ())
+    if program == OPENCODE.name:
+        settings = json_object(repository.root / CHECKOUT_FILES[program])
+        return all(table(settings, "permission", shell).get(pattern) == "ask" for shell in OPENCODE_SHELLS)
+    return False
 
 
 def is_claude_file_tracked(checkout: Path) -> bool:
@@ -74,3 +106,27 @@ def _claude_rules(path: Path, kind: str = "allow") -> list[object]:
     if not isinstance(rules, list):
         raise InvalidRequest(f"{path}: permissions.{kind} must be a list of rules; fix the file by hand")
     return rules
+
+
+def opencode_text_with(text: str) -> str:
+    """Return the text of opencode's settings with the rule, which comes last and so takes precedence."""
+    settings = json.loads(text)
+    permission = settings.get("permission", {})
+    rules = permission if isinstance(permission, dict) else {"*": permission}
+    own = {shell: table(rules, shell) | _OPENCODE_ASKS for shell in OPENCODE_SHELLS}
+    return edited(text, settings | {"permission": rules | own})
+
+
+def opencode_text_without(text: str) -> str:
+    """Undo `opencode_text_with`."""
+    settings = json.loads(text.strip() or "{}")
+    rules = table(settings, "permission")
+    kept = {
+        tool: rule for tool, rule in rules.items() if tool not in OPENCODE_SHELLS or rule != _OPENCODE_ASKS
+    }
+    if kept == rules:
+        return text
+    settings["permission"] = kept
+    if not settings["permission"]:
+        del settings["permission"]
+    return edited(text, settings) if settings.keys() - {"$schema"} else "{}\n"  # opencode adds that key

@@ -10,7 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from tessera.repository.manifests import NOT_PROJECTS
-from tessera.team.setup import build_tools, ci, cmake, evidence, javascript, python
+from tessera.team.setup import build_tools, ci, javascript, python
 from tessera.team.setup.toolchain import Directory, Toolchain, matches
 
 _DETECTORS: Final = (python.detect, javascript.detect, build_tools.cargo, build_tools.go)
@@ -62,7 +62,7 @@ def _completed(root: Directory, path: str, nested: Sequence[Toolchain]) -> list[
     inner = [each for each in nested if each.directory.startswith(f"{path}/")]
     directory = root.subdirectory(path).without(_python_tests(inner))
     jobs = ci.jobs_in(root, directory)
-    found = [evidence.complete_toolchain(each, directory, jobs) for each in nested if each.directory == path]
+    found = [ci.complete_toolchain(each, directory, jobs) for each in nested if each.directory == path]
     if _python_tests(inner) and not python.test_files(directory):
         found = [replace(each, check=()) if each.language == "Python" else each for each in found]
     make = build_tools.make(directory, "test")
@@ -88,8 +88,8 @@ def _beside(toolchain: Toolchain, parents: Sequence[Toolchain]) -> Toolchain | N
 def _at_root(root: Directory, nested: Sequence[Toolchain]) -> list[Toolchain]:
     """Return the root's toolchains in the order in which their commands run."""
     jobs = tuple(ci.read_jobs(root))
-    found = [evidence.complete_toolchain(toolchain, root, jobs) for toolchain in _detected(root)]
-    native = cmake.cmake(root, jobs) or build_tools.meson(root, jobs)
+    found = [ci.complete_toolchain(toolchain, root, jobs) for toolchain in _detected(root)]
+    native = build_tools.cmake(root, jobs) or build_tools.meson(root, jobs)
     has_check = any(toolchain.check for toolchain in found)
     is_tested = has_check or any(toolchain.is_tested for toolchain in nested)
     make = build_tools.make(root, "test") or (None if is_tested else build_tools.make(root, "check"))
@@ -98,7 +98,7 @@ def _at_root(root: Directory, nested: Sequence[Toolchain]) -> list[Toolchain]:
     if make and not _only_delegates(make, nested):
         found = _run_by(make, found)
     elif not is_tested:
-        found += evidence.other_tests(jobs)
+        found += ci.other_tests(jobs)
     if native:  # it may need the package manager to configure it, as in a Python extension
         found.append(replace(native, setup=(), check=(), gaps=(f"the {native.name} build and its tests",)))
     return found

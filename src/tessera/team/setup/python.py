@@ -6,13 +6,17 @@ import os
 import posixpath
 import re
 import shlex
-from collections.abc import Mapping, Sequence
+import shutil
+import subprocess
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 from msgspec.structs import replace
 
 from tessera.repository.manifests import NOT_PROJECTS
-from tessera.team.setup import interpreter
+from tessera.repository.sandbox import toolchains
 from tessera.team.setup.toolchain import Directory, Toolchain, matches, strings, table
 
 _PYPROJECT: Final = "pyproject.toml"
@@ -30,12 +34,16 @@ _DEV_SET: Final = re.compile(r"dev|develop|development")
 _REQUIREMENTS: Final = re.compile(r"requirements[-_/]([\w-]+)\.txt|([\w-]+)[-_/]requirements\.txt")
 # An extra of `setup.py` ("test": […]) or of `setup.cfg` (test = …), with its requirements.
 _SETUPTOOLS_EXTRA: Final = re.compile(r"""["'](\w+)["']\s*:\s*(\[[^]]*)|^(\w+) *=(.*(?:\n[ \t]+.*)*)""", re.M)
+DEFAULT_INTERPRETER: Final = "python3"
+VERSION_SECONDS_MAX: Final = 10
+MINOR_VERSIONS_TRIED: Final = 10  # above a project's minimum
+_INSTALLATIONS: Final = (".pyenv/versions/{}.*/bin", ".local/share/uv/python/cpython-{}.*/bin")
 
 
 def detect(directory: Directory) -> Toolchain | None:
     """Return the directory's Python toolchain, or None if it is not a Python project."""
     runner = _test_runner(directory)
-    python = interpreter._choose_interpreter(directory)
+    python = _choose_interpreter(directory)
     found = _uv(directory, python) or _poetry(directory, python) or _pip(directory, python)
     if found is None:
         return _without_manifest(directory, runner)
@@ -56,7 +64,7 @@ def detect(directory: Directory) -> Toolchain | None:
         language="Python",
         covers=tuple(pattern for path in _test_paths(directory) for pattern in _around(path)),
         activation=". .venv/bin/activate",
-        read=interpreter._paths_hidden_by_sandbox(python),
+        read=_paths_hidden_by_sandbox(python),
     )
 
 
@@ -120,7 +128,7 @@ def _uv(directory: Directory, python: str) -> tuple[Toolchain, bool] | None:
     words += ["--all-packages"] if "workspace" in settings else []
     words += [f"--group={name}" for name in test_groups if name not in defaults]
     words += [f"--extra={name}" for name in test_extras]
-    is_chosen = python == interpreter.DEFAULT_INTERPRETER or ".python-version" in directory.committed
+    is_chosen = python == DEFAULT_INTERPRETER or ".python-version" in directory.committed
     words += [] if is_chosen else [f"--python={python}"]
     env = {"UV_PROJECT_ENVIRONMENT": ".venv"}
     installed = [groups.get(str(name)) for name in defaults], test_groups, test_extras
@@ -147,7 +155,7 @@ def _poetry(directory: Directory, python: str) -> tuple[Toolchain, bool] | None:
     env = {"POETRY_VIRTUALENVS_CREATE": "true", "POETRY_VIRTUALENVS_IN_PROJECT": "true"}
     installed = [groups[name] for name in groups if name not in optional], test_groups, test_extras
     has_pytest = _has_pytest(installed, settings.get("dev-dependencies"), _dependencies(directory))
-    create = [] if python == interpreter.DEFAULT_INTERPRETER else [f"{shlex.quote(python)} -m venv .venv"]
+    create = [] if python == DEFAULT_INTERPRETER else [f"{shlex.quote(python)} -m venv .venv"]
     return Toolchain("Poetry", "poetry", _PYPROJECT, (*create, shlex.join(words)), env=env), has_pytest
 
 
@@ -263,3 +271,77 @@ def _requirements_files(directory: Directory) -> list[str]:
     selected = _for_tests({purpose: directory.text(name) for purpose, name in files.items()})
     main = directory.first("requirements.txt", "requirements/base.txt")
     return list(dict.fromkeys([*([main] if main else []), *(files[purpose] for purpose in selected)]))
+
+
+def _choose_interpreter(directory: Directory) -> str:
+    """Return the name or path of an installed Python that suits a project, or else `python3`."""
+    settings = _users_pyvenv_cfg(directory)
+    used = re.search(r"(?m)^version(?:_info)? *= *(3\.\d+)", settings)
+    pinned = re.search(r"(?m)^(3\.\d+)", directory.text(".python-version"))
+    pyproject = directory.toml("pyproject.toml")
+    required = table(pyproject, "project").get("requires-python")
+    required = required or table(pyproject, "tool", "poetry", "dependencies").get("python")
+    lowest = re.search(r"(?:[>~=]=|\^) *3\.(\d+)", str(required))
+    versions = [match[1] for match in (used, pinned) if match]
+    if lowest and not versions and not _is_at_least(int(lowest[1]), directory):
+        versions = [f"3.{int(lowest[1]) + step}" for step in range(MINOR_VERSIONS_TRIED)]
+    homes = re.findall(r"(?m)^home *= *(.*\S)", settings)
+    found = (
+        program
+        for version in versions
+        for program in _interpreter_candidates(version, homes)
+        if _version(_located(program), directory.path) == version
+    )
+    return next(found, DEFAULT_INTERPRETER)
+
+
+def _paths_hidden_by_sandbox(program: str) -> tuple[str, ...]:
+    """Return the paths that `program` needs, and that a sandbox does not expose by default."""
+    visible = toolchains.find({}, Path.home())
+    needed = toolchains.of_program(Path(program), Path.home())[-1:] if os.path.isabs(program) else []
+    return tuple(str(path) for path in needed if not any(map(path.is_relative_to, visible)))
+
+
+def _users_pyvenv_cfg(directory: Directory) -> str:
+    """Return the `pyvenv.cfg` of the user's environment for a project, or "" if there is none."""
+    active = os.environ.get("VIRTUAL_ENV", "")
+    is_inside = Path(active).parent == directory.path
+    names = [active if is_inside else "", ".venv", "venv", "env", active]
+    files = (os.path.relpath(directory.path / name / "pyvenv.cfg", directory.path) for name in names if name)
+    # Someone else may have written a committed one, and the program that it names is run.
+    return next(filter(None, (directory.text(file) for file in files if file not in directory.committed)), "")
+
+
+def _is_at_least(minor: int, directory: Directory) -> bool:
+    return int(_version(_located(DEFAULT_INTERPRETER), directory.path).partition(".")[2] or 0) >= minor
+
+
+def _interpreter_candidates(version: str, homes: list[str]) -> Iterator[str]:
+    """Yield names first, because a path works only on this machine."""
+    yield from (DEFAULT_INTERPRETER, f"python{version}")
+    installed = (path for pattern in _INSTALLATIONS for path in Path.home().glob(pattern.format(version)))
+    for home in (*homes, *sorted(map(str, installed))):
+        yield from (os.path.realpath(Path(home, name)) for name in (f"python{version}", DEFAULT_INTERPRETER))
+
+
+def _located(program: str) -> str | None:
+    """Find a program outside virtual environments, which a worktree does not use."""
+    entries = [
+        entry for entry in os.get_exec_path() if not Path(entry).parent.joinpath("pyvenv.cfg").exists()
+    ]
+    return shutil.which(program, path=os.pathsep.join(entries))
+
+
+def _version(program: str | None, cwd: Path) -> str:
+    """Return a Python's version, such as "3.12", or "" if it does not run. A shim depends on `cwd`."""
+    if program:
+        with suppress(OSError, subprocess.SubprocessError):
+            output = subprocess.check_output(  # noqa: S603 - an installed Python
+                [program, "--version"],
+                cwd=cwd,
+                stderr=subprocess.DEVNULL,
+                text=True,
+                timeout=VERSION_SECONDS_MAX,
+            )
+            return "".join(re.findall(r"^Python (3\.\d+)", output))
+    return ""

@@ -1,17 +1,22 @@
-"""What leads, the supervisor and `tessera team` tell each other, mostly through files in the git directory.
+"""The records that leads, the supervisor and `tessera team` exchange, mostly as files in the git directory.
 
 Why: docs/decisions/team.md#a-lead-starts-the-teams-agents
+
+Why: docs/decisions/team.md#the-environment-is-verified
 """
 
 from __future__ import annotations
 
 import hashlib
+import json
 import os
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, Literal
 
 import msgspec
+from msgspec import Struct
 
 from tessera.changes.calls import Call
 from tessera.core.documents import lenient
@@ -20,8 +25,6 @@ from tessera.core.system.atomic_write import write_atomically
 from tessera.core.system.host_name import host_name
 from tessera.core.task_addresses import reserved_address
 from tessera.team.started import unsafe_settings
-from tessera.team.started.proposal import Proposal
-from tessera.team.started.verification import Verification
 from tessera.wake.reporting.presence import Process
 
 ANY: Final = "*"  # in place of a name, in the address of every agent
@@ -41,6 +44,24 @@ _UNSAFE: Final = (
     " run `tessera team`."
 )
 _STOPPED: Final = "The agents were stopped with `tessera down`. To let them continue, run `tessera team`."
+PROPOSABLE_SETTINGS: Final = (
+    *(
+        "workspace.install",
+        "workspace.setup",
+        "workspace.teardown",
+        "workspace.env",
+        "workspace.copy",
+        "workspace.timeout_seconds",
+    ),
+    *("landing.check", "landing.junit", "landing.timeout_seconds"),
+    *("sandbox.read", "sandbox.env", "sandbox.hosts"),
+)
+START_ANYWAY: Final = "start changes"  # the action in the subject of a waiting change's question
+AGREEMENT: Final = "Let changes land while these tests fail, if no other test does?"
+REPAIR: Final = (
+    "If the settings are the cause, read how the project is set up (README, CI files, Procfile, .envrc,"
+    " .cursor/worktrees.json), and call propose_settings."
+)
 
 
 class Startable(msgspec.Struct, frozen=True):
@@ -243,3 +264,77 @@ def relay(question_id: str) -> str:
         "Only the user can decide. Show them the question, then call answer with only question_id"
         f" {question_id}, which asks them."
     )
+
+
+class Proposal(Struct, frozen=True):
+    """New values of `swarm.toml`, by a name in `PROPOSABLE_SETTINGS`. None restores the default."""
+
+    settings: dict[str, Any]
+
+    @property
+    def lines(self) -> list[str]:
+        """A line for each setting, in printable ASCII, so that no character can hide another."""
+        lines = (f"{name} = {json.dumps(value)}" for name, value in self.settings.items())
+        return [line.replace("\x7f", "\\u007f") for line in lines]
+
+
+class Repair(Struct, frozen=True):
+    """A request to store a proposal, and also to try it, or to apply it after the user has accepted it."""
+
+    proposal: Proposal
+    step: Literal["store", "try", "accept"]
+
+
+class Repaired(Struct, frozen=True):
+    """The response to `Repair`."""
+
+    problem: str = ""
+    text: str = ""  # for the lead
+
+
+class Verification(Struct, frozen=True):
+    """The outcome of one trial."""
+
+    settings: str  # a digest of those that decide the outcome
+    target: str
+    commit: str
+    finished_at: int  # in microseconds
+    summary: str = ""  # such as "212 passed, 3 skipped"
+    obstacle: str = ""  # why no change can land, unless it removes this failure
+    test_count: int = 0
+    failing: tuple[str, ...] = ()
+    skipped: tuple[str, ...] = ()
+    findings: tuple[str, ...] = ()  # sentences that name those tests
+    output: str = ""  # the end of what the failing tests have printed
+    causes: tuple[str, ...] = ()  # sentences on what the worktree lacks
+    comparison: tuple[str, ...] = ()  # sentences on a run in the user's checkout
+    only_in_worktree: tuple[str, ...] = ()  # the failing tests that pass in the user's checkout
+    hosts: tuple[str, ...] = ()  # whose blocking seems to be the obstacle
+    has_failed_setup: bool = False
+    has_failed_hook: bool = False
+    goes_ahead: bool = False  # the user lets changes start despite the obstacle
+
+    @property
+    def holds_changes(self) -> bool:
+        """True if no agent may start a change."""
+        return bool(self.obstacle) and not self.goes_ahead
+
+    @property
+    def is_clean(self) -> bool:
+        """True if nothing has failed or was skipped."""
+        return not (self.obstacle or self.findings)
+
+    def describe(self) -> str:
+        """Return the outcome, and its likely causes."""
+        return "\n".join(self._lines())
+
+    def _lines(self) -> Iterator[str]:
+        if self.summary:
+            fails = " fails after" if self.obstacle and not self.has_failed_hook else ":"
+            yield f"The check on {self.target} ({self.commit[:12]}){fails} {self.summary}."
+        yield from self.findings
+        yield from filter(None, [self.obstacle])
+        yield from self.comparison
+        if self.causes:
+            yield "Likely causes:"
+            yield from (f"- {each}" for each in self.causes)

@@ -14,10 +14,9 @@ from tessera.core.locations import repository_store
 from tessera.core.runtime import Runtime
 from tessera.library import Tessera
 from tessera.monitoring.triage.agent_list import normalized
-from tessera.team.started import models, restarts
+from tessera.team.started import launching, models
 from tessera.team.started.launching import Launcher, list_models, repair
-from tessera.team.started.proposal import Repair
-from tessera.team.started.records import ANY, Consent, Place, Records, Start, Startable, Worktree
+from tessera.team.started.records import ANY, Consent, Place, Records, Repair, Start, Startable, Worktree
 from tessera.team.started.stalls import Situation
 from tessera.wake.reporting.presence import Process, store_id
 
@@ -42,7 +41,7 @@ class Starter:
         self._environ = environ
         self._store = store
         self._runtime = runtime
-        self._restarts = self._records and restarts.Restarts(
+        self._restarts = self._records and launching.Restarts(
             self._records, environ, runtime, runtime.elapsed_us()
         )
         self._started_us = self._polled_us = runtime.elapsed_us() - RETRY_SECONDS * SECOND_US
@@ -156,7 +155,7 @@ class Starter:
         report = self._records.supervisor()
         seconds = RETRY_SECONDS if before or (report and report.problem) else RESTART_SECONDS
         if has_work and now_us >= self._started_us + seconds * SECOND_US:
-            restarts.start_supervisor(self._records, self._environ(), renews=renews)
+            launching.start_supervisor(self._records, self._environ(), renews=renews)
             self._note_start(before)
             self._started_us = self._runtime.elapsed_us()
         elif self._restarts and now_us >= self._polled_us + RESTART_SECONDS * SECOND_US:

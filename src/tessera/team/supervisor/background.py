@@ -1,18 +1,19 @@
-"""Supervise the workers of the agents that leads start, for as long as a task is unfinished.
+"""The supervisor that a lead starts in the background. It runs a worker only while that has tasks.
 
 Unlike `tessera up`, this takes no other tasks and serves no web UI.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from tessera.changes.names import TEAM_LANDINGS, TEAM_QUEUE
+from tessera.changes.calls import call_in
+from tessera.changes.names import TEAM_LANDINGS, TEAM_QUEUE, TEAM_QUEUES
 from tessera.changes.rounds import UNFINISHED
 from tessera.core.credentials.redaction import redact
 from tessera.core.errors import Forbidden, InvalidRequest, RateLimited, ScopeDenied, Unavailable
@@ -20,21 +21,25 @@ from tessera.core.limits import SECOND_US
 from tessera.core.locations import checkout_update
 from tessera.core.runtime import Runtime
 from tessera.core.system.supervised_process import SupervisedProcess
+from tessera.core.task_addresses import recipient_of
+from tessera.core.times.timestamps import instant_us
 from tessera.landing.dependencies.blocked import Monitor
 from tessera.landing.lifecycle import other_clones
 from tessera.library import Tessera
+from tessera.monitoring.triage.models import FoundTask
+from tessera.repository import blockers
 from tessera.repository.blockers import Blocked
 from tessera.repository.config import Agents
 from tessera.repository.git import checkout_recovery
+from tessera.repository.git.checkout import Checkout
 from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
 from tessera.repository.spec import WorkerSpec
 from tessera.repository.workspace.workspaces import Workspaces
-from tessera.team.on_demand import demand
 from tessera.team.started.records import Records
 from tessera.team.supervisor import cleanup, parts, validation
 from tessera.team.supervisor import consent as consents
-from tessera.team.supervisor.lead_tasks import LeadTasks, only_for_lead_tasks
+from tessera.team.supervisor.lead_tasks import LeadTasks, only_for_lead_tasks, unblocked
 from tessera.team.supervisor.processes import stop_all, supervised_worker
 
 POLL_SECONDS: Final = 0.5  # of this process, and of an idle agent
@@ -42,6 +47,11 @@ IDLE_SECONDS: Final = 30  # in which a follow-up finds its worker still running
 REST_SECONDS: Final = 5  # between two looks at the tasks, while no worker runs and no count changes
 REAP_SECONDS: Final = 30  # without a worker, no claim applies the tasks' timeouts
 BROKEN_SECONDS: Final = 60  # until a worker that could not run is tried again
+# A blocked task is retried after a share of the time for which it has been blocked, within these bounds.
+RETRY_SECONDS_MIN: Final = 30
+RETRY_SECONDS_MAX: Final = 600
+CHANGES_READ_MAX: Final = 10
+_NANOSECONDS_PER_US: Final = 1_000
 
 
 class OnDemand:
@@ -148,9 +158,7 @@ class OnDemand:
         tasks = list(self._service.tasks(store, "ready", "leased"))
         if tasks or self.has_tasks():
             self._unfinished_at_us = now_us
-        needed = demand._read_demand(
-            store, tasks, available, self._repository.checkout, self._runtime.now_us()
-        )
+        needed = _read_demand(store, tasks, available, self._repository.checkout, self._runtime.now_us())
         for spec in (self._lander,) if self._is_finishing else (self._lander, *self._specs):
             if needed.busy.intersection(spec.addresses):
                 self._busy_at_us[spec.name] = now_us
@@ -220,3 +228,56 @@ class OnDemand:
     def _clean_up(self, has_exited: Callable[[str], bool]) -> None:
         cleanup.remove_unused(self._store, self._repository, self._workspaces)
         cleanup.release_leases(self._store, has_exited)
+
+
+class _Demand(NamedTuple):
+    """The recipients whose workers are needed."""
+
+    busy: set[str | None]  # a worker stays for a while afterwards
+    brief: set[str | None]  # only to retry a blocked task
+
+
+def _read_demand(
+    store: Tessera, tasks: Sequence[FoundTask], available: Container[str], checkout: Checkout, now_us: int
+) -> _Demand:
+    """Return the demand of the ready and leased `tasks`. Only the `available` recipients can start one."""
+    paused = {queue.name for queue in store.queues() if queue.paused} if tasks else set()
+    tasks = [
+        task
+        for task in tasks
+        if task.state == "leased" or (recipient_of(task.labels) in available and task.queue not in paused)
+    ]
+    runnable = list(unblocked(store, tasks))
+    demand = _Demand({recipient_of(task.labels) for task in runnable}, set())
+    first = [task for task in runnable if task.queue == TEAM_QUEUE][:CHANGES_READ_MAX]
+    # A change's lander starts while its agent works, so that the finished change need not wait for it.
+    changes = (call_in(store.task(task.task_id).brief).change for task in first)
+    demand.busy.update(change.lander for change in changes if change and change.lander in available)
+    problems = {
+        asked.task_id: asked for name in TEAM_QUEUES for asked in blockers.open_questions(store, name)
+    }
+    changed_us = _changed_us(checkout) if problems else 0
+    for task in tasks:
+        tried_us = instant_us(task.updated_at)
+        asked = problems.get(task.task_id)
+        if task.state == "leased" or (asked and now_us - tried_us >= _delay_us(asked.asked_at, now_us)):
+            demand.brief.add(recipient_of(task.labels))
+        if task.state == "ready" and asked and tried_us < changed_us <= now_us:
+            demand.busy.add(recipient_of(task.labels))
+    return demand
+
+
+def _delay_us(blocked_at: str, now_us: int) -> float:
+    seconds = blockers.BACKOFF_SHARE * (now_us - instant_us(blocked_at)) / SECOND_US
+    return min(max(seconds, RETRY_SECONDS_MIN), RETRY_SECONDS_MAX) * SECOND_US
+
+
+def _changed_us(checkout: Checkout) -> int:
+    """Return when the user last ran a git command that writes, as its lock files change these directories."""
+    common = checkout.common_dir
+    directories: list[Path] = [checkout.root, common, common / "refs/heads", *common.glob("worktrees/*")]
+    times = [0]
+    for directory in directories:
+        with suppress(OSError):
+            times.append(directory.stat().st_mtime_ns // _NANOSECONDS_PER_US)
+    return max(times)

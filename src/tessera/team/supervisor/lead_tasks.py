@@ -1,4 +1,4 @@
-"""Serve the queue of the tasks for which leads start agents, and report why none starts.
+"""Route the tasks that leads delegate to a supervisor's workers, and report why a task does not start.
 
 One process at a time does so: the supervisor that was started on demand, or the user's `tessera up`.
 """
@@ -10,37 +10,40 @@ import tempfile
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from tessera.changes.names import TEAM_LANDINGS, TEAM_QUEUE, TEAM_QUEUES
+from tessera.changes.names import LIMITS_QUEUE, TEAM_LANDINGS, TEAM_QUEUE, TEAM_QUEUES
 from tessera.changes.rounds import UNFINISHED
-from tessera.core.errors import TesseraError
+from tessera.core.errors import Forbidden, NotFound, TesseraError
 from tessera.core.grouping import group_by
 from tessera.core.locations import repository_store
 from tessera.core.runtime import Runtime
 from tessera.core.system.file_lock import locked
 from tessera.core.task_addresses import recipient_of, team_of
+from tessera.core.times.timestamps import rfc3339
 from tessera.landing.lifecycle import listing, other_clones, resolution
 from tessera.landing.review import unchecked
 from tessera.library import Tessera
 from tessera.monitoring.triage.models import FoundTask
+from tessera.queue.models import Question
 from tessera.repository import blockers
 from tessera.repository.config import Agents, Provenance, TeamConfig
 from tessera.repository.git.clone import SNAPSHOT_REFS
 from tessera.repository.git.repository import Repository
 from tessera.repository.spec import WorkerSpec
+from tessera.team.agents.agent_limits.accounts import account_pauses
 from tessera.team.agents.agent_limits.approvals import Approvals
 from tessera.team.agents.costs.allowance import Allowance, is_subscription
 from tessera.team.agents.costs.ledger import Ledger
+from tessera.team.agents.launching.choices import choices_of
 from tessera.team.started.records import ANY, Consent, Records, SupervisorReport
 from tessera.team.supervisor import consent as consents
 from tessera.team.supervisor import parts, processes
 from tessera.team.supervisor.queues import define_queues
-from tessera.team.supervisor.team_obstacles import _Obstacles, _Route
 from tessera.team.verification import gate
-from tessera.team.verification.settings_digest import digest_of
+from tessera.team.verification.baseline import digest_of
 from tessera.wake.reporting.presence import store_id, this_process
 
 RETRY_SECONDS: Final = 3  # after a first failure, such as a killed agent; a person is waiting for the result
@@ -239,3 +242,57 @@ def _end_on_demand(records: Records, number: signal.Signals) -> bool:
     running = records.running()  # one that is about to exit has deleted its report
     is_on_demand = running.is_on_demand if running else processes.is_held(records.lock)
     return is_on_demand and processes.end(records.lock, number)
+
+
+class _Route(NamedTuple):
+    """A worker that takes the tasks of an address, and the agents that it needs for them, if any."""
+
+    address: str
+    worker: str
+    block: Agents | None
+    allowance: Allowance
+
+
+class _Obstacles:
+    """The open questions and the paused accounts at one moment."""
+
+    def __init__(self, store: Tessera, broken: Mapping[str, str], now_us: int) -> None:
+        """Read them from the store. `broken` has the reason for each worker that cannot run."""
+        self._broken = broken
+        self._now_us = now_us
+        self._questions: list[Question] = []
+        self._pauses: Mapping[str, tuple[int, str]] = {}
+        with suppress(Forbidden, NotFound):
+            self._questions = list(blockers.all_open_questions(store, LIMITS_QUEUE))
+            self._pauses = account_pauses(store)
+
+    def of(self, route: _Route) -> str:
+        """Describe a broken worker, a spent budget, repeated failures or a pause. Return "" without one."""
+        asked = self.question(route)
+        return self._broken.get(route.worker) or (asked.question if asked else self._pause(route))
+
+    def question(self, route: _Route) -> Question | None:
+        """Return the question whose answer a working route waits for, if any."""
+        for asked in self._questions if route.block and route.worker not in self._broken else ():
+            is_own = (asked.purpose, asked.asked_by) == ("failures", route.worker)
+            if (
+                is_own
+                or asked.subject.get("queue") == TEAM_QUEUE
+                or route.allowance.is_held_by(asked.subject)
+            ):
+                return asked
+        return None
+
+    def _pause(self, route: _Route) -> str:
+        """Describe a usage limit or an outage, unless the agents have another account."""
+        if route.block is None:
+            return ""
+        end_us, reason = min(
+            max(self._pauses.get(scope, (0, "")) for scope in each.scopes) for each in choices_of(route.block)
+        )
+        if end_us <= self._now_us:
+            return ""
+        return (
+            f"{route.block.executable} is paused until {rfc3339(end_us)[:16]} UTC, and then continues by"
+            f" itself. To get a result sooner, use another program. {reason}"
+        )

@@ -31,22 +31,21 @@ from tessera.team.agents.launching.programs import TESSERA
 from tessera.team.supervisor import (
     cleanup,
     console,
-    job_control,
-    last_target,
     parts,
     plan_record,
+    preflight,
+    processes,
     reported,
     web_ui_key,
 )
 from tessera.team.supervisor.advice import Advice
-from tessera.team.supervisor.idle import Drain
+from tessera.team.supervisor.idle import Drain, PeopleWatch
 from tessera.team.supervisor.preflight import Agreement, Preflight
 from tessera.team.supervisor.processes import LOCK, Signals, only_one, stop_all, supervised_worker
 from tessera.team.supervisor.progress import OpenQuestions
 from tessera.team.supervisor.queues import define_queues
 from tessera.team.supervisor.report import Run
 from tessera.team.supervisor.run_reporter import RunReporter
-from tessera.team.supervisor.waiting import PeopleWatch
 
 if TYPE_CHECKING:
     from tessera.team.supervisor.app_workers import AppWorkers
@@ -115,7 +114,7 @@ class RunningTeam:
         self._polls = settings.forge is not None and settings.forge.is_polled
         self._has_lost_forge = False
         self._define_queues()
-        last_target.require_same_target(store, repository, settings.queues)
+        preflight.require_same_target(store, repository, settings.queues)
         root = repository.root
         if not landing.push and (others := other_clones.holding_leases(store, settings.queues, root)):
             raise InvalidRequest(other_clones.explanation(others))
@@ -153,7 +152,7 @@ class RunningTeam:
         failed during this run, or if an item of the plan has failed or was lost at any time. Raise
         `InvalidRequest` if the preflight checks fail.
         """
-        with job_control.pausing(self._processes, self._store_url, self._runtime), self._locks:
+        with processes.pausing(self._processes, self._store_url, self._runtime), self._locks:
             return self._run(signals, run, plans, agreement)
 
     def _run(self, signals: Signals, run: Run, plans: Plans, agreement: Agreement) -> bool:
@@ -172,7 +171,7 @@ class RunningTeam:
         if not Preflight(spec, self._workspaces, agreement, self._say).run(signals):
             self._say("stopped before any agent started")
             return self._drain.is_empty()
-        last_target.record_target(self._repository, self._settings.queues)
+        preflight.record_target(self._repository, self._settings.queues)
         reporter = RunReporter(self._store, self._repository, self._advice, self._say)
         run = msgspec.structs.replace(
             run, queues=tuple(self._settings.queues), started_at=self._drain.started_at
@@ -200,7 +199,7 @@ class RunningTeam:
         run = plans.updated(run)
         self._clean_up_after_all()
         with suppress(OSError):  # a full disk must not prevent the summary
-            last_target.record_target(self._repository, self._settings.queues, self._store.counts().as_of)
+            preflight.record_target(self._repository, self._settings.queues, self._store.counts().as_of)
         self._warn_of_other_clones()
         self._sync_checkout()
         with suppress(GitError, OSError):

@@ -1,10 +1,16 @@
-"""The program that verifies the agreed settings, or tries proposed ones. It may outlast its caller."""
+"""Verify the agreed settings, or try proposed ones, in a separate process that may outlast its caller."""
 
 from __future__ import annotations
 
+import os
+import signal
+import subprocess
 import sys
+import threading
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -13,19 +19,46 @@ from tessera.core.locations.repository_store import repository_of
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.repository.blockers import Blocked
 from tessera.repository.checks.checker import Checker
+from tessera.repository.git.clone import content_of
 from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
 from tessera.repository.processes import known_secrets
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.on_demand import proposals
-from tessera.team.started.records import Records
-from tessera.team.started.verification import Verification
+from tessera.team.started.records import Records, Verification
 from tessera.team.supervisor import consent as consents
 from tessera.team.supervisor import lead_tasks, parts, processes, progress
 from tessera.team.verification import gate
-from tessera.team.verification.settings_digest import digest_of
+from tessera.team.verification.baseline import digest_of
 from tessera.team.verification.verifier import Verifier
 from tessera.worker import Stopped
+
+_PROGRAM: Final = (sys.executable, "-P", "-m", "tessera.team.supervisor.verification_process")
+
+
+def start(records: Records, root: Path, target: str, settings: str) -> Callable[[], bool]:
+    """Verify `target` with the settings of this digest. Return a function that is true while that runs.
+
+    A process that does the same already is joined. Any other is stopped.
+    """
+    job = records.verifier.with_suffix(".job")
+    wanted = os.fsencode(f"{target} {settings}")
+    if processes.is_held(records.verifier) and content_of(job) == wanted:
+        return lambda: processes.is_held(records.verifier)
+    processes.end(records.verifier, signal.SIGTERM)
+    job.write_bytes(wanted)
+    with open(records.verification_log, "wb", opener=lambda path, flags: os.open(path, flags, 0o600)) as log:
+        process = subprocess.Popen(  # noqa: S603 - Tessera's own module
+            [*_PROGRAM, target, settings],
+            cwd=root,
+            stdin=subprocess.DEVNULL,
+            stdout=log,
+            stderr=log,
+            start_new_session=True,
+        )
+    waiter = threading.Thread(target=process.wait, daemon=True)
+    waiter.start()
+    return waiter.is_alive
 
 
 def main() -> None:

@@ -1,6 +1,11 @@
-"""Report to a lead what is known about the target branch before its change starts."""
+"""Look up the last verification of a team's settings, and describe it to a lead."""
 
 from __future__ import annotations
+
+import hashlib
+
+import msgspec
+from msgspec.structs import replace
 
 from tessera.api.briefing.untrusted import quote
 from tessera.core.credentials.redaction import redact
@@ -9,9 +14,23 @@ from tessera.repository.checks.results import listed
 from tessera.repository.config import TeamConfig
 from tessera.repository.git import state_directory
 from tessera.repository.git.checkout import Checkout
-from tessera.team.started.records import Records
-from tessera.team.started.verification import REPAIR
-from tessera.team.verification.settings_digest import current_verification
+from tessera.repository.spec import WorkerSpec
+from tessera.team.started.records import REPAIR, Records, Verification
+
+
+def digest_of(settings: TeamConfig | WorkerSpec) -> str:
+    """Return a digest that is the same for a team and its workers."""
+    landing = settings.landing
+    workspace = replace(settings.workspace, timeout_seconds=float(settings.workspace.timeout_seconds))
+    relevant = (landing.check, landing.junit, float(landing.timeout_seconds), landing.hooks)
+    skips = landing.preflight == "skip"
+    return hashlib.sha256(msgspec.json.encode((workspace, settings.sandbox, relevant, skips))).hexdigest()
+
+
+def current_verification(records: Records, team_config: TeamConfig) -> Verification | None:
+    """Return the last verification, unless it is of other settings."""
+    last = records.verification()
+    return last if last and last.settings == digest_of(team_config) else None
 
 
 def describe_baseline(records: Records, checkout: Checkout, settings: TeamConfig, target: str) -> str:

@@ -34,9 +34,8 @@ from tessera.repository.processes import known_secrets
 from tessera.repository.sandbox import allowed_hosts
 from tessera.repository.spec import WorkerSpec
 from tessera.repository.workspace.workspaces import Workspaces
-from tessera.team.started.records import Records
-from tessera.team.started.verification import START_ANYWAY, Verification
-from tessera.team.verification.settings_digest import digest_of
+from tessera.team.started.records import START_ANYWAY, Records, Verification
+from tessera.team.verification.baseline import digest_of
 from tessera.team.verification.verifier import Verifier, obstacle_in
 from tessera.worker import Context, Park, Release, Stopped
 from tessera.worker.attempt import Handler

@@ -17,7 +17,7 @@ from tessera.repository.checks.observation import Observation
 from tessera.repository.checks.results import CheckResult, PartResult, Status, listed
 from tessera.repository.config import Part, TeamConfig
 from tessera.repository.processes import environment, strays
-from tessera.team.started.verification import Verification
+from tessera.team.started.records import Verification
 
 OUTPUT_BYTES_MAX: Final = 4_000
 # These would make tools create environments and caches in the checkout, instead of using the user's.

@@ -24,7 +24,7 @@ from tessera.repository.transcript import recording
 from tessera.repository.workspace.installation_pool import Pool
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.agents.committing.commit_hooks import CommitHooks, Rejected
-from tessera.team.started.verification import Verification
+from tessera.team.started.records import Verification
 from tessera.team.verification import causes
 from tessera.worker import Failed
 

@@ -15,7 +15,7 @@ from tessera.mcp.short_tools import own_tool
 from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.joined.sessions.terminal import Terminal
 from tessera.team.joined.tools.user_answers import LATER, MESSAGE_WIDTH_MIN
-from tessera.team.started.proposal import Proposal, Repair
+from tessera.team.started.records import Proposal, Repair
 
 ACCEPT: Final = "accept"
 _IN_TERMINAL: Final = (
