@@ -80,15 +80,15 @@ def plan(
     from tessera.plans import reading
     from tessera.repository import config
     from tessera.repository.git.checkout import Checkout
+    from tessera.team import planning
     from tessera.team.agents.costs.allowance import Allowance, is_subscription
     from tessera.team.agents.costs.ledger import Ledger
     from tessera.team.agents.launching.choices import choices_of
-    from tessera.team.planning import planner
-    from tessera.team.planning.planner import Planner
+    from tessera.team.planning import Planner
     from tessera.team.supervisor.progress import say
 
     if document is not None:
-        goal = planner.conversion_goal(document.name, reading.text_of(document), goal)
+        goal = planning.conversion_goal(document.name, reading.text_of(document), goal)
     if goal is None:
         raise click.UsageError("give a GOAL, or pass --from FILE")
     if not goal.strip() or (agent is not None and not agent.strip()):
@@ -115,14 +115,14 @@ def plan(
         say("warning: without a sandbox, a plain command runs with all of your permissions")
     is_included = is_subscription(block.executable, block.model)
     allowance = Allowance(Ledger(checkout.root, real_runtime()), team_config.budget, is_included, 2, None, {})
-    draft = Planner(block, allowance, workspaces, partial(planner.validate_draft, team_config), say).run(
+    draft = Planner(block, allowance, workspaces, partial(planning.validate_draft, team_config), say).run(
         goal, commit
     )
     if draft is None:
         say("interrupted: no plan was written")
         raise click.exceptions.Exit(INTERRUPTED)
-    planner.publish_draft(draft, output, replace=force)
-    click.echo(planner.task_tree(team_config, output))
+    planning.publish_draft(draft, output, replace=force)
+    click.echo(planning.task_tree(team_config, output))
     command = shlex.join(["tessera", "up", str(output)])
     click.echo(f"Wrote {output}. Review it, then run: {'' if file.exists() else 'tessera init && '}{command}")
 

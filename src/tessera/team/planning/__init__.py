@@ -1,1 +1,0 @@
-"""`tessera plan`: an agent studies the repository and writes a plan."""
