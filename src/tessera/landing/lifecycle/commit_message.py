@@ -8,7 +8,6 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from tessera.core.text.safe_text import visible
-from tessera.team.agents.prompts.task_prompt import DONE, last_line
 
 SUMMARY_CHARS_MAX: Final = 4_000
 LINE_CHARS_MAX: Final = 72  # of a wrapped body
@@ -80,8 +79,9 @@ def without_ci_markers(text: str) -> str:
 
 def summary_of(answer: str) -> str:
     """Return the part of an agent's final answer that belongs in a commit message."""
-    if last_line(answer).strip(" *`_.") == DONE:
-        answer = answer.rstrip().rpartition("\n")[0]
+    earlier_lines, _, last_line = answer.rstrip().rpartition("\n")
+    if last_line.lstrip(" *`_#").strip(" *`_.") == "DONE":  # the marker of success, perhaps in Markdown
+        answer = earlier_lines
     text = "\n".join(visible(line.expandtabs()) for line in answer.strip().splitlines())
     return text if len(text) <= SUMMARY_CHARS_MAX else f"{text[:SUMMARY_CHARS_MAX]}…"
 

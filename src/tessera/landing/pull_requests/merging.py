@@ -28,7 +28,7 @@ from tessera.repository.forges.model import (
     Rules,
 )
 from tessera.repository.git import provenance
-from tessera.team.agents.starting.attempts import ALREADY_LANDED
+from tessera.team.agents.checkpoint import ALREADY_LANDED
 
 WAKE_SECONDS: Final = 0.2
 REFUSAL_BACKOFF: Final = 4  # each try may run the check

@@ -5,7 +5,7 @@ runs while the agent reviews. If it fails, the agent is stopped, and starts agai
 
 Each commit is merged by its own task, which also stores the review: the diff, the agent's verdict and the
 approvers. A person gives a verdict by answering a question on that task. A new commit gets a new task, so no
-approval carries over, unless the agent has only replied to a comment (see `landing.replies`).
+approval carries over, unless the agent has only replied to a comment (see `candidate.with_reply`).
 
 Why: docs/decisions/coding-agents.md#a-review-is-a-question-about-one-commit
 """
@@ -38,18 +38,16 @@ from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.destinations import Destination
 from tessera.landing.review import feedback, history, preview, unchecked
 from tessera.landing.review.early_check import Check, CheckFailed, EarlyCheck
-from tessera.library import Tessera
+from tessera.landing.review.reviewer import GaveUp, Limited, Reviewer, ReviewFailed
 from tessera.repository import blockers
 from tessera.repository.blockers import Blocked
-from tessera.repository.config import Agents
 from tessera.repository.git import provenance
 from tessera.repository.spec import WorkerSpec
 from tessera.repository.transcript import recording
 from tessera.repository.workspace.workspaces import Workspaces
-from tessera.team.agents.read_only.agent import AgentError
-from tessera.team.agents.reviewing.reviewer import POLL_SECONDS, GaveUp, Limited, Reviewer
 from tessera.worker import Context
 
+SLOT_POLL_SECONDS: Final = 0.2
 FAILURES_MAX: Final = 3  # of the reviewer agent on one commit; then a person decides
 RETRY_SECONDS: Final = 10.0  # after each such failure
 ESCALATION_BYTES_MAX: Final = 600
@@ -70,15 +68,14 @@ class ReviewStage:
     def __init__(
         self,
         spec: WorkerSpec,
-        blocks: Sequence[Agents],
-        store: Tessera,
+        reviewers: Sequence[Reviewer],
         workspaces: Workspaces,
         destination: Destination,
         say: Callable[[str], object],
         runtime: Runtime,
         check: Check,
     ) -> None:
-        """Create the stage. `blocks` are the reviewer agents, of which the first that can run is used."""
+        """Create the stage. The first of the `reviewers` that can run is used."""
         self._settings = spec.review
         self._check = check
         self._lacks_check = unchecked.is_missing(spec.landing, spec.forge)
@@ -90,7 +87,7 @@ class ReviewStage:
         self._slots = threading.Semaphore(spec.review.count)
         self._checking_limits = threading.Lock()
         self._fetching = threading.Lock()
-        self._reviewers = [Reviewer(block, spec, store, workspaces, say, runtime) for block in blocks]
+        self._reviewers = reviewers
 
     def __call__(self, candidate: Candidate) -> Outcome | None:
         """Get the branch `candidate` reviewed. Return None if it is approved, merged or due for its check.
@@ -190,7 +187,7 @@ class ReviewStage:
     def _slot(self, context: Context) -> Iterator[None]:
         context.progress("waiting for a reviewer")
         checkpoint.save(context, "awaits_reviewer", True)
-        while not self._slots.acquire(timeout=POLL_SECONDS):
+        while not self._slots.acquire(timeout=SLOT_POLL_SECONDS):
             context.check()
         try:
             yield
@@ -202,7 +199,7 @@ class ReviewStage:
         for reviewer in (each for each in preferred if not self._delay_of(each, candidate)):
             try:
                 self._run(reviewer, candidate, session, review)
-            except (AgentError, Blocked, GaveUp, Limited) as error:
+            except (ReviewFailed, Blocked, GaveUp, Limited) as error:
                 cause = one_line(recording.current().redact(str(error) or "it has reached its usage limit"))
                 self._say(f"{reviewer.name} cannot review, so another program does: {cause}")
             else:
@@ -234,7 +231,7 @@ class ReviewStage:
             return Postponed(self._delay(candidate))
         except GaveUp as reason:
             _save(context, replace(review, escalation=str(reason)))
-        except AgentError as error:
+        except ReviewFailed as error:
             failures = review.failures + 1
             cause = shortened(recording.current().redact(str(error)), ESCALATION_BYTES_MAX)
             if failures < FAILURES_MAX:

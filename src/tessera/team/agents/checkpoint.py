@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
@@ -14,8 +14,10 @@ from tessera.team.agents.turns.reports import ACCEPT, Outcome, Report
 
 if TYPE_CHECKING:
     from tessera.queue.models import Lease, Question
-    from tessera.team.agents.launching.choices import Choice
     from tessera.worker import Context
+
+
+ALREADY_LANDED: Final = "This work has landed as part of another task."  # an `answer` that no agent wrote
 
 
 class Finished(msgspec.Struct, frozen=True):
@@ -96,13 +98,6 @@ class Checkpoint(msgspec.Struct):
         """Apply a person's answer to work without a valid report. Return its result if they accept it."""
         undecided, self.undecided = self.undecided, None
         return undecided if str(answer).strip().lower() == ACCEPT else None
-
-    def use(self, choice: Choice) -> None:
-        """Record which agent program, model and account this attempt now uses."""
-        self.choice = choice.key
-        self.program = choice.name
-        self.model = choice.model
-        self.account = choice.account
 
     def save(self, context: Context) -> None:
         """Save this checkpoint in the store."""

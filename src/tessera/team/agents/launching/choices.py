@@ -7,12 +7,15 @@ import re
 import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
 from tessera.core.failures.account_errors import AccountError
 from tessera.repository.config import Agents
+
+if TYPE_CHECKING:
+    from tessera.team.agents.checkpoint import Checkpoint
 
 _MODEL_CHARS_MAX: Final = 90  # fits in the name of a resource, with any account
 _ASSIGNMENT: Final = re.compile(r"\w+=")
@@ -49,6 +52,13 @@ class Choice(msgspec.Struct, frozen=True):
     def wait_seconds(self, paused: Mapping[str, float]) -> float:
         """Return the seconds until this choice can run, given the seconds that each pause has left."""
         return max(paused.get(scope, 0) for scope in self.scopes)
+
+    def record_in(self, saved: Checkpoint) -> None:
+        """Record that the attempt in `saved` now uses this program, model and account."""
+        saved.choice = self.key
+        saved.program = self.name
+        saved.model = self.model
+        saved.account = self.account
 
     def __str__(self) -> str:
         details = [self.model, self.account != self.name and f"account {self.account}"]

@@ -63,10 +63,12 @@ def review_stage(
         with loading:
             if (settings, blocks) not in loaded:
                 from tessera.landing.review.stage import ReviewStage
+                from tessera.team.agents.reviewing.reviewer import AgentReviewer
 
                 own = replace(spec, review=settings)
+                reviewers = [AgentReviewer(block, own, store, workspaces, say, runtime) for block in blocks]
                 loaded[settings, blocks] = ReviewStage(
-                    own, blocks, store, workspaces, destination, say, runtime, check
+                    own, reviewers, workspaces, destination, say, runtime, check
                 )
         return loaded[settings, blocks](candidate)
 

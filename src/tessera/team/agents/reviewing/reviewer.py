@@ -14,9 +14,11 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.system.temporary_directories import TemporaryDirectory
 from tessera.landing.lifecycle import issue_messages, tasks
+from tessera.landing.lifecycle.prompt_text import whole_request
 from tessera.landing.lifecycle.work import split_brief
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.review.preview import Preview
+from tessera.landing.review.reviewer import GaveUp, Limited, ReviewFailed
 from tessera.library import Tessera
 from tessera.repository import blockers, untrusted_files
 from tessera.repository.blockers import Blocked, Kind
@@ -34,7 +36,6 @@ from tessera.team.agents.costs.task_costs import ModelJob
 from tessera.team.agents.handler import PROGRESS_CHARS_MAX
 from tessera.team.agents.launching import missing_login
 from tessera.team.agents.launching.choices import choices_of
-from tessera.team.agents.prompts import task_prompt
 from tessera.team.agents.read_only import throwaway
 from tessera.team.agents.read_only.agent import Agent, AgentError, CannotRun, OverBudget, ShareUsedUp
 from tessera.team.agents.reviewing import isolation, prompt
@@ -49,16 +50,8 @@ PAUSE_WAIT_SECONDS_MAX: Final = 30.0  # the user can end a longer pause
 _OVER_BUDGET: Final = "The reviewer has spent its budget for one review."
 
 
-class GaveUp(Exception):
-    """The reviewer agent produced no verdict, and retrying would not help. Users see the message."""
-
-
-class Limited(Exception):
-    """The agent's account has reached its usage limit, or the agent has used up its share of a budget."""
-
-
-class Reviewer:
-    """Runs the reviewer agent on a branch's changes and collects its verdict.
+class AgentReviewer:
+    """Runs an agent program as the review stage's `Reviewer`.
 
     Attributes:
         name: The reviewer's display name, made from its agent program and model.
@@ -101,17 +94,7 @@ class Reviewer:
         save: Callable[[Verdict], object],
         poll: Callable[[], None],
     ) -> None:
-        """Have the reviewer agent judge the trial merge `preview`, and pass its verdict to `save`.
-
-        `poll` is called regularly, and stops the agent by raising an exception.
-
-        Raises:
-            AgentError: The program failed, and may succeed next time.
-            Blocked: The program or its sandbox cannot start, or it needs a login or credit.
-            GaveUp: The time or the budget is spent, or no verdict could be parsed after several tries.
-            Limited: The reviewer's account has reached its usage limit, or no budget is left for now.
-            Stopped: The worker is shutting down.
-        """
+        """Have the reviewer agent judge the trial merge `preview`, and pass its verdict to `save`."""
         context = candidate.context
         if request_for_more(budget_of(context, self._block)):  # by interrupted conversations
             raise GaveUp(_OVER_BUDGET)
@@ -133,7 +116,7 @@ class Reviewer:
             raise GaveUp(_OVER_BUDGET) from error
         except AgentError as error:
             self._blame_account(context, error)
-            raise
+            raise ReviewFailed(str(error)) from error
 
     def _prepare(self, candidate: Candidate, preview: Preview, review_id: str) -> str:
         """Prepare the review worktree, and return the reviewer's prompt.
@@ -164,7 +147,7 @@ class Reviewer:
             preview.review,
             preview.diff,
             preamble=self._block.prompt,
-            task="\n\n".join([task_prompt.whole_request(brief), *comments]),
+            task="\n\n".join([whole_request(brief), *comments]),
             conventions=isolation.conventions(git, onto),
             earlier=list(dict.fromkeys(filter(None, reasons))),
         )

@@ -16,6 +16,7 @@ from tessera.core.errors import NotFound
 from tessera.core.locations.repository_store import repository_of
 from tessera.landing.dependencies import stacking
 from tessera.landing.lifecycle import issue_messages, unlanded
+from tessera.landing.lifecycle.prompt_text import quoted
 from tessera.landing.lifecycle.work import Cause, Work, split_brief
 from tessera.landing.merging import earlier_work
 from tessera.queue.models import Lease, TaskView
@@ -32,7 +33,7 @@ from tessera.repository.git.worktrees import name_of
 from tessera.repository.workspace import installation
 from tessera.repository.workspace.installation_pool import Reuse
 from tessera.repository.workspace.workspaces import SetupFailed, Workspaces
-from tessera.team.agents.checkpoint import Checkpoint
+from tessera.team.agents.checkpoint import ALREADY_LANDED, Checkpoint
 from tessera.team.agents.committing import ignored_files
 from tessera.team.agents.launching.choices import Choice
 from tessera.team.agents.prompts import task_prompt
@@ -44,7 +45,6 @@ from tessera.worker.command_handler import lease_environment
 SETUP_RETRY_SECONDS: Final = 10.0
 BY_HAND: Final = (Cause.TAKE_OVER, Cause.HAND_BACK)
 FINISHED_BY_HAND: Final = "A person took over this task and finished it."
-ALREADY_LANDED: Final = "This work has landed as part of another task."
 
 
 @dataclass(frozen=True)
@@ -167,7 +167,7 @@ class Attempts:
             requested_model=call_in(lease.brief).model,
             continues=author.session if author and worktree.path == at else "",
         )
-        saved.use(choice)
+        choice.record_in(saved)
         saved.heard = author.heard if author and saved.continues else []
         situation = merged.situation
         returned = split_brief(lease.brief)[1]
@@ -201,7 +201,7 @@ class Attempts:
                 repository.clone.git.text("log", "-1", "--format=%B", tip, "--")
             )
         if last.failures and last.last_error:
-            situation.append(task_prompt.quoted("The last attempt failed with:", redact(last.last_error)))
+            situation.append(quoted("The last attempt failed with:", redact(last.last_error)))
         if saved.answer in (ALREADY_LANDED, FINISHED_BY_HAND):  # only a new message needs the agent
             new = issue_messages.unread(context.store, last)
             old = [note for note in Mailbox(context, saved).unread() if note not in new]
@@ -241,7 +241,7 @@ class Attempts:
                 introduction = "The setup fails without your change too. Fix that only if it is your task:"
             elif is_stuck:
                 raise Blocked(Kind.SETUP, str(failure), SETUP_RETRY_SECONDS) from failure
-            notes.append(task_prompt.quoted(introduction, failure.cause))
+            notes.append(quoted(introduction, failure.cause))
         finally:
             context.shows_life(lambda: False)
         if has_setup:

@@ -12,7 +12,7 @@ from tessera.core.errors import NotFound
 from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.landing.lifecycle.work import Cause, split_brief
 from tessera.repository.config import FILE, Agents
-from tessera.team.agents.agent_limits import AgentLimits
+from tessera.team.agents.agent_limits.claim_gate import AgentLimits
 from tessera.team.agents.checkpoint import Checkpoint
 from tessera.team.agents.launching.choices import Choice, choices_of, pick
 from tessera.worker import Context, Failed
@@ -75,7 +75,7 @@ class Chooser:
         paused = self._accounts.paused()
         current = None if resumed is None else self.choice_of(resumed)
         if resumed is not None and current is not None and not current.wait_seconds(paused):
-            resumed.use(current)
+            current.record_in(resumed)
             return current
         retries = self._retries(context)
         chosen = pick(own, retries, paused)
@@ -88,7 +88,7 @@ class Chooser:
             # A session keeps its model, so only a new one returns to the program's default.
             if current is None or current.runs != chosen.runs or (current.model and not chosen.model):
                 resumed.session = resumed.continues = ""
-            resumed.use(chosen)
+            chosen.record_in(resumed)
         elif chosen != planned:
             self._say(f"switching from {planned} to {chosen}: {title} (usage limit)")
         elif chosen != first:
