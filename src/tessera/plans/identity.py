@@ -141,6 +141,15 @@ def number_in(brief: object) -> int:
     return source.number if source else 0
 
 
+def file_of(brief: object, root: Path) -> Path | None:
+    """Return the plan file that a task's input names. `root` is the checkout that the agents work on.
+
+    Return None if the plan was a pipe, or if the release that stored the task did not record the file.
+    """
+    source = source_in(brief)
+    return Path(source.checkout or root, source.file) if source and source.file else None
+
+
 def text_digest(text: str) -> str:
     """Hash a title or heading, ignoring case, spacing and formatting.
 

@@ -26,7 +26,6 @@ from tessera.plans import (
     matching,
     preview,
     reading,
-    removed_items,
     storing,
     tasks,
 )
@@ -186,9 +185,10 @@ class PlanFile:
         return plan, planned, storing.compare(store, plan, planned, self._queue, history)
 
     def _removed(self, unmatched: list[TaskView], target: Target) -> list[TaskView]:
-        return [
-            task for task in unmatched if removed_items.was_removed(task, self._path, target.checkout.root)
-        ]
+        """Return those of the tasks without an item that came from this plan, and not from another."""
+        path = self._path.resolve()
+        files = ((task, identity.file_of(task.brief, target.checkout.root)) for task in unmatched)
+        return [task for task, file in files if file and reading.includes(path, file.resolve())]
 
     def _unapplied(
         self, planned: list[tasks.PlannedTask], counts: comparison.Counts, target: Target, advice: Advice

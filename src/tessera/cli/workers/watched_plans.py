@@ -18,7 +18,7 @@ from tessera.core.errors import RateLimited, Unavailable
 from tessera.core.text.safe_text import visible
 from tessera.landing.lifecycle.listing import tasks_in
 from tessera.library import Tessera
-from tessera.plans import reading, removed_items
+from tessera.plans import identity, reading
 from tessera.repository.config import TeamConfig
 from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
@@ -117,7 +117,7 @@ class WatchedPlans:
 
     def _unfinished_files(self) -> list[Path]:
         files = {
-            removed_items.file_of(task, self._repository.root)
+            identity.file_of(task.brief, self._repository.root)
             for state in ("ready", "waiting", "leased")
             for task in tasks_in(self._store, self._queue, state)
         }

@@ -29,20 +29,29 @@ from tessera.plans.formats.markdown import (
 from tessera.plans.formats.markdown.backlog import read_directory
 from tessera.plans.formats.markdown.document import Document
 from tessera.plans.formats.markdown.outline import parse
-from tessera.plans.model import Item, Place, Plan, Remark
+from tessera.plans.model import WHOLE, Item, Place, Plan, Remark
 from tessera.plans.references import hold_dependents
 
 __all__ = ["FORMATS", "read", "read_directory"]
 
 _READERS: Final[dict[str, Callable[[Document], Plan]]] = {
-    module.NAME: module.read
-    for module in (
-        *(backlog, spec_kit, kiro, steps, checklist),
-        *(sections, todos, elements, tables, lines, bullets, whole),
-    )
-} | {checklist.OPENSPEC: checklist.read, checklist.RALPH: checklist.read_with_priorities}
+    backlog.NAME: backlog.read,
+    spec_kit.NAME: spec_kit.read,
+    kiro.NAME: kiro.read,
+    steps.NAME: steps.read,
+    checklist.NAME: checklist.read,
+    sections.NAME: sections.read,
+    todos.NAME: todos.read,
+    elements.NAME: elements.read,
+    tables.NAME: tables.read,
+    lines.NAME: lines.read,
+    bullets.NAME: bullets.read,
+    WHOLE: whole.read,
+    checklist.OPENSPEC: checklist.read,
+    checklist.RALPH: checklist.read_with_priorities,
+}
 FORMATS: Final = tuple(_READERS)
-_SELF_CONTAINED: Final = (backlog.NAME, whole.NAME)  # the task is the whole file
+_SELF_CONTAINED: Final = (backlog.NAME, WHOLE)  # the task is the whole file
 _WITHOUT_BACKGROUND: Final = (*_SELF_CONTAINED, spec_kit.NAME, lines.NAME)
 _NUMBERED: Final = re.compile(r"[*_]{0,2}(?:Step \d|\d+[.)])", re.I)
 

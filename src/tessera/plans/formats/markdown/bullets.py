@@ -7,7 +7,7 @@ from collections import Counter
 from typing import Final
 
 from tessera.plans.formats.markdown import headings, items, marks, parts, phases
-from tessera.plans.formats.markdown.document import Document, Entry
+from tessera.plans.formats.markdown.document import Document, Entry, words
 from tessera.plans.model import DONE, Item, Plan
 
 NAME: Final = "bullets"
@@ -89,7 +89,7 @@ def _state_above(document: Document, entry: Entry) -> str | None:
 
 
 def _is_note(item: Item) -> bool:
-    return bool(item.headings) and marks.words(item.headings[-1]) in _NOTES
+    return bool(item.headings) and words(item.headings[-1]) in _NOTES
 
 
 def prose_lines(document: Document) -> list[int]:

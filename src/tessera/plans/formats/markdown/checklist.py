@@ -21,7 +21,7 @@ from tessera.plans.formats.markdown import (
     series,
     tables,
 )
-from tessera.plans.formats.markdown.document import Document, Entry, Section
+from tessera.plans.formats.markdown.document import Document, Entry, Section, words
 from tessera.plans.model import CRITERION, DONE, PLACEHOLDER, Item, Plan
 
 NAME: Final = "checklist"
@@ -67,7 +67,7 @@ def variant(document: Document) -> str:
     numbers = ((re.match(r"(\d+\.)\d", box.text), box.section.title) for box in document.boxes)
     if 2 * sum(title.startswith(number[1]) for number, title in numbers if number) > len(document.boxes):
         return OPENSPEC
-    names = map(marks.words, (document.file, *(section.title for section in document.sections)))
+    names = map(words, (document.file, *(section.title for section in document.sections)))
     return RALPH if any("fix plan" in name or name == "high priority" for name in names) else NAME
 
 
@@ -77,7 +77,7 @@ def read_with_priorities(document: Document) -> Plan:
     priorities = {
         title: marks.priority(title)
         for title in {title for item in plan.items for title in item.headings}
-        if "priority" in title.lower() or marks.words(title).startswith(("critical", "urgent", "p0", "p1"))
+        if "priority" in title.lower() or words(title).startswith(("critical", "urgent", "p0", "p1"))
     }
     for item in plan.items:
         item.priority = next((priorities[title] for title in item.headings[::-1] if title in priorities), 0)

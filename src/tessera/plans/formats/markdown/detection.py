@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from typing import Final
 
 from tessera.plans.formats.markdown import (
     backlog,
@@ -22,13 +23,28 @@ from tessera.plans.formats.markdown import (
 from tessera.plans.formats.markdown.document import Document, Entry
 from tessera.plans.model import WHOLE
 
+# The first format that matches is used. A tool's own format is certain, but a list may only explain the work.
+_TOOL_FORMATS: Final = {
+    backlog.NAME: backlog.matches,
+    todos.NAME: todos.matches,
+    elements.NAME: elements.matches,
+    spec_kit.NAME: spec_kit.matches,
+    kiro.NAME: kiro.matches,
+}
+_LIST_FORMATS: Final = {
+    steps.NAME: steps.matches,
+    checklist.NAME: checklist.matches,
+    tables.NAME: tables.matches,
+    lines.NAME: lines.matches,
+    bullets.NAME: bullets.matches,
+}
+
 
 def format_of(document: Document) -> str:
     """Return the most plausible format, as `NAME` or `NAME:HEADING`."""
-    if certain := next(
-        (each for each in (backlog, todos, elements, spec_kit, kiro) if each.matches(document)), None
-    ):
-        return str(certain.NAME)
+    for name, matches in _TOOL_FORMATS.items():
+        if matches(document):
+            return name
     listed = list_format(document)
     found = series.find(document)
     if found and _are_tasks(document, found[0], listed):
@@ -41,9 +57,7 @@ def format_of(document: Document) -> str:
 
 def list_format(document: Document) -> str | None:
     """Return the format that fits the file's checkboxes, tables, lines or bullets, or None."""
-    name = next(
-        (each.NAME for each in (steps, checklist, tables, lines, bullets) if each.matches(document)), None
-    )
+    name = next((name for name, matches in _LIST_FORMATS.items() if matches(document)), None)
     return checklist.variant(document) if name == checklist.NAME else name
 
 

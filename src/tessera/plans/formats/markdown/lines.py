@@ -6,7 +6,7 @@ import re
 from typing import Final
 
 from tessera.plans.formats.markdown import items, marks
-from tessera.plans.formats.markdown.document import Document, Entry, Section
+from tessera.plans.formats.markdown.document import Document, Entry, Section, words
 from tessera.plans.model import Item, Plan
 
 NAME: Final = "lines"
@@ -52,7 +52,7 @@ def read(document: Document) -> Plan:
         if index in sections and _is_heading(document, sections[index]):
             section = sections[index]
             last = None
-        elif index in document.comments or not marks.words(text) or _COMMENT.match(text):
+        elif index in document.comments or not words(text) or _COMMENT.match(text):
             continue
         elif last and index in bullets:
             details.setdefault(last, []).append(index)

@@ -7,7 +7,7 @@ from typing import Final
 
 from tessera.plans import settings, vocabulary
 from tessera.plans.formats.markdown import items, marks, phases, references
-from tessera.plans.formats.markdown.document import Document, Table
+from tessera.plans.formats.markdown.document import Document, Table, words
 from tessera.plans.model import DONE, Doubt, Item, Plan
 
 NAME: Final = "table"
@@ -71,9 +71,7 @@ def read(document: Document) -> Plan:
             item = _item(document, table, line, values)
             item.parent, parent = (parent, parent) if arrow else (None, item)
             others = (at for at in range(len(cells)) if at not in (roles["title"], roles.get("status")))
-            item.body = "\n".join(
-                f"{table.columns[at]}: {cells[at]}" for at in others if marks.words(cells[at])
-            )
+            item.body = "\n".join(f"{table.columns[at]}: {cells[at]}" for at in others if words(cells[at]))
             document.remarks += settings.take(item)
             found[item] = values.get("after", "")
             if not item.skipped and not marks.is_known(values.get("status", "")):
@@ -120,7 +118,7 @@ def _roles(table: Table) -> dict[str, int]:
     """
     if _is_reference(table):
         return {}
-    names = [marks.words(name) or name for name in table.columns]
+    names = [words(name) or name for name in table.columns]
     roles: dict[str, int] = {}
     for role, choices in _COLUMNS.items():
         for column in (names.index(choice) for choice in choices if choice in names):
@@ -151,17 +149,17 @@ def _has_status(roles: dict[str, int]) -> bool:
 
 def _has_text(table: Table, column: int) -> bool:
     texts = (_BOX.sub("", cells[column]) for _, cells in table.rows)
-    return any(marks.words(text) and not _ID.fullmatch(text) for text in texts)
+    return any(words(text) and not _ID.fullmatch(text) for text in texts)
 
 
 def _legend(table: Table) -> dict[str, str]:
     """Map each status symbol in a legend table to its meaning. Return {} for any other table."""
-    if len(table.columns) != 2 or marks.words(table.columns[0]) in _COLUMNS["title"]:
+    if len(table.columns) != 2 or words(table.columns[0]) in _COLUMNS["title"]:
         return {}
     meanings = {cells[0]: cells[1] for _, cells in table.rows}
-    name = marks.words(table.columns[1])
-    known = sum(bool(marks.words(text)) and marks.is_known(text) for text in meanings.values())
-    is_legend = name == "meaning" or _LEGEND.match(marks.words(table.section.title))
+    name = words(table.columns[1])
+    known = sum(bool(words(text)) and marks.is_known(text) for text in meanings.values())
+    is_legend = name == "meaning" or _LEGEND.match(words(table.section.title))
     return meanings if is_legend or (name == "description" and 2 * known > len(table.rows)) else {}
 
 
@@ -170,8 +168,8 @@ def _is_reference(table: Table) -> bool:
 
     Return False for any table with a column such as "Task" or "Action item".
     """
-    names = {marks.words(name) for name in table.columns}
-    heading = marks.words(table.section.title)
+    names = {words(name) for name in table.columns}
+    heading = words(table.section.title)
     is_history = _HISTORY.match(heading) and not names.isdisjoint(("version", "revision", "release", "date"))
     # The plan's own table can follow the legend without another heading.
     is_legend = _LEGEND.match(heading) and names.intersection(_COLUMNS["title"]) <= {"description"}
@@ -179,7 +177,7 @@ def _is_reference(table: Table) -> bool:
 
 
 def _names_tasks(table: Table, roles: dict[str, int]) -> bool:
-    return marks.words(table.columns[roles["title"]]) in _TASKS
+    return words(table.columns[roles["title"]]) in _TASKS
 
 
 def _item(document: Document, table: Table, line: int, values: dict[str, str]) -> Item:
@@ -200,9 +198,9 @@ def _item(document: Document, table: Table, line: int, values: dict[str, str]) -
     item.skipped = (
         item.skipped or marks.of_status(status) or marks.of_text(title) or items.under_heading(item)
     )
-    if item.skipped == vocabulary.BLOCKED and marks.words(values.get("after", "")) not in _NOTHING:
+    if item.skipped == vocabulary.BLOCKED and words(values.get("after", "")) not in _NOTHING:
         item.skipped = None  # it waits for its dependencies
-    if not marks.words(item.title):
+    if not words(item.title):
         item.skipped = "empty"
     return item
 
@@ -210,12 +208,12 @@ def _item(document: Document, table: Table, line: int, values: dict[str, str]) -
 def _link(document: Document, found: dict[Item, str]) -> None:
     """Add each row's dependencies, which its "Depends on" cell gives as ids, ranges or titles."""
     index = references.Index(list(found))
-    named = {marks.words(name): item for item in found for name in (item.title, item.key) if name}
+    named = {words(name): item for item in found for name in (item.title, item.key) if name}
     for item, cell in found.items():
-        for name in [cell] if marks.words(cell) in named else re.split(r"[,;]", cell):
-            if item.skipped or marks.words(name) in _NOTHING:
+        for name in [cell] if words(cell) in named else re.split(r"[,;]", cell):
+            if item.skipped or words(name) in _NOTHING:
                 continue
-            listed = list(index.listed(name)) or [named.get(marks.words(name), name)]
+            listed = list(index.listed(name)) or [named.get(words(name), name)]
             for other in listed:
                 if isinstance(other, Item) or index.is_missing(other):
                     item.after.append(other)

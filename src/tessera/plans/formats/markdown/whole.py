@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 from pathlib import PurePath
-from typing import Final
 
 from tessera.plans.formats.markdown.document import Document
 from tessera.plans.model import WHOLE, Item, Plan
-
-NAME: Final = WHOLE
 
 
 def read(document: Document) -> Plan:
@@ -17,4 +14,4 @@ def read(document: Document) -> Plan:
     first = next(filter(str.strip, document.lines[document.start :]), PurePath(document.file).name)
     title = document.sections[1].title if len(document.sections) > 1 else first.strip()[:200]
     item = Item(document.place(0), title, body=text, spans=[range(1, len(document.lines) + 1)])
-    return Plan(NAME, [item] if text else [])
+    return Plan(WHOLE, [item] if text else [])

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final, cast
+from typing import Final
 
 from tessera.core.errors import InvalidRequest
 from tessera.plans.formats.structured import (
@@ -20,8 +20,18 @@ from tessera.plans.formats.structured import (
 )
 from tessera.plans.model import Plan
 
-_JSON: Final = {module.NAME: module for module in (taskmaster, ralph, trello, beads, github)}
-_CSV: Final = {module.NAME: module for module in (jira, linear, asana)}
+_JSON: Final = {  # how to recognize each format by its first object, and how to read it
+    taskmaster.NAME: (taskmaster.matches, taskmaster.read),
+    ralph.NAME: (ralph.matches, ralph.read),
+    trello.NAME: (trello.matches, trello.read),
+    beads.NAME: (beads.matches, beads.read),
+    github.NAME: (github.matches, github.read),
+}
+_CSV: Final = {  # how to recognize each format by its columns, how to read it, and the column of the titles
+    jira.NAME: (jira.matches, jira.read, jira.TITLE),
+    linear.NAME: (linear.matches, linear.read, linear.TITLE),
+    asana.NAME: (asana.matches, asana.read, asana.TITLE),
+}
 FORMATS: Final = (*_JSON, *_CSV)
 
 
@@ -35,15 +45,17 @@ def read(text: str, file: str, format: str | None = None) -> Plan | None:
         format = format or _json_format(documents)
         if not format:
             raise unknown.json_error(documents, file, FORMATS)
-        return cast(Plan, _JSON[format].read(documents, file))
-    for name, module in _CSV.items():
-        if format == name or (format is None and tables.header(text, module.matches)):
-            header = tables.header(text, module.matches) or tables.header(text, {module.TITLE}.issubset)
-            if header is None:
-                raise InvalidRequest(f"{file}:1: not a {name} export: the column {module.TITLE!r} is missing")
-            plan = cast(Plan, module.read(tables.rows(text, file, header)))
-            tables.warn_of_totals(plan)
-            return plan
+        _, read_documents = _JSON[format]
+        return read_documents(documents, file)
+    name = format or _csv_format(text)
+    if name in _CSV:
+        matches, read_rows, title = _CSV[name]
+        header = tables.header(text, matches) or tables.header(text, {title}.issubset)
+        if header is None:
+            raise InvalidRequest(f"{file}:1: not a {name} export: the column {title!r} is missing")
+        plan = read_rows(tables.rows(text, file, header))
+        tables.warn_of_totals(plan)
+        return plan
     unknown.refuse_other_data(text, file, FORMATS)
     return None
 
@@ -52,11 +64,15 @@ def recognize(head: str) -> str | None:
     """Return the format of a file from its beginning, or None if it is not one of `FORMATS`."""
     if head.lstrip().startswith(("{", "[")) and (documents := records.beginning(head)):
         return _json_format(documents)
-    return next((name for name, module in _CSV.items() if tables.header(head, module.matches)), None)
+    return _csv_format(head)
+
+
+def _csv_format(text: str) -> str | None:
+    return next((name for name, (matches, _, _) in _CSV.items() if tables.header(text, matches)), None)
 
 
 def _json_format(documents: list[object]) -> str | None:
     if not documents:
         return github.NAME  # `gh` prints an empty array if no issue matches
     first = documents[0] if isinstance(documents[0], dict) else {}
-    return next((name for name, module in _JSON.items() if module.matches(first)), None)
+    return next((name for name, (matches, _) in _JSON.items() if matches(first)), None)

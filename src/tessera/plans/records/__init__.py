@@ -1,0 +1,1 @@
+"""Task files in which each JSON object or spreadsheet row is one task."""
