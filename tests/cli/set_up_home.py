@@ -10,8 +10,8 @@ from tessera.agent_programs import PROGRAMS
 from tessera.core.locations.repository_store import repository_of
 from tessera.repository.sandbox import sandbox
 from tessera.repository.sandbox.bubblewrap import Bubblewrap
+from tessera.team.setup import consent
 from tessera.team.started.records import Records
-from tessera.team.supervisor import consent
 from tests.cli.conftest import Cli
 
 

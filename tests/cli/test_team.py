@@ -12,9 +12,9 @@ from tessera.errors import InvalidRequest
 from tessera.repository import config
 from tessera.repository.git.checkout import Checkout
 from tessera.repository.sandbox.bubblewrap import Bubblewrap
-from tessera.team.setup import draft
+from tessera.team.setup import consent, draft
 from tessera.team.started.records import Records
-from tessera.team.supervisor import consent, default_store
+from tessera.team.supervisor import default_store
 from tests.cli.set_up_home import approved, files, git, home, install, programs, run  # noqa: F401
 from tests.system.pages.comparison import matches
 from tests.system.pages.examples import transcripts_in

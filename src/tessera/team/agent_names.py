@@ -13,7 +13,7 @@ from tessera.repository import config as config_file
 from tessera.repository.git import worktrees
 from tessera.repository.roots import root_of
 from tessera.team.agents.live import listing
-from tessera.team.supervisor import parts
+from tessera.team.supervisor import specs
 
 
 def how_to_reach(name: str, directory: Path) -> str | None:
@@ -28,7 +28,7 @@ def how_to_reach(name: str, directory: Path) -> str | None:
         return None
     agent = None
     with suppress(InvalidRequest, OSError):  # a live session can run without the file
-        agent = dict(parts.named_agents(config_file.read(root / config_file.FILE))).get(name)
+        agent = dict(specs.named_agents(config_file.read(root / config_file.FILE))).get(name)
     reason = f"{name} is an agent of this team, but wakes are sent to repositories."
     if (agent is not None and agent.live) or any(entry.name == name for entry in listing.entries(root)):
         return f"{reason} To talk to it: tessera open {worktrees.name_of(name)}"

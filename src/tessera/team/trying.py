@@ -32,8 +32,8 @@ from tessera.repository.sandbox.sandbox import Sandbox
 from tessera.repository.workspace import try_directories
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.agents import checkpoint
+from tessera.team.setup import consent as consents
 from tessera.team.started.records import Records
-from tessera.team.supervisor import consent as consents
 
 _DATE: Final = "2000-01-01T00:00:00Z"  # so that the same files give the same commit
 

@@ -26,7 +26,7 @@ SCRIPTED = {"program": AGENT, "name": "scripted", "count": 2}
 ASKS = "waits for the user's answer"
 _SHORT_WAITS = """
 import sys
-if "tessera.team.on_demand.main" in sys.orig_argv:
+if "tessera.team.supervisor.lead_requests" in sys.orig_argv:
     from tessera.team.on_demand import demand, supervisor
     supervisor.IDLE_SECONDS = supervisor.REST_SECONDS = 1
     demand.RETRY_SECONDS_MIN = demand.RETRY_SECONDS_MAX = {retry_seconds}

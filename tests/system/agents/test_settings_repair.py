@@ -2,7 +2,7 @@
 
 import pytest
 
-from tessera.team.supervisor import consent
+from tessera.team.setup import consent
 from tests.system.agents.leads import Team
 
 DIALOG = r"requests your input|Field 1/"

@@ -24,9 +24,9 @@ BANNED = {
     # Only entry points choose a clock: commands, a process's set-up, and the defaults of the public API.
     r"\breal_runtime\b": (
         "tessera/cli/",
-        "team/on_demand/main.py",
-        "team/on_demand/models.py",
-        "team/on_demand/repair.py",
+        "team/supervisor/lead_requests.py",
+        "team/supervisor/model_listing.py",
+        "team/supervisor/settings_repair.py",
         "team/supervisor/verification_process.py",
         "team/supervisor/worker_process.py",
         "worker/monitoring.py",

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tessera.repository.config import Agents, Fallback, TeamConfig
-from tessera.team.supervisor.parts import agent_specs
+from tessera.team.supervisor.specs import agent_specs
 from tests.support.team.in_process import draining, invoke, worker_for
 from tests.support.team.project import AGENT, Project
 

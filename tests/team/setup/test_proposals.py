@@ -5,7 +5,7 @@ import subprocess
 import pytest
 
 from tessera.team.agents.launching.programs import TESSERA
-from tessera.team.supervisor import consent
+from tessera.team.setup import consent
 from tests.support.team.landings import RecordedCheck
 from tests.support.team.small_suite import TESTS, UNITTEST
 from tests.support.team.started_team import ASKS

@@ -28,7 +28,7 @@ from tessera.repository.git.checkout import Checkout
 from tessera.repository.git.repository import Repository
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.server import lifecycle
-from tessera.team.supervisor import cleanup, parts, web_ui_key
+from tessera.team.supervisor import cleanup, services, specs
 from tessera.testing import World
 from tests.server.pages.ui_client import Page
 from tests.support.team.cli_runner import InProcess, advice_in
@@ -278,7 +278,7 @@ def test_another_clone_without_a_remote(project: Project, cli: InProcess) -> Non
     assert 'Set push = "origin"' in output
 
     project.store.submit("a", lease.fencing_token, {}, "done")
-    own = parts.lander_spec(config.read(project.path / "swarm.toml"), project.path).name
+    own = specs.lander_spec(config.read(project.path / "swarm.toml"), project.path).name
     for worker in (own, "started-by-hand"):
         project.task(worker[:7])
         project.store.claim("fixes", worker)
@@ -294,7 +294,7 @@ def test_the_key_is_renewed(project: Project, store: tessera.Tessera, world: Wor
     keys = []
     for days in (0, 6, 2):
         world.pass_seconds(days * DAY_SECONDS)
-        web_ui_key.renew(store, checkout, world.runtime())
+        services.renew(store, checkout, world.runtime())
         keys.append(file.read_text())
     assert keys[0] == keys[1] != keys[2]
     assert [store.as_key(key).queues() for key in keys] == [[]] * 3
@@ -303,10 +303,10 @@ def test_the_key_is_renewed(project: Project, store: tessera.Tessera, world: Wor
 
     file.resolve().with_suffix(".expires").rename(file.with_suffix(".expires"))
     file.resolve().replace(file)  # as an earlier release left them
-    assert not web_ui_key.renew(store, checkout, world.runtime())
+    assert not services.renew(store, checkout, world.runtime())
     assert (file.is_symlink(), file.read_text()) == (True, keys[2])
-    web_ui_key.revoke_all(store, checkout)
-    assert web_ui_key.renew(store, checkout, world.runtime())
+    services.revoke_all(store, checkout)
+    assert services.renew(store, checkout, world.runtime())
 
 
 @pytest.mark.parametrize(

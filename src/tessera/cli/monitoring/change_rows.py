@@ -25,7 +25,7 @@ from tessera.library import Tessera
 from tessera.monitoring.attention import Finding, Problem, age, short
 from tessera.repository.git.checkout import CONTROL_DIRECTORY
 from tessera.team.agents.live import listing
-from tessera.team.supervisor import last_run, lock_file, report, reported, summary
+from tessera.team.supervisor import last_run, locks, report, reported, summary
 from tessera.team.supervisor.advice import Advice
 from tessera.team.supervisor.report import Report, Run
 
@@ -109,7 +109,7 @@ def _blocked_by_dependency(store: Tessera, blockage: Blockage) -> Finding:
 
 
 def _killed(root: Path | None) -> Iterator[Finding]:
-    if root is not None and lock_file.was_killed(root / CONTROL_DIRECTORY / lock_file.LOCK):
+    if root is not None and locks.was_killed(root / CONTROL_DIRECTORY / locks.LOCK):
         yield Finding("killed", "`tessera up` was killed: run it again", "tessera up")
 
 

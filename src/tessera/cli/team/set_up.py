@@ -35,14 +35,13 @@ from tessera.repository.git.checkout import CONTROL_DIRECTORY, Checkout
 from tessera.repository.git.clone import content_of
 from tessera.repository.sandbox import allowed_hosts
 from tessera.team.agents.launching import missing_access
-from tessera.team.on_demand import proposals
-from tessera.team.setup import detection, edits, mcp_config
+from tessera.team.setup import consent as consents
+from tessera.team.setup import detection, edits, mcp_config, proposals
 from tessera.team.setup import draft as sandbox
 from tessera.team.setup import draft as template
 from tessera.team.started import launching, stalls
 from tessera.team.started.records import Consent, Proposal, Records
 from tessera.team.supervisor import cleanup, lead_tasks, processes, validation
-from tessera.team.supervisor import consent as consents
 
 _BRANCHES: Final = "landing.branch_per_change"
 _KEPT: Final = f"as you last agreed, because {config.FILE} is missing. To write a new one: tessera init"

@@ -25,8 +25,8 @@ from tessera.repository.git import state_directory
 from tessera.repository.git.checkout import HEADS, Checkout
 from tessera.repository.sandbox import allowed_hosts
 from tessera.team.agents.committing.hook_files import HOOKS
+from tessera.team.setup import consent as consents
 from tessera.team.started.records import AGREEMENT, Records, Verification
-from tessera.team.supervisor import consent as consents
 from tessera.team.supervisor import verification_process
 from tessera.team.verification import in_checkout
 from tessera.team.verification.baseline import current_verification, digest_of

@@ -72,7 +72,7 @@ def take_over(store: Tessera, task_id: str, done: bool) -> None:
     from tessera.repository import config
     from tessera.repository.git.repository import Repository
     from tessera.repository.roots import root_of
-    from tessera.team import intervention
+    from tessera.team import take_over as intervention
 
     name = person()
     current = Round.newest(store, task_id)

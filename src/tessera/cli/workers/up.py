@@ -299,7 +299,7 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
     from tessera.landing.dependencies import task_status
     from tessera.repository import config
     from tessera.repository.git.checkout import CONTROL_DIRECTORY, Checkout
-    from tessera.team.supervisor import cleanup, lead_tasks, processes, reported, web_ui_key
+    from tessera.team.supervisor import cleanup, lead_tasks, processes, reported, services
     from tessera.team.supervisor.cleanup import remove_everything
     from tessera.worker.command_handler import store_environment
 
@@ -327,9 +327,9 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
         for line in cleanup.report_leftovers(checkout, target, tasks):
             click.echo(line)
         return
-    if web_ui_key.exists(checkout):
+    if services.exists(checkout):
         with options.opened(url, key, makes=False) as store:
-            web_ui_key.revoke_all(store, checkout)
+            services.revoke_all(store, checkout)
     remove_everything(
         checkout, workspace, store_environment(url, None)["TESSERA_STORE"], tasks, click.echo, runtime
     )

@@ -36,9 +36,10 @@ from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
 from tessera.repository.spec import WorkerSpec
 from tessera.repository.workspace.workspaces import Workspaces
+from tessera.team.setup import consent as consents
 from tessera.team.started.records import Records
-from tessera.team.supervisor import cleanup, parts, validation
-from tessera.team.supervisor import consent as consents
+from tessera.team.supervisor import cleanup, validation
+from tessera.team.supervisor import specs as parts
 from tessera.team.supervisor.lead_tasks import LeadTasks, only_for_lead_tasks, unblocked
 from tessera.team.supervisor.processes import stop_all, supervised_worker
 

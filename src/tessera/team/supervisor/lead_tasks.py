@@ -38,9 +38,9 @@ from tessera.team.agents.agent_limits.approvals import Approvals
 from tessera.team.agents.costs.allowance import Allowance, is_subscription
 from tessera.team.agents.costs.ledger import Ledger
 from tessera.team.agents.launching.choices import choices_of
+from tessera.team.setup import consent as consents
 from tessera.team.started.records import ANY, Consent, Records, SupervisorReport
-from tessera.team.supervisor import consent as consents
-from tessera.team.supervisor import parts, processes
+from tessera.team.supervisor import processes, specs
 from tessera.team.supervisor.queues import define_queues
 from tessera.team.verification import gate
 from tessera.team.verification.baseline import digest_of
@@ -96,7 +96,7 @@ class LeadTasks:
             for each in (name, block.executable, ANY) if block.is_startable else ():
                 reviewers.setdefault(consent.lander(each), replace(block, fallback=()))
         spec = replace(
-            parts.lander_spec(team, root),
+            specs.lander_spec(team, root),
             name=other_clones.worker_name("team-landing", root),
             forge=settings.forge and replace(settings.forge, pull_requests=None, issues=None),
             provenance=Provenance(publish=False),

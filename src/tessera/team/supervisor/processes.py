@@ -28,7 +28,7 @@ from tessera.core.system.supervised_process import FINISH, SupervisedProcess
 from tessera.repository.processes import strays
 from tessera.repository.spec import WorkerSpec
 from tessera.storage.writers import exclusive_writers
-from tessera.team.supervisor.lock_file import LOCK as LOCK
+from tessera.team.supervisor.locks import LOCK as LOCK
 from tessera.wake.system.processes import started
 
 STOP_SECONDS: Final = 30.0  # for a worker to release its tasks

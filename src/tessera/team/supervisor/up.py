@@ -28,16 +28,8 @@ from tessera.repository.git.repository import Repository
 from tessera.repository.sandbox import sandbox
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.agents.launching.programs import TESSERA
-from tessera.team.supervisor import (
-    cleanup,
-    console,
-    parts,
-    plan_record,
-    preflight,
-    processes,
-    reported,
-    web_ui_key,
-)
+from tessera.team.supervisor import cleanup, console, plan_record, preflight, processes, reported, services
+from tessera.team.supervisor import specs as parts
 from tessera.team.supervisor.advice import Advice
 from tessera.team.supervisor.idle import Drain, PeopleWatch
 from tessera.team.supervisor.preflight import Agreement, Preflight
@@ -300,9 +292,9 @@ class RunningTeam:
         cleanup.release_leases(self._store, self._exited.__contains__)
         self._exited.clear()
         checkout = self._repository.checkout
-        is_renewed = self._serves_web_ui and web_ui_key.renew(self._store, checkout, self._runtime)
+        is_renewed = self._serves_web_ui and services.renew(self._store, checkout, self._runtime)
         if is_renewed and not sys.stdout.isatty():  # a terminal gets a sign-in link instead
-            self._say(f"the key for the web UI is in {web_ui_key.shown_path(checkout, self._runtime)}")
+            self._say(f"the key for the web UI is in {services.shown_path(checkout, self._runtime)}")
 
     def _clean_up_after_all(self) -> None:
         cleanup.remove_unused(self._store, self._repository, self._workspaces)

@@ -24,10 +24,10 @@ from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
 from tessera.repository.processes import known_secrets
 from tessera.repository.workspace.workspaces import Workspaces
-from tessera.team.on_demand import proposals
+from tessera.team.setup import consent as consents
+from tessera.team.setup import proposals
 from tessera.team.started.records import Records, Verification
-from tessera.team.supervisor import consent as consents
-from tessera.team.supervisor import lead_tasks, parts, processes, progress
+from tessera.team.supervisor import lead_tasks, processes, progress, specs
 from tessera.team.verification import gate
 from tessera.team.verification.baseline import digest_of
 from tessera.team.verification.verifier import Verifier
@@ -85,7 +85,7 @@ def _verify(records: Records, target: str, digest: str, signals: processes.Signa
     landing = replace(lead_tasks.only_for_lead_tasks(settings).landing, into=target)
     repository = Repository(root, runtime, landing, progress.say, settings.forge)
     workspaces = Workspaces.open(repository, settings.workspace, settings.sandbox, lambda _: None)
-    secrets = known_secrets.of_worker(parts.lander_spec(settings, root), runtime)
+    secrets = known_secrets.of_worker(specs.lander_spec(settings, root), runtime)
     verifier = Verifier(workspaces, digest, secrets, progress.say, signals.any_arrived, is_trial=is_trial)
     earlier = records.verification()
     with gate.turn(records, runtime, signals.any_arrived):

@@ -33,9 +33,9 @@ from tessera.team.agents.acp_client.conversation import Conversation
 from tessera.team.agents.costs.turn_usage import TurnUsage
 from tessera.team.agents.launching.choices import choices_of
 from tessera.team.agents.launching.programs import program_for
+from tessera.team.setup import consent as consents
 from tessera.team.started.models import Offer
 from tessera.team.started.records import Records
-from tessera.team.supervisor import consent as consents
 
 _NO_CHOICE: Final = f"it offers no choice of models, unless the user sets `model` in {FILE}"
 

@@ -20,7 +20,8 @@ from tessera.repository.config import FILE, TeamConfig
 from tessera.repository.git.checkout import CONTROL_DIRECTORY, HEADS, Checkout
 from tessera.repository.git.clone import content_of
 from tessera.repository.git.command import GitError
-from tessera.team.on_demand import proposals
+from tessera.team.setup import consent as consents
+from tessera.team.setup import proposals
 from tessera.team.started.records import (
     PROPOSABLE_SETTINGS,
     Proposal,
@@ -29,7 +30,6 @@ from tessera.team.started.records import (
     Repaired,
     Verification,
 )
-from tessera.team.supervisor import consent as consents
 from tessera.team.supervisor import processes, verification_process
 from tessera.team.verification.baseline import digest_of
 

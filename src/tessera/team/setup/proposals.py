@@ -16,10 +16,10 @@ from tessera.core.errors import InvalidRequest
 from tessera.repository import config
 from tessera.repository.config import FILE, TeamConfig
 from tessera.repository.git.clone import content_of
+from tessera.team.setup import consent as consents
 from tessera.team.setup import edits
 from tessera.team.setup.edits import Edits
 from tessera.team.started.records import PROPOSABLE_SETTINGS, Consent, Proposal, Records
-from tessera.team.supervisor import consent as consents
 
 # Any agent could run these commands in its sandbox.
 TRIED: Final = ("workspace.install", "workspace.setup", "landing.check")

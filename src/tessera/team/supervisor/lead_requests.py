@@ -28,9 +28,9 @@ from tessera.repository.git.checkout import CONTROL_DIRECTORY, Checkout
 from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
 from tessera.repository.processes import known_secrets
+from tessera.team.setup import consent as consents
 from tessera.team.started.records import Consent, Records, Start, Started, SupervisorReport
-from tessera.team.supervisor import consent as consents
-from tessera.team.supervisor import new_changes, parts, processes, progress
+from tessera.team.supervisor import new_changes, processes, progress, specs
 from tessera.team.verification import baseline as briefing
 from tessera.wake.reporting.presence import this_process
 
@@ -102,7 +102,7 @@ def _snapshot(
     records: Records, consent: Consent, team_config: TeamConfig, ignored: Sequence[str], runtime: Runtime
 ) -> Call:
     repository = Repository(Path(consent.root), runtime, team_config.landing, forge=team_config.forge)
-    secrets = known_secrets.of_worker(parts.lander_spec(team_config, records.repository.root), runtime)
+    secrets = known_secrets.of_worker(specs.lander_spec(team_config, records.repository.root), runtime)
     return snapshots.take(repository, Path.cwd(), redaction.Redactor(secrets), consent.created, ignored)
 
 
