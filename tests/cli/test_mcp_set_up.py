@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 import tessera
 from tessera.mcp import tool_server
-from tessera.team.waking.loop import announced
+from tessera.team.waking.bridge import announced
 from tessera.team.waking.rules import queue_rule
 from tessera.wake.paths import state_directory
 from tessera.wake.reporting.presence import Member, Presence, Problem, Process, store_id, this_process

@@ -19,7 +19,7 @@ QUESTION = "The old export wrote dates as DD/MM/YYYY. Should the guide still des
 # An MCP server that takes its client for the named program, so that agents have their usual names.
 _SERVER = """
 import runpy
-from tessera.team.joined.sessions.programs.agent import Agent
+from tessera.team.joined.programs.agent import Agent
 Agent.program = {!r}
 runpy.run_module("tessera.cli.main", run_name="__main__")
 """

@@ -14,11 +14,11 @@ from itertools import count
 from tessera.core.limits import SECOND_US
 from tessera.messages import Mail
 from tessera.team.joined import joining
+from tessera.team.joined.conversation import Conversation, Host
 from tessera.team.joined.joined_session import Team
 from tessera.team.joined.joining import Joining
 from tessera.team.joined.leases.agent_session import AgentSession
 from tessera.team.joined.leases.lease_files import LeaseTokens
-from tessera.team.joined.sessions.conversation import Conversation, Host
 from tessera.team.joined.teammate import Teammate
 from tessera.team.joined.tools import tool_sets
 from tessera.team.waking.rules import queue_rule

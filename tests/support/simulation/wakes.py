@@ -8,7 +8,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from tessera.team.waking.loop import Bridge
+from tessera.team.waking.bridge import Bridge
 from tessera.team.waking.rules import Rule, queue_rule
 from tessera.wake import states
 from tessera.wake.endpoints.protocol import ALIVE, Liveness

@@ -13,7 +13,7 @@ import pytest
 import tessera
 from tessera.changes.names import TEAM_QUEUE
 from tessera.core.runtime import real_runtime
-from tessera.team.joined.sessions.programs.opencode import Opencode
+from tessera.team.joined.programs.opencode import Opencode
 from tests.system.agents.leads import WAKE, Team
 from tests.system.agents.scripts import Call, Refuse, Say, Steps, document, long_turn, say
 from tests.system.agents.terminals import Terminal

@@ -17,7 +17,7 @@ from tessera.core.runtime import real_runtime
 from tessera.mcp import late_calls
 from tessera.mcp.tool_catalog import internal
 from tessera.monitoring.alerts.details import Dead, Question, Stalled
-from tessera.team.waking.loop import Bridge
+from tessera.team.waking.bridge import Bridge
 from tests.cli.conftest import Cli
 from tests.monitoring.alerts.receiver import Receiver
 from tests.monitoring.alerts.rules import poll_once, written

@@ -21,7 +21,7 @@ import tessera
 from tessera import messages
 from tessera.cli.main import main
 from tessera.messages.json_rows import Partial, Since
-from tessera.team.waking.loop import Bridge
+from tessera.team.waking.bridge import Bridge
 from tessera.team.waking.rules import load_rules
 from tessera.testing import World
 from tessera.wake.replay import replay

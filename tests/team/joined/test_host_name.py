@@ -9,7 +9,7 @@ from tessera.core.system import host_name
 from tessera.landing.lifecycle import other_clones
 from tessera.team.joined.joining import OwnSessions
 from tessera.team.joined.launch import Launch
-from tessera.team.joined.sessions.programs.agent import Agent
+from tessera.team.joined.programs.agent import Agent
 
 
 @pytest.fixture

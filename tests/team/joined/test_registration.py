@@ -11,9 +11,9 @@ from msgspec.structs import replace
 from tessera.core.runtime import real_runtime
 from tessera.messages import Mail
 from tessera.team.joined import joining
+from tessera.team.joined.conversation import Host
 from tessera.team.joined.joined_session import Team
-from tessera.team.joined.sessions.conversation import Host
-from tessera.team.joined.sessions.programs.claude import Claude
+from tessera.team.joined.programs.claude import Claude
 from tessera.team.waking.rules import recipients
 from tessera.wake import protocol
 from tessera.wake.reporting.presence import Member, Presence, Process, store_id

@@ -23,8 +23,8 @@ from tessera.mcp.declarations import Caller, Offer, Result
 
 if TYPE_CHECKING:
     from tessera.mcp.tool_catalog import Tool
-    from tessera.team.joined.conversations import Conversations
     from tessera.team.joined.launch import Launch
+    from tessera.team.joined.routing import Conversations
 
 log = get_logger("tessera.mcp")
 JOIN_SECONDS: Final = 0.5  # after the start, so that the imports for joining do not delay the handshake
@@ -57,7 +57,7 @@ async def _serve(launch: Launch, held: bool) -> None:
     @cache
     def conversations() -> Conversations:
         from tessera.core.runtime import real_runtime
-        from tessera.team.joined.conversations import Conversations
+        from tessera.team.joined.routing import Conversations
 
         return Conversations(launch, lambda key: partial(execute, key), real_runtime())
 

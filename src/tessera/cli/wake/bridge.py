@@ -73,7 +73,7 @@ def bridge(
       tessera wake bridge --store work.db --rules wakes.toml
     """
     from tessera.core.runtime import real_runtime
-    from tessera.team.waking.loop import Bridge, announced
+    from tessera.team.waking.bridge import Bridge, announced
     from tessera.team.waking.rules import load_rules, queue_rule
     from tessera.wake.paths import make_private, state_directory
 

@@ -21,13 +21,13 @@ from tessera.library import Tessera
 from tessera.messages import Mail
 from tessera.team.joined import membership
 from tessera.team.joined.checkouts import Checkouts
+from tessera.team.joined.conversation import Conversation, Host
+from tessera.team.joined.holder import Turn
 from tessera.team.joined.mailbox import Mailbox
 from tessera.team.joined.membership import Membership
 from tessera.team.joined.roster import Roster
-from tessera.team.joined.sessions.conversation import Conversation, Host
-from tessera.team.joined.sessions.holder import Turn
-from tessera.team.joined.sessions.terminal import Terminal, terminal_size
 from tessera.team.joined.task_wakes import Situation, TaskWakes
+from tessera.team.joined.terminal import Terminal, terminal_size
 from tessera.team.started.starter import Starter
 from tessera.team.waking.rules import Endpoint
 from tessera.wake import delay_reasons

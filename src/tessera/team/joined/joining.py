@@ -25,14 +25,14 @@ from tessera.core.system.process_errors import PROCESS_ERRORS
 from tessera.library import Tessera
 from tessera.messages import Mail
 from tessera.team.joined import membership
+from tessera.team.joined.conversation import Conversation, Host
+from tessera.team.joined.holder import Holder
 from tessera.team.joined.joined_session import JoinedSession, Team
 from tessera.team.joined.launch import Launch
-from tessera.team.joined.sessions.conversation import Conversation, Host
-from tessera.team.joined.sessions.holder import Holder
-from tessera.team.joined.sessions.programs.agent import SINGLE_RUN, Agent
-from tessera.team.joined.sessions.programs.claude import Claude
-from tessera.team.joined.sessions.programs.codex import Codex
-from tessera.team.joined.sessions.programs.opencode import Opencode
+from tessera.team.joined.programs.agent import SINGLE_RUN, Agent
+from tessera.team.joined.programs.claude import Claude
+from tessera.team.joined.programs.codex import Codex
+from tessera.team.joined.programs.opencode import Opencode
 from tessera.wake import paths
 from tessera.wake.client import Client
 from tessera.wake.gita import gita_registry

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.mcp.declarations import Result
-from tessera.team.joined.sessions.holder import Activity, Holder
+from tessera.team.joined.holder import Activity, Holder
 
 IN_TURN: Final[frozenset[Activity]] = frozenset({"busy", "blocked"})
 BETWEEN_TURNS: Final[frozenset[Activity]] = frozenset({"idle", "background", "unknown"})

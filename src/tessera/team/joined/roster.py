@@ -18,7 +18,7 @@ from tessera.mcp.declarations import Result
 from tessera.monitoring.triage.agent_list import GONE, AgentList
 from tessera.monitoring.triage.models import AGENT_TEXT_CHARS_MAX, AgentView, HeldTask, RunningWorker
 from tessera.team.joined import known_agents, user_address
-from tessera.team.joined.sessions.conversation import Host
+from tessera.team.joined.conversation import Host
 from tessera.wake.reporting.presence import Member
 
 RETRY_SECONDS: Final = 30

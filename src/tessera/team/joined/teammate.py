@@ -21,16 +21,17 @@ from tessera.mcp.short_tools import error_result
 from tessera.mcp.tool_catalog import Execute
 from tessera.mcp.tool_server import Form
 from tessera.team.joined import joining, notices
-from tessera.team.joined.claims.neighbours import Neighbours
 from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.joined.leases.agent_session import AgentSession
 from tessera.team.joined.leases.heartbeats import Heartbeats
 from tessera.team.joined.leases.lease_files import LeaseRecords, LeaseTokens
 from tessera.team.joined.leases.own_leases import OwnLeases
-from tessera.team.joined.tools import decisions, delegation_tools, store_tools, tool_sets, user_answers
+from tessera.team.joined.neighbours import Neighbours
+from tessera.team.joined.tools import decisions, store_tools, tool_sets, user_answers
 from tessera.team.joined.tools.next_task import NEXT_TASK, NextTask, NextTasks
 from tessera.team.joined.tools.settings_tool import ProposeSettings
 from tessera.team.joined.tools.store_tools import StoreTools
+from tessera.team.lead import delegation_tools
 from tessera.team.lead.reporter import Held
 from tessera.team.lead.sender import Sender
 

@@ -18,8 +18,8 @@ from tessera.core.grouping import group_by
 from tessera.core.states import ENDED_STATES
 from tessera.library import Tessera
 from tessera.models import SentTask, TaskView
-from tessera.team.joined.tools.delegation_tools import Delegate
 from tessera.team.lead import started_tasks
+from tessera.team.lead.delegation_tools import Delegate
 
 PICKING: Final = (
     "You are woken when all are ready or have failed. The user then picks one, which lands. The others are"

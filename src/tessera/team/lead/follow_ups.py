@@ -17,10 +17,10 @@ from tessera.changes.rounds import UNFINISHED, Round
 from tessera.core.errors import Forbidden, IdempotencyConflict, InvalidRequest, InvalidState
 from tessera.core.runtime import Runtime
 from tessera.team.joined.joined_session import JoinedSession
-from tessera.team.joined.tools.delegation_tools import Tell
 from tessera.team.lead import places, started_tasks
 from tessera.team.lead.blocking_delegation import title_of
 from tessera.team.lead.branches import Branches
+from tessera.team.lead.delegation_tools import Tell
 from tessera.team.started.records import Place
 
 TRIES_MAX: Final = 20  # a task is between two stages only for a moment, unless its worker is killed there

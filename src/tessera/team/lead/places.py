@@ -11,8 +11,8 @@ from tessera.changes.rounds import Round
 from tessera.changes.sent_rounds import chain_of
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.team.joined.joined_session import JoinedSession
-from tessera.team.joined.tools.delegation_tools import Delegate
 from tessera.team.lead.branches import Branches
+from tessera.team.lead.delegation_tools import Delegate
 from tessera.team.started.records import Place
 
 

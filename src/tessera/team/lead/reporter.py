@@ -11,10 +11,10 @@ from tessera.core.states import ENDED_STATES
 from tessera.models import Lease, SentTask, TaskView
 from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.joined.notices import BETWEEN_TURNS, Notice
-from tessera.team.joined.tools.delegation_tools import Status
 from tessera.team.lead import attention
 from tessera.team.lead.attempts import Contests
 from tessera.team.lead.blocking_tools import WAIT_SECONDS_MAX
+from tessera.team.lead.delegation_tools import Status
 from tessera.team.lead.other_leads import OtherLeads
 from tessera.team.lead.reports import Reports
 from tessera.team.lead.result_wakes import REPORTS_BYTES_MAX, ResultWakes, Shown

@@ -21,9 +21,8 @@ from tessera.core.task_addresses import ORIGIN, PART_CANCELLED, origin_of, sende
 from tessera.mcp.declarations import Declaration
 from tessera.models import TaskView
 from tessera.queue.state import removed_tasks
-from tessera.team.joined.claims.neighbours import Neighbours
 from tessera.team.joined.joined_session import JoinedSession
-from tessera.team.joined.tools.delegation_tools import Cancel, Delegate, Request, Tell
+from tessera.team.joined.neighbours import Neighbours
 from tessera.team.lead import (
     attempts,
     attention,
@@ -33,6 +32,7 @@ from tessera.team.lead import (
     new_tasks,
     started_tasks,
 )
+from tessera.team.lead.delegation_tools import Cancel, Delegate, Request, Tell
 from tessera.team.lead.other_leads import OtherLeads
 from tessera.team.lead.reporter import Held, Reporter
 from tessera.team.lead.reports import Reports

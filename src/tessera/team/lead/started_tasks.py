@@ -18,9 +18,9 @@ from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import is_reserved, recipient_of
 from tessera.models import SentTask, TaskView
 from tessera.team.joined.joined_session import JoinedSession
-from tessera.team.joined.tools.delegation_tools import Delegate
 from tessera.team.lead import places
 from tessera.team.lead.branches import Branches
+from tessera.team.lead.delegation_tools import Delegate
 
 
 def is_started(task: SentTask | TaskView) -> bool:

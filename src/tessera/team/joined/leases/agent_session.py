@@ -20,12 +20,12 @@ from tessera.mcp.tool_catalog import Execute, Tool, WillBeWoken, internal
 from tessera.mcp.tool_server import Form
 from tessera.queue.models import Empty, Lease, TaskView
 from tessera.team.joined import program_pauses
+from tessera.team.joined.holder import Holder
 from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.joined.leases import declines
 from tessera.team.joined.leases.heartbeats import Heartbeats, News, is_passing
 from tessera.team.joined.leases.held_lease import HeldLease
 from tessera.team.joined.leases.lease_files import Chain, LeaseTokens
-from tessera.team.joined.sessions.holder import Holder
 
 _PROGRESS: Final = ("progress", "fraction", "checkpoint")
 REASON_CHARS_MAX: Final = 500

@@ -13,7 +13,7 @@ from tessera.core.models import Model
 from tessera.mcp.declarations import Caller, Result
 from tessera.mcp.short_tools import own_tool
 from tessera.team.joined.joined_session import JoinedSession
-from tessera.team.joined.sessions.terminal import Terminal
+from tessera.team.joined.terminal import Terminal
 from tessera.team.joined.tools.user_answers import LATER, MESSAGE_WIDTH_MIN
 from tessera.team.started.records import Proposal, Repair
 

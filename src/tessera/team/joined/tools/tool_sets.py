@@ -20,8 +20,9 @@ from tessera.mcp.declarations import Declaration, Result, by_name
 from tessera.mcp.short_tools import TOOLS, Claimed, CompactLease, short_catalog, short_tool
 from tessera.mcp.tool_catalog import Execute, Tool, WillBeWoken
 from tessera.team.joined import mailbox
-from tessera.team.joined.tools import delegation_tools, next_task, search_tool, settings_tool
+from tessera.team.joined.tools import next_task, search_tool, settings_tool
 from tessera.team.joined.tools.briefing import titles_of
+from tessera.team.lead import delegation_tools
 
 TITLES_MAX: Final = 100  # of children and dependencies; more would push them out of the claim
 QUOTED_CHARS_MAX: Final = 60

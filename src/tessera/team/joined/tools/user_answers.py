@@ -32,7 +32,7 @@ from tessera.mcp.short_tools import error_result
 from tessera.models import Model, Question, decode
 from tessera.queue.parking.input_schema import template
 from tessera.team.joined.joined_session import JoinedSession
-from tessera.team.joined.sessions.terminal import Terminal
+from tessera.team.joined.terminal import Terminal
 from tessera.team.setup import permission_rules
 
 ANSWER_CHARS_MAX: Final = 5_000

@@ -10,9 +10,9 @@ import psutil
 
 from tessera.agent_programs.claude import TOKENS
 from tessera.core.runtime import Runtime
-from tessera.team.joined.sessions.holder import Activity, Turn
-from tessera.team.joined.sessions.programs.agent import SINGLE_RUN, Agent, unrecognized
-from tessera.team.joined.sessions.programs.turns import ClaudeTurns
+from tessera.team.joined.holder import Activity, Turn
+from tessera.team.joined.programs.agent import SINGLE_RUN, Agent, unrecognized
+from tessera.team.joined.programs.turns import ClaudeTurns
 from tessera.wake.reporting.presence import Problem
 from tessera.wake.sessions import claude, recorded_modes, running_programs
 from tessera.wake.sessions.session import Session

@@ -8,7 +8,7 @@ from typing import Final
 
 from tessera.agent_programs import PROGRAMS
 from tessera.core.runtime import Runtime
-from tessera.team.joined.sessions.holder import Activity, Turn
+from tessera.team.joined.holder import Activity, Turn
 from tessera.wake.reporting.presence import Problem
 from tessera.wake.sessions.session import Session
 

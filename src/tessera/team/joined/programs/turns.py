@@ -14,7 +14,7 @@ from tessera.agent_programs.record import Settings, table
 from tessera.core.failures.account_errors import is_limit
 from tessera.core.limits import SECOND_US
 from tessera.core.times.timestamps import instant_us
-from tessera.team.joined.sessions.holder import Turn
+from tessera.team.joined.holder import Turn
 from tessera.wake.sessions import recorded_modes
 
 _CLAUDE_INTERRUPTIONS: Final = ("[Request interrupted by user]", "[Request interrupted by user for tool use]")

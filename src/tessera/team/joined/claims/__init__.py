@@ -1,1 +1,0 @@
-"""Add what a joined agent should know to the tasks that it claims."""

@@ -1,1 +1,0 @@
-"""Who an agent is, what it is doing, and how to wake it."""
