@@ -46,7 +46,7 @@ from tessera.core.runtime import real_runtime
 from tessera.landing import poller
 from tessera.team.supervisor import lander
 from tessera.repository.forges.connect import open_forge
-from tessera.repository.spec import WorkerSpec
+from tessera.repository.worker_spec import WorkerSpec
 from tessera.team.supervisor.workers import agent_worker
 from tessera.worker.reports import Log
 

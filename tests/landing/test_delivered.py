@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tessera.plans.identity import SOURCE
-from tessera.repository.source_code import Edit, classify
+from tessera.repository.git.source_code import Edit, classify
 from tests.support.team.cli_runner import InProcess
 from tests.support.team.project import AGENT, Project
 from tests.support.team.shell_workers import QUEUE, Workers

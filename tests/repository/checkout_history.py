@@ -26,7 +26,7 @@ from tessera.repository import blockers
 from tessera.repository.config import Landing, Sandbox
 from tessera.repository.git import checkout_locks
 from tessera.repository.git.target_branch import TargetBranch
-from tessera.repository.spec import WorkerSpec
+from tessera.repository.worker_spec import WorkerSpec
 from tessera.team.supervisor.lander import create_worker
 from tests.support.team.landings import LANDINGS, QUEUE, finish, outcome
 from tests.support.team.project import Project

@@ -2,8 +2,8 @@
 
 import pytest
 
-from tessera.repository import manifests
 from tessera.repository.git.checkout import Checkout
+from tessera.repository.workspace import manifests
 
 pytestmark = pytest.mark.costly
 

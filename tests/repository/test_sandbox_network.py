@@ -19,9 +19,10 @@ import trustme
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import real_runtime
-from tessera.repository import config, hosts
+from tessera.repository import config
 from tessera.repository.git.repository import Repository
-from tessera.repository.hosts import AllowList, Endpoint
+from tessera.repository.permissions import hosts
+from tessera.repository.permissions.hosts import AllowList, Endpoint
 from tessera.repository.sandbox import connections, entry, proxy
 from tessera.repository.sandbox.policy import Access
 from tessera.repository.sandbox.sandbox import Sandbox

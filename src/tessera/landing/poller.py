@@ -33,10 +33,10 @@ from tessera.library import Tessera
 from tessera.queue.models import Counts, Lease
 from tessera.repository import blockers
 from tessera.repository.forges.model import Forge, ForgeError, ForgeUnavailable
-from tessera.repository.levels import Detail
+from tessera.repository.message_levels import Detail
 from tessera.repository.processes import known_secrets
-from tessera.repository.spec import WorkerSpec
 from tessera.repository.transcript import recording
+from tessera.repository.worker_spec import WorkerSpec
 from tessera.worker import Context, Stopped, Worker, reports
 from tessera.worker.worker import survive_pauses
 

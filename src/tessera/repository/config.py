@@ -21,8 +21,8 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.models import EffectClass, Name
 from tessera.core.names import CODING_QUEUE
 from tessera.core.text.text_decoding import decoded
-from tessera.repository import hosts
-from tessera.repository.forge_address import Address
+from tessera.repository.forges.address import Address
+from tessera.repository.permissions import hosts
 from tessera.repository.permissions.rules import Rules
 
 FILE: Final = "swarm.toml"

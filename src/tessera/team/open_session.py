@@ -115,7 +115,7 @@ def _sandboxed_workspaces(repository: Repository, saved: Checkpoint) -> Workspac
 
 def _run_sandboxed(argv: list[str], workspaces: Workspaces, worktree: Worktree, saved: Checkpoint) -> int:
     """Reopen a conversation by running its agent program in a sandbox. Return the exit code."""
-    from tessera.repository import inner_terminal
+    from tessera.repository.sandbox import inner_terminal
     from tessera.team.agents.launching.program_access import program_access
     from tessera.team.agents.live.launch import fork_options
 

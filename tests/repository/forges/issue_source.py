@@ -11,7 +11,7 @@ from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.landing.lifecycle.work import Returned
 from tessera.repository import config
 from tessera.repository.forges.connect import open_forge
-from tessera.repository.spec import WorkerSpec
+from tessera.repository.worker_spec import WorkerSpec
 
 LABEL = "agents"
 QUEUE = "tasks"

@@ -23,7 +23,7 @@ from tessera.landing.pull_requests import texts
 from tessera.repository import blockers, config
 from tessera.repository.forges.connect import open_forge
 from tessera.repository.forges.model import Comment, ForgeUnavailable, Issue
-from tessera.repository.spec import WorkerSpec
+from tessera.repository.worker_spec import WorkerSpec
 from tests.repository.forges.issue_source import COMMIT, LABEL, QUEUE, Source
 from tests.repository.forges.proxy import LossyProxy
 from tests.repository.forges.team import TOKEN_VARIABLE

@@ -21,7 +21,7 @@ from tessera.landing.lifecycle.pull_request_state import link_of
 from tessera.landing.pull_requests.watcher import Watcher
 from tessera.repository import config
 from tessera.repository.forges.connect import open_forge
-from tessera.repository.spec import WorkerSpec
+from tessera.repository.worker_spec import WorkerSpec
 from tessera.team.supervisor.lander import create_worker
 from tests.repository.forges.team import Json, Team
 from tests.support.team.project import Project

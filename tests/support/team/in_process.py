@@ -13,7 +13,7 @@ from tessera.cli.main import main
 from tessera.cli.workers.reporter import TerminalReporter
 from tessera.core.runtime import real_runtime
 from tessera.repository.config import Agents, Landing, Sandbox
-from tessera.repository.spec import WorkerSpec
+from tessera.repository.worker_spec import WorkerSpec
 from tessera.team.supervisor.workers import agent_worker
 from tessera.worker import Worker
 from tests.support.team.project import LANDING, NO_SANDBOX, Project

@@ -18,7 +18,7 @@ from tessera.landing.merging import turns
 from tessera.landing.provenance import archive
 from tessera.repository import blockers
 from tessera.repository.config import Landing, Provenance, Sandbox, Workspace
-from tessera.repository.spec import WorkerSpec
+from tessera.repository.worker_spec import WorkerSpec
 from tessera.team.supervisor.lander import create_worker
 from tests.support.team.project import LANDING, NO_SANDBOX, Project
 from tests.system.agents.waiting import until

@@ -13,7 +13,7 @@ import msgspec
 
 from tessera.core.runtime import real_runtime
 from tessera.repository import blockers
-from tessera.repository.spec import WorkerSpec
+from tessera.repository.worker_spec import WorkerSpec
 from tessera.team.supervisor import lander
 from tessera.team.supervisor.workers import agent_worker
 from tessera.worker import Worker

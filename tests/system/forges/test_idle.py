@@ -18,7 +18,7 @@ from tessera.landing.merging import turns
 from tessera.landing.poller import Mirror
 from tessera.repository import config
 from tessera.repository.forges.connect import open_forge
-from tessera.repository.spec import WorkerSpec
+from tessera.repository.worker_spec import WorkerSpec
 from tessera.team.supervisor import lander
 from tessera.team.supervisor.workers import agent_worker
 from tessera.worker import Worker

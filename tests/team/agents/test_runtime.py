@@ -16,7 +16,7 @@ from tessera.repository.checks.checker import Checker
 from tessera.repository.forges import tokens
 from tessera.repository.git import command
 from tessera.repository.git.repository import Repository
-from tessera.repository.spec import WorkerSpec
+from tessera.repository.worker_spec import WorkerSpec
 from tessera.repository.workspace.workspaces import Workspaces
 
 

@@ -21,7 +21,7 @@ from tessera.repository.git.command import GitError
 from tessera.repository.git.remote import PushRejected, Remote
 from tessera.repository.git.repository import Repository
 from tessera.repository.processes import known_secrets
-from tessera.repository.spec import WorkerSpec
+from tessera.repository.worker_spec import WorkerSpec
 from tessera.team.supervisor.validation import require_forge
 from tessera.testing import World
 from tests.repository.forges.fixtures import *  # noqa: F403

@@ -15,7 +15,7 @@ from tessera.landing.dependencies import task_status
 from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.repository import blockers
 from tessera.repository.git.repository import Repository
-from tessera.repository.spec import WorkerSpec
+from tessera.repository.worker_spec import WorkerSpec
 from tessera.team.supervisor import cleanup, idle
 from tessera.team.supervisor.idle import Drain
 from tessera.team.supervisor.progress import OpenQuestions, TaskProgress

@@ -12,7 +12,7 @@ import pytest
 from tessera.core.errors import Unavailable
 from tessera.core.runtime import real_runtime
 from tessera.landing.merging import failure_line
-from tessera.repository.levels import Detail, step
+from tessera.repository.message_levels import Detail, step
 from tessera.team.supervisor import console, progress
 from tessera.team.supervisor.run_reporter import STILL_RUNNING, WAITING
 from tessera.worker import Report, Worker, reports, watchdog

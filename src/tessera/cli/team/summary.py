@@ -20,9 +20,10 @@ from tessera.landing.review import unchecked
 from tessera.library import Tessera
 from tessera.repository.config import FILE, Agents, TeamConfig
 from tessera.repository.git.checkout import Checkout
-from tessera.repository.processes import environment, included_files
+from tessera.repository.processes import environment
 from tessera.repository.sandbox import allowed_hosts
 from tessera.repository.sandbox.sandbox import Sandbox
+from tessera.repository.workspace import included_files
 from tessera.team.agents.costs.allowance import daily_limits, is_subscription
 from tessera.team.agents.costs.task_costs import spent_on
 from tessera.team.agents.launching import login_kinds

@@ -71,7 +71,7 @@ def land(
     """
     from tessera.cli.workers import worker_spec
     from tessera.cli.workers.reporter import TerminalReporter, warn
-    from tessera.repository.spec import WorkerSpec
+    from tessera.repository.worker_spec import WorkerSpec
     from tessera.team.supervisor import lander
 
     try:

@@ -24,7 +24,7 @@ from tessera.repository.config import (
     Workspace,
 )
 from tessera.repository.git.checkout import Checkout
-from tessera.repository.spec import WorkerSpec
+from tessera.repository.worker_spec import WorkerSpec
 
 
 @dataclass(frozen=True)

@@ -12,8 +12,8 @@ from typing import Final
 from tessera.core.credentials.redaction import Redactor
 from tessera.landing.gates.findings import Change, Finding, Rule
 from tessera.repository.git.command import Git
-from tessera.repository.processes.included_files import ignored_among
 from tessera.repository.processes.known_secrets import is_env_file
+from tessera.repository.workspace.included_files import ignored_among
 
 _PLACEHOLDER: Final = (
     r"(?i:example|placeholder|your[_-]|dummy|fake|sample|redacted|change_?me|passw|secret)|(.)\1{7}|\.\.\."

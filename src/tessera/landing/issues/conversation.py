@@ -24,7 +24,7 @@ from tessera.library import Tessera
 from tessera.repository import blockers
 from tessera.repository.forges.model import Comment, Forge, ForgeError, ForgeUnavailable
 from tessera.repository.forges.quotations import without_untrusted
-from tessera.repository.spec import WorkerSpec
+from tessera.repository.worker_spec import WorkerSpec
 
 _KEPT: Final = "The agent receives other comments if the task continues."
 READS: Final = 2  # after each change, because a thread's time of change has a resolution of one second

@@ -32,7 +32,7 @@ from tessera.landing.pull_requests import texts
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
 from tessera.repository.forges.model import Forge, ForgeError, ForgeUnavailable, Issue
-from tessera.repository.spec import WorkerSpec
+from tessera.repository.worker_spec import WorkerSpec
 
 CANCEL: Final = "cancel"
 READY_MAX: Final = 50  # further issues wait, so that a large backlog does not use up the rate limit

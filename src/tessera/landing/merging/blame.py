@@ -12,9 +12,9 @@ from tessera.landing.merging import failure_line
 from tessera.landing.merging.candidate import Candidate
 from tessera.queue.models import Question
 from tessera.repository import blockers, config
-from tessera.repository.blocked_hosts import HostsNeeded
 from tessera.repository.blockers import Blocked, Kind
 from tessera.repository.checks.results import CheckFailure, CheckResult
+from tessera.repository.sandbox.blocked_hosts import HostsNeeded
 from tessera.worker import Context
 
 RETRY: Final = "retry"

@@ -7,12 +7,13 @@ from typing import Any
 
 from tessera.landing.lifecycle.work import work_in
 from tessera.landing.merging.earlier_work import missing, starting_point
-from tessera.repository import blocked_hosts, blockers, config
-from tessera.repository.blocked_hosts import HostsNeeded
+from tessera.repository import blockers, config
 from tessera.repository.blockers import Blocked, Kind
 from tessera.repository.checks.checker import Checker, label_for
 from tessera.repository.git.command import GitKilled
 from tessera.repository.git.repository import Repository
+from tessera.repository.sandbox import blocked_hosts
+from tessera.repository.sandbox.blocked_hosts import HostsNeeded
 from tessera.repository.transcript import recording
 from tessera.worker import Context, Failed, Release
 

@@ -37,15 +37,15 @@ from tessera.landing.merging.target_watch import TargetWatch
 from tessera.landing.merging.ticks import Ticks
 from tessera.landing.merging.turns import Turns
 from tessera.repository import blockers
-from tessera.repository.blocked_hosts import HostsNeeded
 from tessera.repository.blockers import Blocked, Kind
 from tessera.repository.checks.checker import Checker
 from tessera.repository.checks.results import CheckFailure, CheckResult
 from tessera.repository.git import provenance
 from tessera.repository.git.command import GitError, GitKilled
 from tessera.repository.git.repository import Repository
-from tessera.repository.levels import Detail
+from tessera.repository.message_levels import Detail
 from tessera.repository.processes.launcher import never
+from tessera.repository.sandbox.blocked_hosts import HostsNeeded
 from tessera.worker import Failed, Stopped
 
 WAKE_SECONDS: Final = 0.2  # how soon a waiting thread notices its result

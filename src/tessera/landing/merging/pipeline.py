@@ -43,13 +43,14 @@ from tessera.landing.merging import advances, attempts, failure_line, included, 
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.earlier_work import starting_point
 from tessera.queue.models import Lease
-from tessera.repository import blocked_hosts, blockers
-from tessera.repository.blocked_hosts import HostsNeeded
+from tessera.repository import blockers
 from tessera.repository.blockers import Blocked
 from tessera.repository.git.command import GitError, GitKilled
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktrees import name_of
 from tessera.repository.permissions.rules import ANSWER_SCHEMA
+from tessera.repository.sandbox import blocked_hosts
+from tessera.repository.sandbox.blocked_hosts import HostsNeeded
 from tessera.repository.transcript import recording
 from tessera.worker import Context, Failed, Park, Release
 from tessera.worker.patient_store import wait_out_outages

@@ -23,8 +23,8 @@ from tessera.repository.git.command import Git
 from tessera.repository.git.repository import Repository
 from tessera.repository.permissions.paths import folded
 from tessera.repository.permissions.rules import ALLOW, REFUSE
-from tessera.repository.processes import included_files
 from tessera.repository.sandbox import policy
+from tessera.repository.workspace import included_files
 
 _SANDBOX_SETTINGS: Final = (config.FILE, included_files.FILE)  # Tessera reads them from the checkout
 _REASONS: Final = {

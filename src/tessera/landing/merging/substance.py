@@ -15,7 +15,7 @@ from tessera.plans.identity import source_in
 from tessera.repository.git import trees
 from tessera.repository.git.changelogs import is_changelog
 from tessera.repository.git.repository import Repository
-from tessera.repository.source_code import Edit, classify
+from tessera.repository.git.source_code import Edit, classify
 
 
 def hold(repository: Repository, candidate: Candidate) -> NeedsApproval | Refused | None:

@@ -14,7 +14,7 @@ from tessera.repository.blockers import Blocked
 from tessera.repository.git.checkout import HEADS
 from tessera.repository.git.command import GitError, GitKilled
 from tessera.repository.git.repository import Repository
-from tessera.repository.levels import Detail
+from tessera.repository.message_levels import Detail
 
 LOCAL_POLL_SECONDS: Final = 1.0
 REMOTE_POLL_SECONDS: Final = 20.0

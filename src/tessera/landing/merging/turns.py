@@ -21,7 +21,7 @@ from tessera.core.times.timestamps import instant_us
 from tessera.landing.lifecycle import tasks
 from tessera.library import Tessera
 from tessera.repository.blockers import BACKOFF_SECONDS_MAX
-from tessera.repository.spec import WorkerSpec
+from tessera.repository.worker_spec import WorkerSpec
 from tessera.worker import Stopped
 
 POLL_SECONDS: Final = 1.0

@@ -16,10 +16,10 @@ from tessera.landing.gates import check_settings, excerpts, verdicts
 from tessera.landing.gates.inspection import Inspection
 from tessera.landing.merging import advances
 from tessera.landing.merging.candidate import Candidate
-from tessera.repository import manifests
 from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
 from tessera.repository.transcript import recording
+from tessera.repository.workspace import manifests
 
 EXCERPTS_LOGGED_MAX: Final = 3
 MANIFESTS_MAX: Final = 10

@@ -36,7 +36,7 @@ from tessera.repository.forges.model import (
     PullRequest,
 )
 from tessera.repository.git.repository import Repository
-from tessera.repository.spec import WorkerSpec
+from tessera.repository.worker_spec import WorkerSpec
 
 
 class PullRequestTarget:

@@ -33,7 +33,7 @@ from tessera.repository import blockers, config
 from tessera.repository.forges.model import Comment, Forge, PullRequest
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktrees import name_of
-from tessera.repository.levels import Detail
+from tessera.repository.message_levels import Detail
 
 NAME_CHARS_MAX: Final = 60
 # If a watcher wakes the landing, its own delay is only a fallback. It equals the time for which it was idle.

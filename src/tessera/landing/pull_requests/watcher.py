@@ -27,7 +27,7 @@ from tessera.repository import blockers
 from tessera.repository.forges.model import Forge, ForgeNotFound, PullRequest
 from tessera.repository.git.command import GitError, GitKilled
 from tessera.repository.git.repository import Repository
-from tessera.repository.spec import WorkerSpec
+from tessera.repository.worker_spec import WorkerSpec
 
 
 @dataclass

@@ -42,8 +42,8 @@ from tessera.landing.review.reviewer import GaveUp, Limited, Reviewer, ReviewFai
 from tessera.repository import blockers
 from tessera.repository.blockers import Blocked
 from tessera.repository.git import provenance
-from tessera.repository.spec import WorkerSpec
 from tessera.repository.transcript import recording
+from tessera.repository.worker_spec import WorkerSpec
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.worker import Context
 

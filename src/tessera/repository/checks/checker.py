@@ -19,7 +19,6 @@ from tessera.core.failures.causes import error_summary
 from tessera.core.system.atomic_write import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.core.text.safe_text import shortened
-from tessera.repository.blocked_hosts import NONE_BLOCKED
 from tessera.repository.blockers import Blocked, Kind
 from tessera.repository.checks import known_failures
 from tessera.repository.checks.observation import Observation
@@ -31,9 +30,10 @@ from tessera.repository.git.repository import Repository
 from tessera.repository.git.state_directory import remove_tree
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.git.worktrees import CHECK_WORKTREE
-from tessera.repository.levels import Detail, step
+from tessera.repository.message_levels import Detail, step
 from tessera.repository.processes.launcher import never
 from tessera.repository.sandbox import allowed_hosts
+from tessera.repository.sandbox.blocked_hosts import NONE_BLOCKED
 from tessera.repository.workspace.installation_pool import Pool, Reuse
 from tessera.repository.workspace.workspaces import SetupFailed, Workspaces
 from tessera.worker import Failed, Stopped

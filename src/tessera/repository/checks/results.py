@@ -12,9 +12,9 @@ from msgspec import Struct
 
 from tessera.core.failures.causes import cause_of
 from tessera.core.text.safe_text import shortened
-from tessera.repository.blocked_hosts import NONE_BLOCKED, BlockedHosts
 from tessera.repository.config import Part
 from tessera.repository.sandbox import sandbox
+from tessera.repository.sandbox.blocked_hosts import NONE_BLOCKED, BlockedHosts
 from tessera.worker.program import CANNOT_RUN
 
 NAMES_SHOWN_MAX: Final = 10

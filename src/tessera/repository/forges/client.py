@@ -27,7 +27,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.network.proxies import proxy_for
 from tessera.core.runtime import Runtime
 from tessera.core.sized_cache import SizedCache
-from tessera.repository.forge_address import Address
+from tessera.repository.forges.address import Address
 from tessera.repository.forges.documents import Item
 from tessera.repository.forges.model import ForgeError, ForgeNotFound, ForgeUnavailable
 from tessera.repository.forges.tokens import Token

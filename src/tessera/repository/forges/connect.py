@@ -26,7 +26,7 @@ from tessera.repository.forges.gitea import Gitea, PushAccess
 from tessera.repository.forges.github import GitHub
 from tessera.repository.forges.model import Forge, ForgeError, ForgeUnavailable
 from tessera.repository.forges.tokens import Token
-from tessera.repository.levels import Detail
+from tessera.repository.message_levels import Detail
 
 PROBE_BRANCH: Final = f"{BRANCH_PREFIX}access-check"  # never created
 ACTIONS_HOURLY_REQUESTS: Final = 1_000

@@ -18,7 +18,7 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.repository import config
-from tessera.repository.forge_address import GITHUB, Address
+from tessera.repository.forges.address import GITHUB, Address
 from tessera.repository.forges.model import ForgeUnavailable
 
 HELPER_SECONDS: Final = 20.0  # for `gh` or a credential helper, which may wait for a locked keyring

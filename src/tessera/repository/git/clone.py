@@ -25,7 +25,7 @@ from tessera.core.system.file_lock import locked
 from tessera.repository.git import ref_files, settings, stale_locks, state_directory
 from tessera.repository.git.checkout import HEADS, TASK_BRANCHES, Checkout
 from tessera.repository.git.command import Config, Git, GitError
-from tessera.repository.levels import Detail
+from tessera.repository.message_levels import Detail
 
 SNAPSHOT_REFS: Final = "refs/tessera/snapshots/"  # keep the copies of leads' checkouts
 EARLIER_CONFIG: Final = "tessera-earlier-config"  # in the git directory of an earlier release's worktree

@@ -15,7 +15,7 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import Runtime
 from tessera.repository.forges import tokens
 from tessera.repository.processes import environment, program_settings
-from tessera.repository.spec import WorkerSpec
+from tessera.repository.worker_spec import WorkerSpec
 
 FILE_BYTES_MAX: Final = 1 << 20
 ENV_VALUE_CHARS_MIN: Final = 8  # for a value in a `.env` file whose name does not suggest a secret

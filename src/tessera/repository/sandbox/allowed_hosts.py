@@ -25,9 +25,10 @@ from tessera.agent_programs.record import table
 from tessera.core.documents import lenient
 from tessera.core.system.atomic_write import write_atomically
 from tessera.core.system.file_lock import locked
-from tessera.repository import config, hosts
+from tessera.repository import config
 from tessera.repository.git import state_directory
 from tessera.repository.git.checkout import Checkout
+from tessera.repository.permissions import hosts
 from tessera.repository.processes import environment
 from tessera.repository.sandbox import package_settings
 from tessera.repository.sandbox.package_settings import text_of

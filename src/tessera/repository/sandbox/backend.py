@@ -16,7 +16,7 @@ from typing import ClassVar, Final
 
 from tessera.core.system.temporary_directories import TemporaryDirectory, sweep
 from tessera.repository import config
-from tessera.repository.levels import Detail
+from tessera.repository.message_levels import Detail
 from tessera.repository.processes.launcher import Command
 from tessera.repository.sandbox import entry
 from tessera.repository.sandbox.policy import Policy

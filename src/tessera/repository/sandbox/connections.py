@@ -21,7 +21,7 @@ from urllib.parse import unquote, urlsplit
 
 import psutil
 
-from tessera.repository.hosts import DEFAULT_PORTS, Address, AllowList, Endpoint, ip_address
+from tessera.repository.permissions.hosts import DEFAULT_PORTS, Address, AllowList, Endpoint, ip_address
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 Resolver = Callable[[str], Sequence[str]]  # returns a name's addresses, or raises `OSError`

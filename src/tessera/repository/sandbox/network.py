@@ -37,7 +37,7 @@ from typing import Final
 
 import psutil
 
-from tessera.repository.hosts import LOCALHOST, AllowList, Endpoint
+from tessera.repository.permissions.hosts import LOCALHOST, AllowList, Endpoint
 from tessera.repository.sandbox import connections
 from tessera.repository.sandbox.backend import PYTHON
 from tessera.repository.sandbox.connections import Blocked, Resolver, Streams

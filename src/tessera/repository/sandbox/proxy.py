@@ -19,7 +19,7 @@ from typing import Final
 
 import h11
 
-from tessera.repository import hosts
+from tessera.repository.permissions import hosts
 from tessera.repository.sandbox import connections
 from tessera.repository.sandbox.connections import (
     CHUNK_BYTES,

@@ -15,7 +15,7 @@ from tessera.core.credentials import key_files
 from tessera.core.errors import InvalidRequest
 from tessera.core.locations.open_stores import open_stores
 from tessera.repository import config
-from tessera.repository.levels import Detail
+from tessera.repository.message_levels import Detail
 from tessera.repository.sandbox.backend import Backend
 
 OPEN_NETWORK: Final = (

@@ -19,23 +19,22 @@ from tessera.core.documents import lenient
 from tessera.core.system.atomic_write import write_atomically
 from tessera.core.text.safe_text import last_lines
 from tessera.repository import config
-from tessera.repository.blocked_hosts import NONE_BLOCKED, BlockedHosts
 from tessera.repository.config import Workspace
 from tessera.repository.git import submodules
 from tessera.repository.git.command import GitError, GitKilled
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.git.worktrees import CHECK_WORKTREE
-from tessera.repository.processes import caches, included_files, known_secrets, ports, strays
+from tessera.repository.processes import caches, known_secrets, ports, strays
 from tessera.repository.processes.launcher import NO_VARIABLES, CommandResult, Launcher, never
 from tessera.repository.sandbox import allowed_hosts, sandbox
+from tessera.repository.sandbox.blocked_hosts import NONE_BLOCKED, BlockedHosts
 from tessera.repository.sandbox.launcher import SandboxLauncher
 from tessera.repository.sandbox.policy import NO_ACCESS, Access
 from tessera.repository.sandbox.sandbox import Sandbox, SandboxUnavailable
 from tessera.repository.transcript import recording
-from tessera.repository.workspace import agent_settings
+from tessera.repository.workspace import agent_settings, included_files, install_inputs
 from tessera.repository.workspace.installation_pool import Pool, Reuse, Run
-from tessera.repository.workspace.installations import inputs
 from tessera.wake.system.processes import started
 
 ERROR_CHARS_MAX: Final = 1_500  # of a failed command's output
@@ -239,7 +238,11 @@ class Workspaces:
         if isinstance(launcher := self.launcher(worktree), SandboxLauncher):
             launcher.provide_siblings()
             launcher.create_home()
-        key = inputs.key_of(worktree, settings, self.sandbox_settings) if reuse and settings.install else None
+        key = (
+            install_inputs.key_of(worktree, settings, self.sandbox_settings)
+            if reuse and settings.install
+            else None
+        )
         if worktree.is_disposable:
             if reuse and key:
                 reuse.borrow(worktree, key)

@@ -26,8 +26,7 @@ from tessera.landing.lifecycle import resolution
 from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.landing.lifecycle.work import Cause, split_brief, title_of
 from tessera.models import Budget, Lease
-from tessera.repository import blocked_hosts, blockers
-from tessera.repository.blocked_hosts import HostsNeeded
+from tessera.repository import blockers
 from tessera.repository.blockers import Blocked, Kind
 from tessera.repository.checks import known_failures
 from tessera.repository.config import Agents
@@ -37,10 +36,12 @@ from tessera.repository.git.worktree import Worktree
 from tessera.repository.permissions.rules import REFUSE, Request
 from tessera.repository.processes import known_secrets
 from tessera.repository.processes.launcher import CommandResult
+from tessera.repository.sandbox import blocked_hosts
+from tessera.repository.sandbox.blocked_hosts import HostsNeeded
 from tessera.repository.sandbox.sandbox import denial_hint
-from tessera.repository.spec import WorkerSpec
 from tessera.repository.transcript import recording
 from tessera.repository.transcript.text_buffer import MARGIN_CHARS
+from tessera.repository.worker_spec import WorkerSpec
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.agents import checkpoint
 from tessera.team.agents.agent_limits.claim_gate import AgentLimits

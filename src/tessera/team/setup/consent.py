@@ -22,7 +22,7 @@ from tessera.core.locations.repository_store import repository_of
 from tessera.core.system.atomic_write import write_atomically
 from tessera.repository import config
 from tessera.repository.config import DEFAULT_DAY_TOKENS, DEFAULT_DAY_USD, FILE, Budget, TeamConfig
-from tessera.repository.processes import included_files
+from tessera.repository.workspace import included_files
 from tessera.team.agents.costs.allowance import is_subscription
 from tessera.team.started.records import Consent, Records, Startable, team_id
 

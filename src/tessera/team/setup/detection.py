@@ -17,7 +17,7 @@ from tessera.core.text.safe_text import shortened
 from tessera.repository.config import Landing, Part
 from tessera.repository.git import submodules
 from tessera.repository.git.checkout import Checkout
-from tessera.repository.manifests import NOT_PROJECTS
+from tessera.repository.workspace.manifests import NOT_PROJECTS
 from tessera.team.setup import ci, projects
 from tessera.team.setup.python import PIP
 from tessera.team.setup.toolchain import Directory, Toolchain

@@ -11,8 +11,8 @@ from urllib.parse import urlsplit
 
 from tessera.core.network.proxies import is_loopback
 from tessera.repository import config
-from tessera.repository.forge_address import GITHUB
 from tessera.repository.forges import tokens
+from tessera.repository.forges.address import GITHUB
 from tessera.repository.git.checkout import Checkout
 
 Kind = Literal["github", "gitea", "forgejo"]

@@ -7,8 +7,8 @@ import re
 import shlex
 from typing import Any, Final, NamedTuple
 
-from tessera.repository.manifests import NOT_PROJECTS
-from tessera.repository.workspace.installations.inputs import REPEATED_SCRIPTS, can_repeat
+from tessera.repository.workspace.install_inputs import REPEATED_SCRIPTS, can_repeat
+from tessera.repository.workspace.manifests import NOT_PROJECTS
 from tessera.team.setup.toolchain import Directory, Toolchain, matches, table
 
 _MANIFEST: Final = "package.json"

@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from tessera.repository.manifests import NOT_PROJECTS
+from tessera.repository.workspace.manifests import NOT_PROJECTS
 from tessera.team.setup import build_tools, ci, javascript, python
 from tessera.team.setup.toolchain import Directory, Toolchain, matches
 

@@ -15,8 +15,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from tessera.repository.manifests import NOT_PROJECTS
 from tessera.repository.sandbox import toolchains
+from tessera.repository.workspace.manifests import NOT_PROJECTS
 from tessera.team.setup.toolchain import Directory, Toolchain, matches, strings, table
 
 _PYPROJECT: Final = "pyproject.toml"

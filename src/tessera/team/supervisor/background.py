@@ -34,7 +34,7 @@ from tessera.repository.git import checkout_recovery
 from tessera.repository.git.checkout import Checkout
 from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
-from tessera.repository.spec import WorkerSpec
+from tessera.repository.worker_spec import WorkerSpec
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.setup import consent as consents
 from tessera.team.started.records import Records

@@ -21,7 +21,7 @@ from tessera.core.system.file_lock import try_lock
 from tessera.core.text.safe_text import visible
 from tessera.core.text.terminal_text import strip_escapes
 from tessera.core.times.timestamps import rfc3339
-from tessera.repository.levels import Detail, Step
+from tessera.repository.message_levels import Detail, Step
 from tessera.repository.transcript import recording
 from tessera.team.supervisor import progress
 

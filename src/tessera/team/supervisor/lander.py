@@ -33,8 +33,8 @@ from tessera.repository.forges.model import Forge
 from tessera.repository.git.command import GitError, GitKilled
 from tessera.repository.git.repository import Repository
 from tessera.repository.processes import known_secrets
-from tessera.repository.spec import WorkerSpec
 from tessera.repository.transcript import recording
+from tessera.repository.worker_spec import WorkerSpec
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.agents.reviewing.loader import review_stage
 from tessera.worker import Context, Listener, Worker

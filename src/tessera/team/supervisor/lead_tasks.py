@@ -32,7 +32,7 @@ from tessera.repository import blockers
 from tessera.repository.config import Agents, Provenance, TeamConfig
 from tessera.repository.git.clone import SNAPSHOT_REFS
 from tessera.repository.git.repository import Repository
-from tessera.repository.spec import WorkerSpec
+from tessera.repository.worker_spec import WorkerSpec
 from tessera.team.agents.agent_limits.accounts import account_pauses
 from tessera.team.agents.agent_limits.approvals import Approvals
 from tessera.team.agents.costs.allowance import Allowance, is_subscription

@@ -21,7 +21,7 @@ from tessera.repository.config import FILE, Landing, Workspace
 from tessera.repository.git.checkout import BRANCH_PREFIXES, HEADS, TAKE_OVER_PREFIX, Checkout
 from tessera.repository.git.checkout_files import flush
 from tessera.repository.git.command import GitError
-from tessera.repository.processes import included_files
+from tessera.repository.workspace import included_files
 from tessera.team.started.records import Place
 
 BRANCH_WORDS_MAX: Final = 5

@@ -30,9 +30,9 @@ from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.state_directory import visible_part
 from tessera.repository.git.worktree import SIGNING_SECONDS
-from tessera.repository.levels import Detail, step
+from tessera.repository.message_levels import Detail, step
 from tessera.repository.processes import known_secrets
-from tessera.repository.spec import WorkerSpec
+from tessera.repository.worker_spec import WorkerSpec
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.started.records import AGREEMENT, Verification
 from tessera.team.supervisor.processes import Signals

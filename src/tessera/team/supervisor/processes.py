@@ -26,7 +26,7 @@ from tessera.core.system.file_lock import locked, try_lock
 from tessera.core.system.process_errors import PROCESS_ERRORS
 from tessera.core.system.supervised_process import FINISH, SupervisedProcess
 from tessera.repository.processes import strays
-from tessera.repository.spec import WorkerSpec
+from tessera.repository.worker_spec import WorkerSpec
 from tessera.storage.writers import exclusive_writers
 from tessera.team.supervisor.locks import LOCK as LOCK
 from tessera.wake.system.processes import started

@@ -18,7 +18,7 @@ from tessera.landing.lifecycle.work import Cause, split_brief, title_of
 from tessera.library import Tessera
 from tessera.queue.models import Lease
 from tessera.repository import blockers
-from tessera.repository.spec import WorkerSpec
+from tessera.repository.worker_spec import WorkerSpec
 from tessera.team.supervisor.advice import REASON_CHARS, abridged
 from tessera.worker import Context, Release, Report, reports
 from tessera.worker.attempt import Handler

@@ -11,7 +11,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.settings import from_environ
 from tessera.landing.lifecycle.other_clones import worker_name
 from tessera.repository.config import Agents, Budget, TeamConfig
-from tessera.repository.spec import WorkerSpec
+from tessera.repository.worker_spec import WorkerSpec
 from tessera.wake import Client, WakeError
 from tessera.wake.gita import gita_registry
 

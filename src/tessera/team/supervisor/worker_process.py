@@ -22,7 +22,7 @@ from tessera.core.errors import TesseraError
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.times import awake_time
 from tessera.library import Tessera
-from tessera.repository.spec import WorkerSpec
+from tessera.repository.worker_spec import WorkerSpec
 from tessera.team.supervisor.console import Console, WorkerWarnings
 from tessera.team.supervisor.progress import TaskProgress, say
 from tessera.worker import reports

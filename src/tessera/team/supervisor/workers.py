@@ -14,7 +14,7 @@ from tessera.landing.dependencies import blocked
 from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.library import Tessera
 from tessera.repository.git.repository import Repository
-from tessera.repository.spec import WorkerSpec
+from tessera.repository.worker_spec import WorkerSpec
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.agents.agent_limits.claim_gate import AgentLimits
 from tessera.team.agents.command import ShellCommandHandler

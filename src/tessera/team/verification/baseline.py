@@ -14,7 +14,7 @@ from tessera.repository.checks.results import listed
 from tessera.repository.config import TeamConfig
 from tessera.repository.git import state_directory
 from tessera.repository.git.checkout import Checkout
-from tessera.repository.spec import WorkerSpec
+from tessera.repository.worker_spec import WorkerSpec
 from tessera.team.started.records import REPAIR, Records, Verification
 
 

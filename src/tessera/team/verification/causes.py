@@ -21,7 +21,7 @@ from tessera.repository.config import FILE
 from tessera.repository.git.checkout import CONTROL_DIRECTORY
 from tessera.repository.git.clone import content_of
 from tessera.repository.git.worktree import Worktree
-from tessera.repository.processes import included_files
+from tessera.repository.workspace import included_files
 from tessera.repository.workspace.workspaces import Workspaces
 
 NAMES_SHOWN_MAX: Final = 8

@@ -23,16 +23,16 @@ from tessera.core.system.retrying import retried
 from tessera.landing.lifecycle.work import split_brief
 from tessera.library import Tessera
 from tessera.queue.models import Lease, Question
-from tessera.repository import blocked_hosts, blockers
-from tessera.repository.blocked_hosts import HostsNeeded
+from tessera.repository import blockers
 from tessera.repository.blockers import Blocked
 from tessera.repository.checks.checker import Checker
 from tessera.repository.git.checkout import HEADS, Checkout
 from tessera.repository.git.command import GitError, GitKilled
 from tessera.repository.permissions.rules import ALLOW
 from tessera.repository.processes import known_secrets
-from tessera.repository.sandbox import allowed_hosts
-from tessera.repository.spec import WorkerSpec
+from tessera.repository.sandbox import allowed_hosts, blocked_hosts
+from tessera.repository.sandbox.blocked_hosts import HostsNeeded
+from tessera.repository.worker_spec import WorkerSpec
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.started.records import START_ANYWAY, Records, Verification
 from tessera.team.verification.baseline import digest_of

@@ -13,13 +13,13 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from tessera.core.text.safe_text import last_lines
-from tessera.repository.blocked_hosts import HostsNeeded
 from tessera.repository.blockers import Blocked
 from tessera.repository.checks.checker import Checker
 from tessera.repository.checks.results import CheckFailure, CheckResult, PartResult, Status, listed
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.git.worktrees import TaskBranch
 from tessera.repository.processes.launcher import CommandResult, never
+from tessera.repository.sandbox.blocked_hosts import HostsNeeded
 from tessera.repository.transcript import recording
 from tessera.repository.workspace.installation_pool import Pool
 from tessera.repository.workspace.workspaces import Workspaces

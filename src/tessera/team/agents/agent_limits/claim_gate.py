@@ -10,7 +10,7 @@ from typing import Final
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.library import Tessera
-from tessera.repository.spec import WorkerSpec
+from tessera.repository.worker_spec import WorkerSpec
 from tessera.team.agents.agent_limits import failure_streak
 from tessera.team.agents.agent_limits.accounts import Accounts
 from tessera.team.agents.agent_limits.approvals import Approvals

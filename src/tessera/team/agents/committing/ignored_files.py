@@ -22,7 +22,7 @@ from tessera.repository.git.checkout_files import PathChange
 from tessera.repository.git.clone import content_of
 from tessera.repository.git.command import GitError, joined
 from tessera.repository.git.worktree import Worktree
-from tessera.repository.manifests import is_manifest
+from tessera.repository.workspace.manifests import is_manifest
 
 NAMES_SHOWN_MAX: Final = 20
 SNIFFED_BYTES: Final = 8_000  # as git does, to distinguish text from binary content

@@ -18,7 +18,7 @@ from tessera.library import Tessera
 from tessera.queue.limits.models import CEILING_TOKENS_PER_USD, Budget, counted_usd
 from tessera.repository import config
 from tessera.repository.config import DEFAULT_DAY_TOKENS, DEFAULT_DAY_USD
-from tessera.repository.spec import WorkerSpec
+from tessera.repository.worker_spec import WorkerSpec
 from tessera.team.agents.costs.ledger import Day, Ledger
 from tessera.team.agents.costs.spending import queue_budgets, reached_limit
 from tessera.team.agents.launching.login_kinds import login_of

@@ -11,10 +11,10 @@ from typing import Final, NamedTuple
 from tessera.agent_programs import PROGRAMS
 from tessera.agent_programs.claude import CLAUDE
 from tessera.agent_programs.record import AgentProgram, Settings, table
-from tessera.repository import hosts
 from tessera.repository.git.checkout import Checkout
 from tessera.repository.git.state_directory import homes
-from tessera.repository.hosts import AllowList
+from tessera.repository.permissions import hosts
+from tessera.repository.permissions.hosts import AllowList
 from tessera.repository.processes import environment, program_settings
 from tessera.repository.sandbox import toolchains
 from tessera.team.agents.launching import login_kinds

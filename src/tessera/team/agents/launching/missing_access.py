@@ -13,7 +13,7 @@ from tessera.agent_programs import PROGRAMS, claude, opencode
 from tessera.core.text.safe_text import visible
 from tessera.repository.config import FILE, TeamConfig
 from tessera.repository.git.checkout import Checkout
-from tessera.repository.hosts import AllowList
+from tessera.repository.permissions.hosts import AllowList
 from tessera.repository.processes import program_settings
 from tessera.repository.sandbox import allowed_hosts, package_settings, toolchains
 from tessera.team.agents.launching import mcp_servers

@@ -11,8 +11,9 @@ from pathlib import Path
 
 from tessera.agent_programs import PROGRAMS
 from tessera.agent_programs.record import AgentProgram
-from tessera.repository import hosts, untrusted_files
+from tessera.repository import untrusted_files
 from tessera.repository.git.worktree import Worktree
+from tessera.repository.permissions import hosts
 from tessera.repository.processes import environment, program_settings
 from tessera.repository.sandbox import package_settings, toolchains
 from tessera.repository.sandbox.launcher import SandboxLauncher

@@ -7,7 +7,6 @@ import textwrap
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
-from tessera.landing.lifecycle.prompt_text import MAY_NEED_NO_CHANGE, NOT_YOUR_FAILURE, quoted, text_of, whole_request
 from tessera.api.briefing.sections import as_text, bullets, indented, section
 from tessera.changes.acceptance import REPORT
 from tessera.changes.calls import CALL, Change, Snapshot, call_in
@@ -15,6 +14,13 @@ from tessera.changes.names import REASONS
 from tessera.core.canonical_json import json_text
 from tessera.landing import gates
 from tessera.landing.lifecycle.origin import ORIGIN
+from tessera.landing.lifecycle.prompt_text import (
+    MAY_NEED_NO_CHANGE,
+    NOT_YOUR_FAILURE,
+    quoted,
+    text_of,
+    whole_request,
+)
 from tessera.landing.lifecycle.work import Cause, Returned, split_brief, title_of, work_in
 from tessera.mcp.answer_authors import attributed
 from tessera.plans.identity import SOURCE, source_in
@@ -23,7 +29,7 @@ from tessera.repository.checks.results import listed
 from tessera.repository.config import Workspace
 from tessera.repository.git.worktrees import TaskBranch
 from tessera.repository.permissions.rules import TOOL_SERVER
-from tessera.repository.spec import WorkerSpec
+from tessera.repository.worker_spec import WorkerSpec
 
 OUTPUT_CHARS_MAX: Final = 20_000  # of an earlier task's output
 TESTS_SHOWN_MAX: Final = 30
@@ -286,17 +292,9 @@ def unfinished_work(place: TaskBranch) -> str:
     return f"Your worktree has unfinished work on this task: `git diff {place.base[:12]}` shows it."
 
 
-
-
-
-
-
-
 def answered(question: Question) -> str:
     """Return a sentence with a question's answer and its author."""
     return attributed(question.answered_by, f"has answered: {json_text(question.answer)}")
-
-
 
 
 def _because(returned: Returned) -> str:

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from tessera.landing.review.early_check import Check
     from tessera.library import Tessera
     from tessera.repository.config import Review
-    from tessera.repository.spec import WorkerSpec
+    from tessera.repository.worker_spec import WorkerSpec
     from tessera.repository.workspace.workspaces import Workspaces
 
 _OF_BLOCK: Final = ("program", "command", "model", "account", "task_usd", "task_tokens")

@@ -24,8 +24,8 @@ from tessera.repository import blockers, untrusted_files
 from tessera.repository.blockers import Blocked, Kind
 from tessera.repository.config import Agents
 from tessera.repository.sandbox.sandbox import SandboxUnavailable
-from tessera.repository.spec import WorkerSpec
 from tessera.repository.transcript import recording
+from tessera.repository.worker_spec import WorkerSpec
 from tessera.repository.workspace.workspaces import SCRATCH_PREFIX, Workspaces
 from tessera.team.agents.agent_limits.accounts import Accounts
 from tessera.team.agents.agent_limits.approvals import Approvals

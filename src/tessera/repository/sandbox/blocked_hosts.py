@@ -15,9 +15,10 @@ from typing import Final
 from tessera.core.errors import TesseraError
 from tessera.core.text.safe_text import last_lines
 from tessera.queue.models import Question
-from tessera.repository import blockers, hosts
+from tessera.repository import blockers
 from tessera.repository.blockers import Blocked, Kind
 from tessera.repository.config import FILE
+from tessera.repository.permissions import hosts
 from tessera.repository.permissions.rules import ALLOW, ANSWER_SCHEMA, REFUSE
 from tessera.repository.sandbox import allowed_hosts
 from tessera.repository.transcript import recording

@@ -16,7 +16,7 @@ import msgspec
 from tessera.core.text.text_decoding import strip_bom
 from tessera.repository import config, untrusted_files
 from tessera.repository.git.worktree import Worktree, fingerprint
-from tessera.repository.manifests import NOT_PROJECTS, is_manifest
+from tessera.repository.workspace.manifests import NOT_PROJECTS, is_manifest
 
 # What JavaScript's package managers run for the project itself. `setup` can repeat only the first kind.
 REPEATED_SCRIPTS: Final = ("preinstall", "postinstall", "prepare")
