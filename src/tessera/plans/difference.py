@@ -41,7 +41,7 @@ def changes_of(planned: Sequence[PlannedTask], counts: Counts, removed: Sequence
             continue
         title = f"#{counts.numbers[item]} {item.title}"
         if old := counts.outdated.get(item):
-            changes.append(Change("change", old.task_id, title, tuple(_details(old, task, counts))))
+            changes.append(Change("change", old.task_id, title, tuple(_change_details(old, task, counts))))
         else:
             changes.append(Change("add", task.task_id, title))
     return changes
@@ -57,13 +57,13 @@ def out_of_turn(planned: Sequence[PlannedTask], counts: Counts) -> Item | None:
     return None
 
 
-def tally(changes: Sequence[Change]) -> str:
+def change_tally(changes: Sequence[Change]) -> str:
     """Return the number of changes of each kind, as in "2 to add, 1 to cancel"."""
     counts = Counter(change.action for change in changes)
     return ", ".join(f"{count:,} to {action}" for action, count in sorted(counts.items()))
 
 
-def lines(changes: Sequence[Change]) -> Iterator[str]:
+def change_lines(changes: Sequence[Change]) -> Iterator[str]:
     """Yield the changes for display, grouped by their action."""
     for action in sorted({change.action for change in changes}):
         group = [change for change in changes if change.action == action]
@@ -77,12 +77,12 @@ def lines(changes: Sequence[Change]) -> Iterator[str]:
 
 
 def _cancellation(task: TaskView, why: str) -> Change:
-    name = preview.name_of(task.task_id, identity.number_in(task.brief))
+    name = preview._task_name(task.task_id, identity.number_in(task.brief))
     details = ("its agent is working on it",) if task.state == "leased" else ()
     return Change("cancel", task.task_id, f"{name} {preview.title_of(task)} ({why})", details)
 
 
-def _details(old: TaskView, task: PlannedTask, counts: Counts) -> Iterator[str]:
+def _change_details(old: TaskView, task: PlannedTask, counts: Counts) -> Iterator[str]:
     if counts.statuses[task.item] is Status.REPLACED:
         yield NEW_RULES
     if task.request["priority"] != old.priority:

@@ -25,7 +25,7 @@ def settled(plan: Plan, choose: Choose | None = None, stored: Callable[[], set[I
     Also raise `InvalidRequest` if the reading has an unclear line.
     """
     chosen = _chosen(plan, choose, stored)
-    unclear.require_none(chosen, stored if chosen is plan else set)
+    unclear._refuse_unclear_lines(chosen, stored if chosen is plan else set)
     return chosen
 
 

@@ -78,7 +78,7 @@ def _edges(plan: Plan) -> _Edges:
     """
     index = {item: number for number, item in enumerate(plan.items)}
     sources: _Edges = defaultdict(dict)
-    for item, after in references.resolve(plan).items():
+    for item, after in references._resolve_references(plan).items():
         start = (index[item], False)
         end = (index[item], True)
         sources[start] = {(index[other], True): False for other in after}

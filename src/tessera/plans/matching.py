@@ -84,7 +84,7 @@ def match(
         return source_id not in recorded and stored.is_taken(source_id)
 
     sources, verbatim = (
-        namesakes.renumbered(plan, identity.named_sources(plan, verbatim=each), brief_of, is_taken)
+        namesakes.renumber_namesakes(plan, identity.named_sources(plan, verbatim=each), brief_of, is_taken)
         for each in (False, True)
     )
     wanted = {item for item in sources if item.is_open or (with_done and item.skipped == DONE)}

@@ -26,7 +26,7 @@ def tree(plan: Plan, planned: Sequence[PlannedTask], counts: Counts | None = Non
     """
     tasks = {task.item: task for task in planned if not task.is_join}
     numbers = counts.numbers if counts else {item: number for number, item in enumerate(tasks, 1)}
-    names = {task.task_id: name_of(task.task_id, numbers.get(item, 0)) for item, task in tasks.items()}
+    names = {task.task_id: _task_name(task.task_id, numbers.get(item, 0)) for item, task in tasks.items()}
     sizes: dict[str, int] = {}
     for join in (task for task in planned if task.is_join):
         sizes[join.task_id] = sum(sizes.get(name, 1) for name in join.request["depends_on"])
@@ -47,7 +47,7 @@ def tree(plan: Plan, planned: Sequence[PlannedTask], counts: Counts | None = Non
             name = f"{item.key} {name}"
         if task := tasks.get(item):
             status = counts.statuses.get(item, Status.NEW) if counts else Status.NEW
-            text = f"{names[task.task_id]} {name}  ({'; '.join(_details(task, status, names))})"
+            text = f"{names[task.task_id]} {name}  ({'; '.join(_task_details(task, status, names))})"
         elif item.skipped is not None:
             text = f"- {name}  (line {item.place.line}; skipped: {item.skipped})"
         else:
@@ -110,7 +110,7 @@ def proposal(
     return "\n".join(filter(None, lines))
 
 
-def name_of(task_id: str, number: int) -> str:
+def _task_name(task_id: str, number: int) -> str:
     """Return what commands call a plan item's task: its number if it has one, and otherwise its id."""
     return f"#{number}" if number else task_id
 
@@ -133,7 +133,7 @@ def warnings(plan: Plan) -> list[str]:
     return lines
 
 
-def _details(task: PlannedTask, status: Status, names: dict[str, str]) -> list[str]:
+def _task_details(task: PlannedTask, status: Status, names: dict[str, str]) -> list[str]:
     item = task.item
     after = [names[name] for name in task.request.get("depends_on", ()) if name in names]
     more = f" and {len(after) - _NAMED_MAX} more" if len(after) > _NAMED_MAX else ""

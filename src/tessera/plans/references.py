@@ -14,7 +14,7 @@ from tessera.plans.model import DONE, Item, Plan, Remark
 DEPTH_MAX: Final = 50
 
 
-def resolve(plan: Plan) -> dict[Item, list[Item]]:
+def _resolve_references(plan: Plan) -> dict[Item, list[Item]]:
     """Map each item to the items that it depends on, adding a warning for any doubtful reference.
 
     Raises `InvalidRequest` if an unfinished item has an ambiguous or unknown reference. In an issue tracker's

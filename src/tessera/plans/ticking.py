@@ -101,7 +101,7 @@ def _find(plan: Plan, source: identity.Source, is_task: IsTask, brief_of: namesa
         (plan.items, plan.list_items), (False, True)
     ):  # earlier releases come last
         named = identity.named_sources(replace(plan, items=items), source.file, verbatim=verbatim)
-        same_title += namesakes.renumbered(
+        same_title += namesakes.renumber_namesakes(
             plan, (each for each in named if each[2].title == source.title), brief_of
         ).items()
         if found := [item for item, other in same_title if other.id == source.id]:

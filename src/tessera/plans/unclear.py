@@ -17,7 +17,7 @@ from tessera.plans.formats import structured
 from tessera.plans.model import Item, Plan
 from tessera.plans.references import Lookup
 
-_SHOWN_MAX: Final = 10
+_UNCLEAR_LINES_MAX: Final = 10
 _PARKED: Final = "parked|parking lot|shelved|on ice|back ?burner"
 _HELD_HEADING: Final = re.compile(rf"[\W\d]*(?:{_PARKED})\b(?: (?:tasks|items|ideas|work|for now))?\W*", re.I)
 _HELD_TAG: Final = re.compile(
@@ -25,7 +25,7 @@ _HELD_TAG: Final = re.compile(
 )
 
 
-def require_none(plan: Plan, stored: Callable[[], set[Item]]) -> None:
+def _refuse_unclear_lines(plan: Plan, stored: Callable[[], set[Item]]) -> None:
     """Raise `InvalidRequest` with the unclear lines of a plan, and the correction for each.
 
     `stored` returns the items that already have tasks. They pass, so that a plan can be resumed. An export is
@@ -34,7 +34,9 @@ def require_none(plan: Plan, stored: Callable[[], set[Item]]) -> None:
     is_export = plan.format in structured.FORMATS
     found = [(remark.place, remark.text) for remark in plan.remarks if remark.is_unclear]
     lookup = Lookup(plan.items)
-    found += ((item.place, text) for item in plan.items if item.is_open for text in _causes(item, lookup))
+    found += (
+        (item.place, text) for item in plan.items if item.is_open for text in _unclear_parts(item, lookup)
+    )
     if not found or (is_export and plan.given_format):
         return
     known = stored()
@@ -43,14 +45,14 @@ def require_none(plan: Plan, stored: Callable[[], set[Item]]) -> None:
     if not found:
         return
     lines = [visible(f"{place}: {text}") for place, text in sorted(set(found))]
-    more = [f"… and {len(lines) - _SHOWN_MAX:,} more"] if len(lines) > _SHOWN_MAX else []
+    more = [f"… and {len(lines) - _UNCLEAR_LINES_MAX:,} more"] if len(lines) > _UNCLEAR_LINES_MAX else []
     accept = f", or pass --format {plan.format} to run it as it is" if is_export else ""
     raise InvalidRequest(
-        "\n".join([*lines[:_SHOWN_MAX], *more, f"No task was stored. Correct the plan{accept}."])
+        "\n".join([*lines[:_UNCLEAR_LINES_MAX], *more, f"No task was stored. Correct the plan{accept}."])
     )
 
 
-def _causes(item: Item, lookup: Lookup) -> Iterator[str]:
+def _unclear_parts(item: Item, lookup: Lookup) -> Iterator[str]:
     marks = [
         *filter(_HELD_TAG.fullmatch, vocabulary.tags(item.title)),
         *filter(_HELD_HEADING.fullmatch, item.headings),

@@ -18,7 +18,7 @@ from tessera.core import text_tasks
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DEPENDENCIES_PER_TASK_MAX
 from tessera.plans.formats import structured
-from tessera.plans.formats.structured import github, ralph, records, tables
+from tessera.plans.formats.structured import csv_formats, json_formats, ralph, records
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -47,7 +47,7 @@ def is_plan(file: TaskFile, defaults: Mapping[str, str]) -> bool:
         return not _has_task_fields(head)
     if format := structured.recognize(head):
         # Workers may rely on the fields of an issue or a story being its brief.
-        is_array = format == github.NAME or (format == ralph.NAME and head.startswith("["))
+        is_array = format == json_formats.GITHUB or (format == ralph.RALPH and head.startswith("["))
         has_own_briefs = is_array and ("kind" in defaults or "queue" not in defaults)
         return not has_own_briefs and not _has_task_fields(head)
     is_json = head.startswith(("{", "[")) and not _MARKDOWN_START.match(head)
@@ -152,4 +152,4 @@ def _has_task_fields(head: str) -> bool:
         return any(
             isinstance(first, dict) and first.keys() & _TASK_FIELDS for first in records.beginning(head)
         )
-    return tables.header(head, lambda names: not names.isdisjoint(_TASK_FIELDS)) is not None
+    return csv_formats.find_header(head, lambda names: not names.isdisjoint(_TASK_FIELDS)) is not None

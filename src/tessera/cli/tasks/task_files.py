@@ -11,7 +11,7 @@ from tessera.cli.tasks.task_tables import Table, fields_among, has_header
 from tessera.cli.tasks.worksheets import SUFFIXES, Worksheet
 from tessera.core.documents.json_documents import DocumentTooLarge, documents
 from tessera.core.text.text_decoding import NotText, TextReader
-from tessera.plans.formats.structured import github
+from tessera.plans.formats.structured import json_formats
 from tessera.plans.formats.structured.unknown import largest_array
 from tessera.plans.vocabulary import priority_of
 
@@ -117,8 +117,8 @@ class TaskFile:
         such as `{"items": [...]}`, which would be read as a single task.
         """
         is_brief = bool(self._defaults) and isinstance(document, dict) and "brief" not in document
-        if is_brief and github.matches(document):
-            self._has_closed_issues |= github.is_closed(document)
+        if is_brief and json_formats.is_github(document):
+            self._has_closed_issues |= json_formats.is_closed_issue(document)
         elif is_brief and is_first and self.text.beginning.lstrip().startswith("{"):
             self._array = largest_array(document)
         if not is_first:

@@ -60,7 +60,7 @@ def apply(
         )
         validation.require_agents_for(plan.tasks, settings)
         edit = plan.edit(store, target, advice)
-        click.echo("\n".join(difference.lines(edit.changes)) or _UNCHANGED)
+        click.echo("\n".join(difference.change_lines(edit.changes)) or _UNCHANGED)
         if not (before or sequential) and any(difference.NEW_RULES in each.details for each in edit.changes):
             raise InvalidRequest(
                 f"nothing was changed, because {path} may have been started with --sequential. If so, add"

@@ -123,7 +123,9 @@ class PlanWatch:
                 self._stored = plan.version
                 self._refused = plan.version.refused
                 if late := sorted(set(shown).difference(changes)):
-                    self._say("\n".join(["warning: these changes no longer apply:", *difference.lines(late)]))
+                    self._say(
+                        "\n".join(["warning: these changes no longer apply:", *difference.change_lines(late)])
+                    )
             else:
                 self._show(changes, may_offer=True)
             self._compared = plan.version.signature
@@ -158,11 +160,13 @@ class PlanWatch:
             self._withdraw_offer()
             self._forget_edit()
             return
-        summary = self._record(f"was edited ({difference.tally(changes)})")
+        summary = self._record(f"was edited ({difference.change_tally(changes)})")
         if is_new:
             has_key = may_offer and self._offer.open(self._answer)
             how = f"Press {KEY} to apply the edit, or run" if has_key else "To apply the edit"
-            self._say("\n".join([f"{summary}:", *difference.lines(changes), f"{how}: {self._command}"]))
+            self._say(
+                "\n".join([f"{summary}:", *difference.change_lines(changes), f"{how}: {self._command}"])
+            )
 
     @contextmanager
     def _reporting_errors(self) -> Iterator[None]:

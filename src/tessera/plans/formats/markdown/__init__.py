@@ -9,14 +9,13 @@ from typing import Final
 
 from tessera.core.errors import InvalidRequest
 from tessera.plans.formats.markdown import (
-    backlog,
-    bullets,
-    checklist,
+    checklists,
     detection,
     elements,
     items,
     kiro,
     lines,
+    plain_lists,
     plausibility,
     prose,
     sections,
@@ -24,35 +23,36 @@ from tessera.plans.formats.markdown import (
     steps,
     tables,
     todos,
+    tool_formats,
     whole,
 )
-from tessera.plans.formats.markdown.backlog import read_directory
 from tessera.plans.formats.markdown.document import Document
-from tessera.plans.formats.markdown.outline import parse
+from tessera.plans.formats.markdown.parser import parse
+from tessera.plans.formats.markdown.tool_formats import read_backlog_directory
 from tessera.plans.model import WHOLE, Item, Place, Plan, Remark
 from tessera.plans.references import hold_dependents
 
 __all__ = ["FORMATS", "read", "read_directory"]
 
 _READERS: Final[dict[str, Callable[[Document], Plan]]] = {
-    backlog.NAME: backlog.read,
+    tool_formats.BACKLOG: tool_formats.read_backlog,
     spec_kit.NAME: spec_kit.read,
-    kiro.NAME: kiro.read,
-    steps.NAME: steps.read,
-    checklist.NAME: checklist.read,
+    kiro.KIRO: kiro.read_kiro,
+    steps.STEPS: steps.read_steps,
+    checklists.CHECKLIST: checklists.read_checklist,
     sections.NAME: sections.read,
-    todos.NAME: todos.read,
-    elements.NAME: elements.read,
+    todos.TODOS: todos.read_todos,
+    elements.TASK_ELEMENTS: elements.read_task_elements,
     tables.NAME: tables.read,
-    lines.NAME: lines.read,
-    bullets.NAME: bullets.read,
+    lines.LINES: lines.read_lines,
+    plain_lists.BULLETS: plain_lists.read_bullets,
     WHOLE: whole.read,
-    checklist.OPENSPEC: checklist.read,
-    checklist.RALPH: checklist.read_with_priorities,
+    checklists.OPENSPEC: checklists.read_checklist,
+    checklists.RALPH: checklists.read_with_priorities,
 }
 FORMATS: Final = tuple(_READERS)
-_SELF_CONTAINED: Final = (backlog.NAME, WHOLE)  # the task is the whole file
-_WITHOUT_BACKGROUND: Final = (*_SELF_CONTAINED, spec_kit.NAME, lines.NAME)
+_SELF_CONTAINED: Final = (tool_formats.BACKLOG, WHOLE)  # the task is the whole file
+_WITHOUT_BACKGROUND: Final = (*_SELF_CONTAINED, spec_kit.NAME, lines.LINES)
 _NUMBERED: Final = re.compile(r"[*_]{0,2}(?:Step \d|\d+[.)])", re.I)
 
 
@@ -92,7 +92,7 @@ def read(text: str, file: str, format: str | None = None) -> Plan:
 def _list_items(document: Document) -> list[Item]:
     """Return an item for each checkbox, or else for each row, line or bullet."""
     name = detection.list_format(document)
-    if name in (checklist.OPENSPEC, checklist.RALPH, checklist.NAME):
+    if name in (checklists.OPENSPEC, checklists.RALPH, checklists.CHECKLIST):
         return items.finish(document, items.of_boxes(document))
     return _READERS[name](document).items if name else []
 

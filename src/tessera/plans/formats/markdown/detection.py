@@ -6,37 +6,37 @@ from collections import defaultdict
 from typing import Final
 
 from tessera.plans.formats.markdown import (
-    backlog,
-    bullets,
-    checklist,
+    checklists,
     elements,
     headings,
     kiro,
     lines,
+    plain_lists,
     sections,
     series,
     spec_kit,
     steps,
     tables,
     todos,
+    tool_formats,
 )
 from tessera.plans.formats.markdown.document import Document, Entry
 from tessera.plans.model import WHOLE
 
 # The first format that matches is used. A tool's own format is certain, but a list may only explain the work.
 _TOOL_FORMATS: Final = {
-    backlog.NAME: backlog.matches,
-    todos.NAME: todos.matches,
-    elements.NAME: elements.matches,
+    tool_formats.BACKLOG: tool_formats.is_backlog,
+    todos.TODOS: todos.has_todos,
+    elements.TASK_ELEMENTS: elements.has_task_elements,
     spec_kit.NAME: spec_kit.matches,
-    kiro.NAME: kiro.matches,
+    kiro.KIRO: kiro.is_kiro,
 }
 _LIST_FORMATS: Final = {
-    steps.NAME: steps.matches,
-    checklist.NAME: checklist.matches,
+    steps.STEPS: steps.is_step_list,
+    checklists.CHECKLIST: checklists.is_checklist,
     tables.NAME: tables.matches,
-    lines.NAME: lines.matches,
-    bullets.NAME: bullets.matches,
+    lines.LINES: lines.is_line_list,
+    plain_lists.BULLETS: plain_lists.is_bullet_list,
 }
 
 
@@ -46,19 +46,19 @@ def format_of(document: Document) -> str:
         if matches(document):
             return name
     listed = list_format(document)
-    found = series.find(document)
+    found = series.find_series(document)
     if found and _are_tasks(document, found[0], listed):
         return sections.NAME
     if listed and _lists_work(document, listed):
         return listed
     heading = _heading_of_steps(document)
-    return f"{bullets.NAME}:{heading}" if heading else WHOLE
+    return f"{plain_lists.BULLETS}:{heading}" if heading else WHOLE
 
 
 def list_format(document: Document) -> str | None:
     """Return the format that fits the file's checkboxes, tables, lines or bullets, or None."""
     name = next((name for name, matches in _LIST_FORMATS.items() if matches(document)), None)
-    return checklist.variant(document) if name == checklist.NAME else name
+    return checklists.variant(document) if name == checklists.CHECKLIST else name
 
 
 def _are_tasks(document: Document, best: series.Series, listed: str | None) -> bool:
@@ -73,7 +73,7 @@ def _are_tasks(document: Document, best: series.Series, listed: str | None) -> b
         and (2 * grouping >= len(best.units) or trackers or not headings.is_design(document))
     ):
         return False
-    if outside := boxes_outside(document, best):
+    if outside := _boxes_outside(document, best):
         if all(headings.role_above(box) is headings.Role.PROGRESS for box in outside):
             return bool(trackers) and all(box.mark for box in outside)
         is_minor = is_list or 3 * best.size < len(document.lines)
@@ -83,10 +83,15 @@ def _are_tasks(document: Document, best: series.Series, listed: str | None) -> b
             return True
         if len(rows) > len(best.units) or is_list:
             return False
-    return not (is_weak and is_list and listed == bullets.NAME and not bullets.are_details(document))
+    return not (
+        is_weak
+        and is_list
+        and listed == plain_lists.BULLETS
+        and not plain_lists.bullets_are_details(document)
+    )
 
 
-def boxes_outside(document: Document, found: series.Series) -> list[Entry]:
+def _boxes_outside(document: Document, found: series.Series) -> list[Entry]:
     """Return the checkboxes that could be tasks, and neither are in a series' sections nor stand for one."""
     inside = (series.boxes_in(document, unit) for unit in found.units)
     trackers = sections.tracking_boxes(document, found.sections + found.units)
@@ -97,9 +102,9 @@ def boxes_outside(document: Document, found: series.Series) -> list[Entry]:
 def _lists_work(document: Document, listed: str) -> bool:
     """Return False if the list that the format `listed` reads only explains or verifies work."""
     is_design = headings.is_design(document) and not headings.is_list(document)
-    if listed == bullets.NAME:
-        return not (is_design or bullets.are_details(document))
-    if listed in (lines.NAME, tables.NAME):
+    if listed == plain_lists.BULLETS:
+        return not (is_design or plain_lists.bullets_are_details(document))
+    if listed in (lines.LINES, tables.NAME):
         return not is_design or (listed == tables.NAME and bool(tables.states(document)))
     return not set(map(headings.role_above, document.boxes)) <= headings.criteria_roles(document)
 

@@ -9,7 +9,7 @@ from itertools import pairwise
 from typing import Final
 
 from tessera.plans import settings
-from tessera.plans.formats.markdown import marks, references
+from tessera.plans.formats.markdown import dependencies, marks
 from tessera.plans.formats.markdown.document import Document, Entry, Section
 from tessera.plans.model import DONE, DROPPED, PLACEHOLDER, Item
 from tessera.plans.vocabulary import DEFERRED
@@ -138,7 +138,7 @@ def finish(document: Document, items: dict[Entry, Item]) -> list[Item]:
     `items` maps each Markdown list entry to the plan item that was made from it.
     """
     found = list(items.values())
-    keys = [references.key_of(item.title) or entry.marker[:-1] or None for entry, item in items.items()]
+    keys = [dependencies.key_of(item.title) or entry.marker[:-1] or None for entry, item in items.items()]
     counts = Counter(keys)
     for item in found:
         if item.parent and item.parent.skipped == DROPPED:
@@ -153,7 +153,7 @@ def finish(document: Document, items: dict[Entry, Item]) -> list[Item]:
     for item, key in zip(found, keys, strict=True):
         if item.key is None and counts[key] == 1 and key not in explicit:
             item.key = key
-    references.link(document, found)
+    dependencies.link(document, found)
     return found
 
 

@@ -9,15 +9,15 @@ from tessera.plans.formats.markdown import items, marks
 from tessera.plans.formats.markdown.document import Document, Entry, Section, words
 from tessera.plans.model import Item, Plan
 
-NAME: Final = "lines"
+LINES: Final = "lines"
 LABEL: Final = "a label"
-_LABEL: Final = re.compile(r"(?:\S++ ){0,2}\S{0,30}[:\uff1a][*_]*+")
+_LABEL_LINE: Final = re.compile(r"(?:\S++ ){0,2}\S{0,30}[:\uff1a][*_]*+")
 _COMMENT: Final = re.compile(r"#(?!\d)")  # "#12 Fix the build" is a task
 _BULLET: Final = re.compile(r"^[-*+•] +")
 _PROSE: Final = re.compile(r"^(?:\*\*|[>!<|\[])|[a-z]{2}[.!?] [A-Z]|[:,]$")
 
 
-def matches(document: Document) -> bool:
+def is_line_list(document: Document) -> bool:
     """Return True if the file looks like plain text with one task per line.
 
     Returns False if the file is mainly a bulleted list, or prose under Markdown headings.
@@ -35,7 +35,7 @@ def matches(document: Document) -> bool:
     return not has_headings or 3 * sum(bool(_PROSE.search(text)) for text in texts) <= len(texts)
 
 
-def read(document: Document) -> Plan:
+def read_lines(document: Document) -> Plan:
     """Return a plan with one task for each line, except headings, labels and comments.
 
     A bullet below a line is not a task, but is added to that line's description.
@@ -59,7 +59,7 @@ def read(document: Document) -> Plan:
         else:
             last = Item(document.place(index), _BULLET.sub("", text), headings=section.path)
             last.skipped = marks.of_text(text) or items.under_heading(last)
-            if _LABEL.fullmatch(text):
+            if _LABEL_LINE.fullmatch(text):
                 last.skipped = LABEL
             if box := boxes.get(index):
                 last.title = box.text
@@ -75,7 +75,7 @@ def read(document: Document) -> Plan:
         document.warn(
             next(iter(found)).line, "This file has no list, so every line except headings is a task."
         )
-    return Plan(NAME, items.finish(document, found))
+    return Plan(LINES, items.finish(document, found))
 
 
 def _is_heading(document: Document, section: Section) -> bool:

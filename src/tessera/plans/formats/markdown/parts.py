@@ -19,7 +19,7 @@ _COMMIT: Final = re.compile(
 )
 
 
-def merge(document: Document, found: dict[Entry, Item]) -> None:
+def merge_details(document: Document, found: dict[Entry, Item]) -> None:
     """Merge each instruction to commit, and each list that the last line of a bullet introduces.
 
     A merged item stays in the plan as skipped, so that a task that it already has is still recognized.
@@ -31,7 +31,9 @@ def merge(document: Document, found: dict[Entry, Item]) -> None:
         above = latest.get((entry.section, entry.parent), entry.parent)
         if above and above.label in (None, *lead_ins) and _is_introduced(document, entry, above):
             lead_ins = {entry.label: above}
-            prose.attach(document, found[above], list(range(max([above.line, *above.lines]) + 1, entry.line)))
+            prose.attach_text(
+                document, found[above], list(range(max([above.line, *above.lines]) + 1, entry.line))
+            )
         if owner := lead_ins.get(entry.label):
             item.id_headings, item.headings = item.headings, entry.section.path
         is_detail = owner and owner is above and entry.marker[-1:] != owner.marker[-1:]

@@ -9,7 +9,7 @@ from itertools import pairwise
 from typing import Final
 
 from tessera.plans import numbering
-from tessera.plans.formats.markdown import references
+from tessera.plans.formats.markdown import dependencies
 from tessera.plans.formats.markdown.document import Document, Section
 from tessera.plans.model import Doubt, Item
 from tessera.plans.references import ancestors
@@ -17,7 +17,7 @@ from tessera.plans.references import ancestors
 _VERSIONS: Final = ("", "v", "version", "release")
 
 
-def order(document: Document, items: list[Item], summaries: Mapping[Item, Section] = {}) -> list[Item]:
+def order_phases(document: Document, items: list[Item], summaries: Mapping[Item, Section] = {}) -> list[Item]:
     """Make the items of each phase wait for the previous phase.
 
     Return one new "End of PHASE" item for each phase. It waits for the phase's items, and the next phase
@@ -74,9 +74,9 @@ def _check_stated_order(document: Document) -> None:
         for each in document.sections
         if is_phase(each.title)
     ]
-    index = references.Index(phases)
+    index = dependencies.Index(phases)
     for phase in phases:
-        for other in references.stated(phase.body, index):
+        for other in dependencies._stated_in(phase.body, index):
             if isinstance(other, Item) and other.place > phase.place:
                 cause = f"{phase.label} depends on {other.label}, but phases run in the file's order"
                 document.doubts.append(Doubt(phase.place, cause))

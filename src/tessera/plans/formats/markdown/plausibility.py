@@ -13,14 +13,14 @@ from itertools import groupby
 from typing import Final
 
 from tessera.plans.formats.markdown import (
-    bullets,
-    checklist,
+    checklists,
     detection,
     front_matter,
     headings,
     items,
     lines,
     phases,
+    plain_lists,
     sections,
     series,
 )
@@ -61,24 +61,24 @@ def doubts(document: Document, plan: Plan) -> Iterator[Doubt]:
 def _not_a_list(document: Document, listed: str | None) -> Doubt:
     line = 0
     cause = "this looks like a document, not a list of tasks"
-    if checklist.matches(document):
+    if checklists.is_checklist(document):
         line = document.boxes[0].line
         cause = "the only checkboxes are criteria for finished work"
-    elif listed == bullets.NAME and document.entries and not headings.is_design(document):
+    elif listed == plain_lists.BULLETS and document.entries and not headings.is_design(document):
         line = document.entries[0].line
         cause = "the bullets could be tasks, or details of their headings"
-    others = (listed or (bullets.NAME if document.entries else lines.NAME), sections.NAME)
+    others = (listed or (plain_lists.BULLETS if document.entries else lines.LINES), sections.NAME)
     return Doubt(document.place(line), cause, others)
 
 
 def _rival_sections(document: Document, listed: str | None) -> Iterator[Doubt]:
     """Doubt numbered sections that could be chapters, or that compete with checkboxes or other sections."""
-    best, *rivals = series.find(document)
-    boxes = detection.boxes_outside(document, best)
+    best, *rivals = series.find_series(document)
+    boxes = detection._boxes_outside(document, best)
     is_log = all(headings.role_above(box) is headings.Role.PROGRESS for box in boxes)
     if not is_log and (best.is_weak or not all(box.mark for box in boxes)):
         cause = "either these checkboxes or the numbered sections could be the tasks"
-        yield Doubt(document.place(boxes[0].line), cause, (checklist.NAME,))
+        yield Doubt(document.place(boxes[0].line), cause, (checklists.CHECKLIST,))
     if best.rank is series.Rank.POSSIBLE:
         cause = "these numbered sections could be tasks, or the chapters of a document"
         yield Doubt(document.place(best.sections[0].line), cause, (listed,) if listed else ())
@@ -105,8 +105,8 @@ def _rival_steps(document: Document, plan: Plan) -> Iterator[Doubt]:
         above = (steps[0].label or "", *reversed(steps[0].section.path))
         heading = next((title for title in above if headings.role_of(title) is headings.Role.WORK), "")
         cause = "either this numbered list or the checkboxes could be the tasks"
-        yield Doubt(document.place(steps[0].line), cause, (f"{bullets.NAME}:{heading}",))
-    for best in series.find(document)[:1] if count else ():
+        yield Doubt(document.place(steps[0].line), cause, (f"{plain_lists.BULLETS}:{heading}",))
+    for best in series.find_series(document)[:1] if count else ():
         has_boxes = sections.tracking_boxes(document, best.units) or any(
             series.boxes_in(document, each) for each in best.sections
         )
@@ -118,7 +118,7 @@ def _rival_steps(document: Document, plan: Plan) -> Iterator[Doubt]:
 def _odd_items(document: Document, plan: Plan) -> Iterator[Doubt]:
     """Doubt the lines or bullets that do not read as tasks. A checkbox says that its item is one."""
     found = [item for item in plan.items if item.is_open or item.skipped == lines.LABEL]
-    signs_of = {lines.NAME: _signs_in_line, bullets.NAME: _signs_in_bullet}.get(plan.format)
+    signs_of = {lines.LINES: _signs_in_line, plain_lists.BULLETS: _signs_in_bullet}.get(plan.format)
     odd = {
         at: f"{item.label} looks like {name}, not a task"
         for at, item in enumerate(found)
@@ -130,7 +130,7 @@ def _odd_items(document: Document, plan: Plan) -> Iterator[Doubt]:
         plan.remarks.append(Remark(found[at].place, cause, is_warning=True))
         if len(odd) * _TASKS_PER_ODDITY_MAX >= len(found):
             concerned = found[at : at + 1] if found[at].is_open else found[max(0, at - 2) : at + 3]
-            yield Doubt(found[at].place, cause, (bullets.NAME, sections.NAME), items=tuple(concerned))
+            yield Doubt(found[at].place, cause, (plain_lists.BULLETS, sections.NAME), items=tuple(concerned))
 
 
 def _signs_in_line(document: Document, item: Item, first: Item) -> dict[str, object]:
@@ -190,14 +190,14 @@ def _missing_order(document: Document, plan: Plan) -> Iterator[Doubt]:
     )
     causes = {group: "look like the steps of one change" for group in lists if _are_steps(document, group)}
     concurrent = max(Counter(tuple(item.follows) for item in tasks).values())
-    prose = len(bullets.prose_lines(document)) + len(document.code)
+    prose = len(plain_lists.prose_lines(document)) + len(document.code)
     if "todos" in front_matter.names(document.lines[: document.start]) and concurrent > 1:
         causes[tasks] = "are an agent's plan for one change"
     elif (
         concurrent > _CONCURRENT_TASKS_MAX
         and document.entries
         and 3 * prose > len(plan.items)
-        and plan.format != lines.NAME
+        and plan.format != lines.LINES
     ):
         causes[tasks] = "come from a document with much other text"
     for group, cause in causes.items():

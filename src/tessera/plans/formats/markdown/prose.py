@@ -10,7 +10,7 @@ from tessera.plans.formats.markdown.document import Document, Entry, Section, wo
 from tessera.plans.model import CRITERION, Item
 
 
-def following(document: Document, items: dict[Entry, Item]) -> dict[Entry | Section, list[int]]:
+def loose_text(document: Document, items: dict[Entry, Item]) -> dict[Entry | Section, list[int]]:
     """Find the loose text that follows each top-level list entry.
 
     Loose text is any line that is not part of a task. Return its line indexes, keyed by the preceding entry.
@@ -33,7 +33,7 @@ def following(document: Document, items: dict[Entry, Item]) -> dict[Entry | Sect
     return found
 
 
-def attach(document: Document, item: Item, lines: list[int]) -> None:
+def attach_text(document: Document, item: Item, lines: list[int]) -> None:
     """Append lines to an item's text."""
     document.attached.update(lines)
     item.body = "\n\n".join(filter(None, [item.body, document.text(lines)]))
@@ -44,14 +44,14 @@ def attach_to_lone_items(document: Document, items: dict[Entry, Item]) -> None:
 
     If several checkboxes appear in a row, the text below them is not added to any of them.
     """
-    below = following(document, items)
+    below = loose_text(document, items)
     top = [entry for entry in items if entry.parent is None]
     for before, entry, after in zip([None, *top], top, [*top[1:], None], strict=False):
         lines = below.get(entry, [])
         if after and after.section is entry.section and after.label and after.label != entry.label:
             lines = lines[:-1]
         if not before or before.section is not entry.section or before in below:
-            attach(document, items[entry], lines)
+            attach_text(document, items[entry], lines)
 
 
 def attach_background(document: Document, items: list[Item]) -> None:

@@ -20,11 +20,11 @@ _BOX: Final = re.compile(r"\[([ xX])\] ")
 
 def read(document: Document) -> Plan:
     """Return a plan with one item for each section, with its steps and criteria as the body, in order."""
-    found = series.find(document)
+    found = series.find_series(document)
     units = found[0].units if found else _commonest_level(document)
     trackers = tracking_boxes(document, units)
     rows = states_in_tables(document, units)
-    state_of = cache(lambda section: stated(document, section))
+    state_of = cache(lambda section: stated_state(document, section))
     made: dict[Entry, Item] = {}
     for section in units:
         item = items.of_section(document, section, list(range(section.line + 1, section.end)), is_group=False)
@@ -58,7 +58,7 @@ def tracking_boxes(document: Document, sections: Sequence[Section]) -> dict[Sect
     return found
 
 
-def stated(document: Document, section: Section) -> str | None:
+def stated_state(document: Document, section: Section) -> str | None:
     """Return the reason to skip a section because of its heading or its `Status:` line, or None."""
     stop = section.children[0].line if section.children else section.end
     lines = (at for at in range(section.line if section.level else 0, stop) if at not in document.code)

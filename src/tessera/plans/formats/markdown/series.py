@@ -65,7 +65,7 @@ class Series:
         return self.rank < Rank.TASK and 3 * changes < 2 * len(self.units)
 
 
-def find(document: Document) -> list[Series]:
+def find_series(document: Document) -> list[Series]:
     """Return the document's series, most plausible first."""
     finder = _Finder(document)
     found: list[Series] = []

@@ -11,7 +11,7 @@ from collections import defaultdict
 from itertools import pairwise
 from typing import Final
 
-from tessera.plans.formats.markdown import items, prose, references
+from tessera.plans.formats.markdown import dependencies, items, prose
 from tessera.plans.formats.markdown.document import Document, Entry, Section
 from tessera.plans.model import Item, Plan
 from tessera.plans.references import ancestors
@@ -73,7 +73,7 @@ def _phases(document: Document, found: dict[Entry, Item]) -> dict[Item, list[Ite
 
     Return a map from each parent item to its unfinished top-level tasks.
     """
-    below = prose.following(document, found)
+    below = prose.loose_text(document, found)
     sections: dict[Section, list[Item]] = defaultdict(list)
     for entry, item in found.items():
         if item.parent is None:
@@ -122,7 +122,7 @@ def _order_phases(phases: dict[Item, list[Item]]) -> dict[str, Item]:
 
 def _read_dependency_notes(document: Document, found: dict[Entry, Item], stories: dict[str, Item]) -> None:
     """Apply notes such as "US2 depends on US1" and "T004 blocks T005" from sections about dependencies."""
-    index = references.Index(list(found.values()))
+    index = dependencies.Index(list(found.values()))
     notes = [(entry.section, entry.line, entry.text) for entry in document.entries if entry not in found]
     notes += [
         (section, line, document.lines[line]) for section in document.sections for line in section.prose
@@ -157,7 +157,7 @@ def _story_order(text: str, stories: dict[str, Item]) -> list[tuple[Item, Item]]
     ]
 
 
-def _task_order(text: str, index: references.Index) -> list[tuple[Item, Item]]:
+def _task_order(text: str, index: dependencies.Index) -> list[tuple[Item, Item]]:
     """Parse text such as "T004 blocks T005" into (dependent, prerequisite) pairs of tasks."""
     relation = _RELATION.search(text)
     if relation is None or _HEDGE.search(text[: relation.start()]):

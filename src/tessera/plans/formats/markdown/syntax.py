@@ -17,7 +17,7 @@ _FENCE: Final = re.compile(r" {0,3}```([\w+-]*+)\s*")
 _ITEM: Final = re.compile(r"\s*(?:[-*+]|\d+[.)])\s")
 
 
-def tokens(lines: list[str], file: str) -> list[Token]:
+def _block_tokens(lines: list[str], file: str) -> list[Token]:
     """Return the block tokens of a file. Raise `InvalidRequest` if it is nested too deeply."""
     found = _parser().parse("\n".join(_without_tilde_underlines(lines)) + "\n")
     for token in found:
@@ -30,7 +30,7 @@ def tokens(lines: list[str], file: str) -> list[Token]:
     return found
 
 
-def with_nested_fences(lines: list[str]) -> list[str]:
+def _with_nested_fences(lines: list[str]) -> list[str]:
     """Return `lines` with longer fences around each code block that contains another code block.
 
     With fences of equal length, Markdown closes the outer block at the inner block's closing fence, and

@@ -6,7 +6,7 @@ import re
 from typing import Final
 
 from tessera.plans import settings, vocabulary
-from tessera.plans.formats.markdown import items, marks, phases, references
+from tessera.plans.formats.markdown import dependencies, items, marks, phases
 from tessera.plans.formats.markdown.document import Document, Table, words
 from tessera.plans.model import DONE, Doubt, Item, Plan
 
@@ -82,7 +82,7 @@ def read(document: Document) -> Plan:
             f"Only table rows are tasks in this file. List items ignored: {len(document.entries)}.",
         )
     _link(document, found)
-    return Plan(NAME, [*found, *phases.order(document, list(found))])
+    return Plan(NAME, [*found, *phases.order_phases(document, list(found))])
 
 
 def states(document: Document) -> list[tuple[str, str | None]]:
@@ -189,7 +189,7 @@ def _item(document: Document, table: Table, line: int, values: dict[str, str]) -
         title[box.end() :] if box and box.string is title else title,
         headings=table.section.path,
     )
-    item.key = _LINK.sub(r"\1", values.get("key", "")).strip("*`#. ") or references.key_of(item.title)
+    item.key = _LINK.sub(r"\1", values.get("key", "")).strip("*`#. ") or dependencies.key_of(item.title)
     priority = values.get("priority", "")
     item.priority = 2 - int(priority) if re.fullmatch("[0-9]{1,3}", priority) else marks.priority(priority)
     if box:
@@ -207,7 +207,7 @@ def _item(document: Document, table: Table, line: int, values: dict[str, str]) -
 
 def _link(document: Document, found: dict[Item, str]) -> None:
     """Add each row's dependencies, which its "Depends on" cell gives as ids, ranges or titles."""
-    index = references.Index(list(found))
+    index = dependencies.Index(list(found))
     named = {words(name): item for item in found for name in (item.title, item.key) if name}
     for item, cell in found.items():
         for name in [cell] if words(cell) in named else re.split(r"[,;]", cell):

@@ -12,23 +12,23 @@ from tessera.plans.formats.markdown import front_matter, marks
 from tessera.plans.formats.markdown.document import Document
 from tessera.plans.model import Item, Plan
 
-NAME: Final = "todos"
-_ELEMENT: Final = re.compile(r" *+- ")
-_CONTENT: Final = re.compile(r"( *+content: ++)([^\"'|>].*: .*)")  # invalid without quotes, but common
+TODOS: Final = "todos"
+_TODO_START: Final = re.compile(r" *+- ")
+_TODO_CONTENT: Final = re.compile(r"( *+content: ++)([^\"'|>].*: .*)")  # invalid without quotes, but common
 
 
-def matches(document: Document) -> bool:
+def has_todos(document: Document) -> bool:
     """Return True if the front matter has at least one todo."""
-    return any(True for _ in _elements(document))
+    return any(True for _ in _todo_spans(document))
 
 
-def read(document: Document) -> Plan:
+def read_todos(document: Document) -> Plan:
     """Return a plan with one item for each todo, in order. Raise `InvalidRequest` for invalid YAML."""
-    plan = Plan(NAME, is_sequential=True)
-    for span in _elements(document):
+    plan = Plan(TODOS, is_sequential=True)
+    for span in _todo_spans(document):
         lines = [document.lines[at] for at in span]
         lines[0] = lines[0].replace("-", " ", 1)
-        lines = [_CONTENT.sub(lambda found: found[1] + _quoted(found[2]), line, 1) for line in lines]
+        lines = [_TODO_CONTENT.sub(lambda found: found[1] + _quoted(found[2]), line, 1) for line in lines]
         fields = front_matter.fields(["---", *lines, "---"], document.file, span.start - 1)
         key, content, status = (front_matter.text(fields, name) for name in ("id", "content", "status"))
         if not content.strip():
@@ -41,12 +41,12 @@ def read(document: Document) -> Plan:
     return plan
 
 
-def _elements(document: Document) -> Iterator[range]:
+def _todo_spans(document: Document) -> Iterator[range]:
     """Yield the lines of each todo. They are parsed separately, because other fields are often invalid."""
     lines = document.lines[: max(0, document.start - 1)]
     first = next((at + 1 for at, line in enumerate(lines) if line.rstrip() == "todos:"), len(lines))
     stop = next((at for at in range(first, len(lines)) if lines[at][:1].isalpha()), len(lines))
-    marker = next(filter(None, map(_ELEMENT.match, lines[first:stop])), None)
+    marker = next(filter(None, map(_TODO_START.match, lines[first:stop])), None)
     starts = [at for at in range(first, stop) if marker and lines[at].startswith(marker[0])]
     return map(range, starts, [*starts[1:], stop])
 

@@ -8,12 +8,12 @@ from tessera.core.errors import InvalidRequest
 from tessera.plans.formats.structured import (
     asana,
     beads,
-    github,
+    csv_formats,
     jira,
+    json_formats,
     linear,
     ralph,
     records,
-    tables,
     taskmaster,
     trello,
     unknown,
@@ -21,16 +21,16 @@ from tessera.plans.formats.structured import (
 from tessera.plans.model import Plan
 
 _JSON: Final = {  # how to recognize each format by its first object, and how to read it
-    taskmaster.NAME: (taskmaster.matches, taskmaster.read),
-    ralph.NAME: (ralph.matches, ralph.read),
-    trello.NAME: (trello.matches, trello.read),
-    beads.NAME: (beads.matches, beads.read),
-    github.NAME: (github.matches, github.read),
+    taskmaster.TASKMASTER: (taskmaster.is_taskmaster, taskmaster.read_taskmaster),
+    ralph.RALPH: (ralph.is_ralph, ralph.read_ralph),
+    trello.TRELLO: (trello.is_trello, trello.read_trello),
+    beads.BEADS: (beads.is_beads, beads.read_beads),
+    json_formats.GITHUB: (json_formats.is_github, json_formats.read_github),
 }
 _CSV: Final = {  # how to recognize each format by its columns, how to read it, and the column of the titles
-    jira.NAME: (jira.matches, jira.read, jira.TITLE),
-    linear.NAME: (linear.matches, linear.read, linear.TITLE),
-    asana.NAME: (asana.matches, asana.read, asana.TITLE),
+    jira.JIRA: (jira.is_jira, jira.read_jira, jira.JIRA_TITLE),
+    linear.LINEAR: (linear.is_linear, linear.read_linear, linear.LINEAR_TITLE),
+    asana.ASANA: (asana.is_asana, asana.read_asana, asana.ASANA_TITLE),
 }
 FORMATS: Final = (*_JSON, *_CSV)
 
@@ -50,11 +50,11 @@ def read(text: str, file: str, format: str | None = None) -> Plan | None:
     name = format or _csv_format(text)
     if name in _CSV:
         matches, read_rows, title = _CSV[name]
-        header = tables.header(text, matches) or tables.header(text, {title}.issubset)
+        header = csv_formats.find_header(text, matches) or csv_formats.find_header(text, {title}.issubset)
         if header is None:
             raise InvalidRequest(f"{file}:1: not a {name} export: the column {title!r} is missing")
-        plan = read_rows(tables.rows(text, file, header))
-        tables.warn_of_totals(plan)
+        plan = read_rows(csv_formats.rows_below(text, file, header))
+        csv_formats.warn_of_totals(plan)
         return plan
     unknown.refuse_other_data(text, file, FORMATS)
     return None
@@ -68,11 +68,13 @@ def recognize(head: str) -> str | None:
 
 
 def _csv_format(text: str) -> str | None:
-    return next((name for name, (matches, _, _) in _CSV.items() if tables.header(text, matches)), None)
+    return next(
+        (name for name, (matches, _, _) in _CSV.items() if csv_formats.find_header(text, matches)), None
+    )
 
 
 def _json_format(documents: list[object]) -> str | None:
     if not documents:
-        return github.NAME  # `gh` prints an empty array if no issue matches
+        return json_formats.GITHUB  # `gh` prints an empty array if no issue matches
     first = documents[0] if isinstance(documents[0], dict) else {}
     return next((name for name, (matches, _) in _JSON.items() if matches(first)), None)

@@ -8,35 +8,35 @@ from typing import Final
 
 from tessera.plans import vocabulary
 from tessera.plans.formats.structured.builder import Builder, Entry
-from tessera.plans.formats.structured.tables import Row
+from tessera.plans.formats.structured.csv_formats import Row
 from tessera.plans.model import DONE, Item, Plan
 
-NAME: Final = "asana"
-TITLE: Final = "name"
-_SECTION: Final = ("section/column", "section", "column")
-_ID: Final = re.compile(r"\b\d{10,}\b")
+ASANA: Final = "asana"
+ASANA_TITLE: Final = "name"
+_ASANA_SECTION: Final = ("section/column", "section", "column")
+_ASANA_ID: Final = re.compile(r"\b\d{10,}\b")
 
 
-def matches(columns: set[str]) -> bool:
+def is_asana(columns: set[str]) -> bool:
     """Return True if these are the columns of an Asana export."""
-    return TITLE in columns and (
+    return ASANA_TITLE in columns and (
         "section/column" in columns
         or ("gid" in columns and not columns.isdisjoint({"completed", "completed_at"}))
         or (columns >= {"task_id", "completed_at"} and not columns.isdisjoint({"notes", "parent_task"}))
     )
 
 
-def read(rows: Iterable[Row]) -> Plan:
+def read_asana(rows: Iterable[Row]) -> Plan:
     """Build a plan from the rows of an Asana export.
 
     Subtasks refer to their parent by title. If several tasks have that title, the closest one above is used.
     """
-    builder = Builder(NAME, is_excerpt=True)
+    builder = Builder(ASANA, is_excerpt=True)
     tasks = list(rows)
-    names = {row.text(TITLE) for row in tasks}
+    names = {row.text(ASANA_TITLE) for row in tasks}
     earlier: dict[str, Item] = {}
     for row in tasks:
-        name = row.text(TITLE)
+        name = row.text(ASANA_TITLE)
         parent_name = row.text("parent_task", "parent")
         parent = earlier.get(parent_name)
         item = earlier[name] = Item(
@@ -44,15 +44,15 @@ def read(rows: Iterable[Row]) -> Plan:
             name,
             key=row.text("task_id", "gid") or None,
             body=row.text("notes", "description"),
-            skipped=_skipped(builder, row),
+            skipped=_asana_skipped(builder, row),
             record=row.record,
             parent=parent,
         )
         if not item.skipped and parent and parent.skipped == DONE:
             item.skipped = DONE
             builder.warn(row.place, "subtasks that are open under a completed task are skipped")
-        after = _references(row.text("blocked_by_(dependencies)", "blocked_by"), names)
-        before = _references(row.text("blocking_(dependencies)", "blocking"), names)
+        after = _asana_references(row.text("blocked_by_(dependencies)", "blocked_by"), names)
+        before = _asana_references(row.text("blocking_(dependencies)", "blocking"), names)
         builder.add(
             Entry(
                 item,
@@ -66,12 +66,12 @@ def read(rows: Iterable[Row]) -> Plan:
     return builder.finish()
 
 
-def _skipped(builder: Builder, row: Row) -> str | None:
+def _asana_skipped(builder: Builder, row: Row) -> str | None:
     if row.text("completed_at") or row.text("completed").lower() not in ("", "false", "no", "0"):
         return DONE
     if row.text("resource_subtype") == "section":
         return "not a work item"
-    section = row.text(*_SECTION)
+    section = row.text(*_ASANA_SECTION)
     state = vocabulary.state_of(section)  # most sections are topics, not states
     if state is None and (guess := vocabulary.likely_state_of(section)) in vocabulary.HELD:
         state = guess
@@ -81,11 +81,11 @@ def _skipped(builder: Builder, row: Row) -> str | None:
     return state
 
 
-def _references(cell: str, names: Set[str]) -> list[str]:
+def _asana_references(cell: str, names: Set[str]) -> list[str]:
     """Split a CSV cell into the comma-separated task ids or names that it lists.
 
     A name may itself contain a comma, so `names` gives the known task names.
     """
     if cell in names:
         return [cell] if cell else []
-    return _ID.findall(cell) or [part.strip() for part in cell.split(",") if part.strip()]
+    return _ASANA_ID.findall(cell) or [part.strip() for part in cell.split(",") if part.strip()]

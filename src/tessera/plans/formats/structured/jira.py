@@ -12,61 +12,61 @@ from typing import Final
 
 from tessera.plans import vocabulary
 from tessera.plans.formats.structured.builder import Builder, Entry, body
-from tessera.plans.formats.structured.tables import Row
+from tessera.plans.formats.structured.csv_formats import Row
 from tessera.plans.model import DONE, DROPPED, Item, Plan
 
-NAME: Final = "jira"
-TITLE: Final = "summary"
+JIRA: Final = "jira"
+JIRA_TITLE: Final = "summary"
 # An outward link reads "this issue blocks that one", or "this issue depends on that one".
-_AFTER: Final = (
+_JIRA_AFTER: Final = (
     "inward_issue_link_(blocks)",
     "inward_issue_link_(blocker)",
     "outward_issue_link_(depends)",
     "outward_issue_link_(dependency)",
 )
-_BEFORE: Final = (
+_JIRA_BEFORE: Final = (
     "outward_issue_link_(blocks)",
     "outward_issue_link_(blocker)",
     "inward_issue_link_(depends)",
     "inward_issue_link_(dependency)",
 )
-_LINK: Final = re.compile(r"(?:in|out)ward_issue_link_\((.+)\)")
-_KNOWN_LINKS: Final = frozenset(
+_JIRA_LINK: Final = re.compile(r"(?:in|out)ward_issue_link_\((.+)\)")
+_JIRA_KNOWN_LINKS: Final = frozenset(
     {"blocks", "blocker", "depends", "dependency", "relates", "cloners", "duplicate"}
 )
 
 
-def matches(columns: set[str]) -> bool:
+def is_jira(columns: set[str]) -> bool:
     """Return True if these are the columns of a Jira export."""
-    return TITLE in columns and not columns.isdisjoint(
+    return JIRA_TITLE in columns and not columns.isdisjoint(
         {"issue_key", "issue_id", "issue_type", "work_item_key"}
     )
 
 
-def read(rows: Iterable[Row]) -> Plan:
+def read_jira(rows: Iterable[Row]) -> Plan:
     """Build a plan from the rows of a Jira export, keeping the issues' parents and dependencies."""
-    builder = Builder(NAME, is_excerpt=True)
+    builder = Builder(JIRA, is_excerpt=True)
     for row in rows:
         key = row.text("issue_key", "work_item_key", "key")
         number = row.text("issue_id", "work_item_id")
         criteria = row.text("custom_field_(acceptance_criteria)", "acceptance_criteria")
         item = Item(
             row.place,
-            row.text(TITLE),
+            row.text(JIRA_TITLE),
             key=key or number or None,
             body=body(row.text("description"), [("Acceptance criteria", criteria)]),
-            skipped=_skipped(builder, row),
+            skipped=_jira_skipped(builder, row),
             record=row.record,
         )
-        for link in filter(None, map(_LINK.fullmatch, row.cells)):
-            if not item.skipped and link[1] not in _KNOWN_LINKS:
+        for link in filter(None, map(_JIRA_LINK.fullmatch, row.cells)):
+            if not item.skipped and link[1] not in _JIRA_KNOWN_LINKS:
                 builder.warn(row.place, f"unknown link type {link[1]!r}: such links make no task wait")
         builder.add(
             Entry(
                 item,
                 row.text("parent", "parent_id", "parent_key", "custom_field_(epic_link)", "epic_link"),
-                row.values_of(*_AFTER),
-                row.values_of(*_BEFORE),
+                row.values_of(*_JIRA_AFTER),
+                row.values_of(*_JIRA_BEFORE),
                 names=[key, number, row.text("custom_field_(epic_name)", "epic_name")],
                 is_epic=row.text("issue_type", "work_type").lower() == "epic",
                 priority=row.text("priority"),
@@ -75,7 +75,7 @@ def read(rows: Iterable[Row]) -> Plan:
     return builder.finish()
 
 
-def _skipped(builder: Builder, row: Row) -> str | None:
+def _jira_skipped(builder: Builder, row: Row) -> str | None:
     status = row.text("status")
     resolution = row.text("resolution")
     state = vocabulary.state_of(status)

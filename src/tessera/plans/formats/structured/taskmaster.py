@@ -13,27 +13,33 @@ from tessera.plans.formats.structured.builder import Builder, Entry, body
 from tessera.plans.formats.structured.records import Record, objects
 from tessera.plans.model import DONE, Item, Place, Plan
 
-NAME: Final = "taskmaster"
-_OWN_FIELDS: Final = frozenset({"dependencies", "subtasks", "testStrategy", "details"})
+TASKMASTER: Final = "taskmaster"
+_TASKMASTER_OWN_FIELDS: Final = frozenset({"dependencies", "subtasks", "testStrategy", "details"})
 
 
-def matches(document: dict[str, Any]) -> bool:
+def is_taskmaster(document: dict[str, Any]) -> bool:
     """Return True if a JSON object is a Taskmaster `tasks.json` file, with or without tags."""
-    tasks = [task for tag in _tags(document).values() for task in tag["tasks"] if isinstance(task, dict)]
+    tasks = [
+        task for tag in _taskmaster_tags(document).values() for task in tag["tasks"] if isinstance(task, dict)
+    ]
     if not tasks:
-        return "master" in _tags(document)
-    return any(task.keys() >= {"id", "title", "status"} and task.keys() & _OWN_FIELDS for task in tasks)
+        return "master" in _taskmaster_tags(document)
+    return any(
+        task.keys() >= {"id", "title", "status"} and task.keys() & _TASKMASTER_OWN_FIELDS for task in tasks
+    )
 
 
-def read(documents: list[Any], file: str) -> Plan:
+def read_taskmaster(documents: list[Any], file: str) -> Plan:
     """Build a plan from the tasks and subtasks in all of the file's tags (named task lists)."""
-    builder = Builder(NAME)
-    tags = [tag for document in objects(documents, Place(file, 1)) for tag in _tags(document).items()]
+    builder = Builder(TASKMASTER)
+    tags = [
+        tag for document in objects(documents, Place(file, 1)) for tag in _taskmaster_tags(document).items()
+    ]
     if not tags:
         raise InvalidRequest(f"{file}:1: not a Taskmaster file: the array 'tasks' is missing")
     for name, tag in tags:
         for task in tag.records("tasks"):
-            _add(builder, task, name)
+            _add_taskmaster_task(builder, task, name)
     plan = builder.finish()
     in_use = list(dict.fromkeys(item.headings for item in plan.items if not item.skipped))
     if len(in_use) > 1:
@@ -42,7 +48,7 @@ def read(documents: list[Any], file: str) -> Plan:
     return plan
 
 
-def _tags(document: dict[str, Any]) -> dict[str, Any]:
+def _taskmaster_tags(document: dict[str, Any]) -> dict[str, Any]:
     tags = {"master": document} if isinstance(document.get("tasks"), list) else {}
     for name, tag in document.items():
         if isinstance(tag, dict) and isinstance(tag.get("tasks"), list):
@@ -50,7 +56,7 @@ def _tags(document: dict[str, Any]) -> dict[str, Any]:
     return tags
 
 
-def _add(
+def _add_taskmaster_task(
     builder: Builder, task: Record, tag: str, parent: Item | None = None, siblings: Container[str] = ()
 ) -> None:
     """Add a task and its subtasks to `builder`.
@@ -88,4 +94,4 @@ def _add(
     subtasks = task.records("subtasks")
     ids = {subtask.text("id") for subtask in subtasks}
     for subtask in subtasks:
-        _add(builder, subtask, tag, item, ids)
+        _add_taskmaster_task(builder, subtask, tag, item, ids)

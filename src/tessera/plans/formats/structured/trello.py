@@ -10,10 +10,10 @@ from tessera.plans.formats.structured.builder import Builder, Entry, body
 from tessera.plans.formats.structured.records import Record, objects
 from tessera.plans.model import DONE, Item, Place, Plan
 
-NAME: Final = "trello"
+TRELLO: Final = "trello"
 
 
-def matches(document: dict[str, Any]) -> bool:
+def is_trello(document: dict[str, Any]) -> bool:
     """Return True if a JSON object is a Trello board or card."""
     cards = document.get("cards")
     if isinstance(cards, list) and any(isinstance(card, dict) and "idList" in card for card in cards):
@@ -24,35 +24,35 @@ def matches(document: dict[str, Any]) -> bool:
     )
 
 
-def read(documents: list[Any], file: str) -> Plan:
+def read_trello(documents: list[Any], file: str) -> Plan:
     """Build a plan with one item for each Trello card, in board order.
 
     A card's checklists become part of the item's body.
     """
-    builder = Builder(NAME)
+    builder = Builder(TRELLO)
     for board in objects(documents, Place(file, 1)):
-        lists = {column.text("id"): column for column in _lists(board)}
+        lists = {column.text("id"): column for column in _trello_lists(board)}
         cards = [board] if "idList" in board else board.records("cards")
         checklists = defaultdict(list)
         for checklist in board.records("checklists"):
             checklists[checklist.text("idCard")].append(checklist)
         for card in sorted(
-            cards, key=lambda card: (_position(lists.get(card.text("idList"))), _position(card))
+            cards, key=lambda card: (_trello_position(lists.get(card.text("idList"))), _trello_position(card))
         ):
             column = lists.get(card.text("idList"))
-            own = sorted(card.records("checklists") or checklists[card.text("id")], key=_position)
+            own = sorted(card.records("checklists") or checklists[card.text("id")], key=_trello_position)
             item = Item(
                 card.place,
                 card.text("name"),
                 key=card.text("shortLink", "id") or None,
-                body=body(card.text("desc"), [(each.text("name"), _boxes(each)) for each in own]),
-                skipped=_skipped(builder, card, column),
+                body=body(card.text("desc"), [(each.text("name"), _trello_boxes(each)) for each in own]),
+                skipped=_trello_skipped(builder, card, column),
             )
             builder.add(Entry(item))
     return builder.finish()
 
 
-def _lists(board: Record) -> list[Record]:
+def _trello_lists(board: Record) -> list[Record]:
     """Return the Trello lists (columns) that an export mentions.
 
     The export of a single card has no `lists` field, so its lists are collected from the card's activity log,
@@ -69,7 +69,7 @@ def _lists(board: Record) -> list[Record]:
     ]
 
 
-def _skipped(builder: Builder, card: Record, column: Record | None) -> str | None:
+def _trello_skipped(builder: Builder, card: Record, column: Record | None) -> str | None:
     if card.get("closed") or (column and column.get("closed")):
         return "archived"
     if card.get("dueComplete"):
@@ -82,12 +82,12 @@ def _skipped(builder: Builder, card: Record, column: Record | None) -> str | Non
     return builder.skipped(column.place, column.text("name"), "list")
 
 
-def _position(record: Record | None) -> float:
+def _trello_position(record: Record | None) -> float:
     return numbering.position(record.text("pos") if record else "")
 
 
-def _boxes(checklist: Record) -> str:
+def _trello_boxes(checklist: Record) -> str:
     return "\n".join(
         f"- [{'x' if box.get('state') == 'complete' else ' '}] {box.text('name')}"
-        for box in sorted(checklist.records("checkItems"), key=_position)
+        for box in sorted(checklist.records("checkItems"), key=_trello_position)
     )

@@ -14,7 +14,7 @@ from typing import Any, Final
 from tessera.core.documents.csv_rows import first_row, read_rows
 from tessera.core.errors import InvalidRequest
 from tessera.core.text.safe_text import shortened
-from tessera.plans.formats.structured import tables
+from tessera.plans.formats.structured import csv_formats
 
 _BY_SUFFIX: Final = {
     ".csv": "CSV",
@@ -74,7 +74,7 @@ def refuse_other_data(text: str, file: str, formats: Sequence[str]) -> None:
     Otherwise the file would be read as plain text, with one task per line. The error lists the supported
     `formats`.
     """
-    lines = tables.first_lines(text)
+    lines = csv_formats.first_lines(text)
     if not "".join(lines).strip():
         return
     kind = _BY_SUFFIX.get(PurePath(file).suffix.lower()) or _kind(text, lines)

@@ -10,14 +10,14 @@ from tessera.plans.formats.markdown import headings, items, marks, parts, phases
 from tessera.plans.formats.markdown.document import Document, Entry, words
 from tessera.plans.model import DONE, Item, Plan
 
-NAME: Final = "bullets"
+BULLETS: Final = "bullets"
 _ANCHOR: Final = re.compile(r"\[[^\]]*\]\(#[^)]*\)")
 _FIELD: Final = re.compile(r"[*_]{0,2}([^\W\d_][\w ]{1,20})[*_]{0,2}:")
 _PROSE_LINES_MAX: Final = 30
 _NOTES: Final = ("notes", "references", "links", "see also", "legend", "contents", "table of contents")
 
 
-def matches(document: Document) -> bool:
+def is_bullet_list(document: Document) -> bool:
     """Return True if the file is essentially a list, with at most 30 lines of other text.
 
     A commented-out list counts too, although its items do not become tasks.
@@ -27,7 +27,7 @@ def matches(document: Document) -> bool:
     ) <= _PROSE_LINES_MAX
 
 
-def read(document: Document) -> Plan:
+def read_bullets(document: Document) -> Plan:
     """Return a plan with one task for each top-level bullet.
 
     A bullet is skipped if it is marked as done, is part of a table of contents, or is under a heading such as
@@ -56,11 +56,11 @@ def read(document: Document) -> Plan:
             f"Every top-level bullet is read as a task. Other lines ignored: {len(prose)}, from here.",
         )
     listed = items.finish(document, found)
-    parts.merge(document, found)
-    return Plan(NAME, listed + phases.order(document, listed))
+    parts.merge_details(document, found)
+    return Plan(BULLETS, listed + phases.order_phases(document, listed))
 
 
-def are_details(document: Document) -> bool:
+def bullets_are_details(document: Document) -> bool:
     """Return True if the bullets seem to describe their headings, as fields or beside a description."""
     top = [entry for entry in document.entries if entry.parent is None]
     fields = {(entry.section, field[1]) for entry in top if (field := _FIELD.match(entry.text))}

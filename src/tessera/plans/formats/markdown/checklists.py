@@ -24,13 +24,13 @@ from tessera.plans.formats.markdown import (
 from tessera.plans.formats.markdown.document import Document, Entry, Section, words
 from tessera.plans.model import CRITERION, DONE, PLACEHOLDER, Item, Plan
 
-NAME: Final = "checklist"
+CHECKLIST: Final = "checklist"
 OPENSPEC: Final = "openspec"
 RALPH: Final = "ralph-fix-plan"
 _UNNUMBERED_TASK: Final = re.compile(r"[*_]{0,2}Task[*_]{0,2}:")
 
 
-def matches(document: Document) -> bool:
+def is_checklist(document: Document) -> bool:
     """Return True if the file has at least one open or checked checkbox.
 
     Plain text with one task per line does not count, even if its finished lines start with `[x]`. The `lines`
@@ -41,7 +41,7 @@ def matches(document: Document) -> bool:
     return any(marks.of_box(entry.mark or "") in (None, DONE) for entry in document.boxes)
 
 
-def read(document: Document) -> Plan:
+def read_checklist(document: Document) -> Plan:
     """Return a plan with one task for each checkbox.
 
     A task waits for the tasks nested under it. Below an item such as "Task 2", they are its steps instead.
@@ -56,9 +56,11 @@ def read(document: Document) -> Plan:
     _skip_criteria(document, found)
     placed = _place_summaries(document, found)
     listed = items.finish(document, found)
-    parts.merge(document, found)
+    parts.merge_details(document, found)
     return Plan(
-        NAME, listed + phases.order(document, listed, placed), is_sequential=_is_ordered(document, found)
+        CHECKLIST,
+        listed + phases.order_phases(document, listed, placed),
+        is_sequential=_is_ordered(document, found),
     )
 
 
@@ -68,12 +70,12 @@ def variant(document: Document) -> str:
     if 2 * sum(title.startswith(number[1]) for number, title in numbers if number) > len(document.boxes):
         return OPENSPEC
     names = map(words, (document.file, *(section.title for section in document.sections)))
-    return RALPH if any("fix plan" in name or name == "high priority" for name in names) else NAME
+    return RALPH if any("fix plan" in name or name == "high priority" for name in names) else CHECKLIST
 
 
 def read_with_priorities(document: Document) -> Plan:
     """Read a checklist, taking priorities from headings such as "High Priority"."""
-    plan = read(document)
+    plan = read_checklist(document)
     priorities = {
         title: marks.priority(title)
         for title in {title for item in plan.items for title in item.headings}
@@ -149,11 +151,13 @@ def _place_summaries(document: Document, found: dict[Entry, Item]) -> dict[Item,
         for item in own:
             placed[item] = section
             item.skipped = item.skipped or ("its section lists the tasks" if has_tasks else None)
-        if not (boxes or own or is_tracked or sections.stated(document, section)):
+        if not (boxes or own or is_tracked or sections.stated_state(document, section)):
             document.warn(section.line, f"'{section.title[:60]}' has no checkbox, so it does not run.")
     return placed
 
 
 def _has_plain_lines(document: Document) -> bool:
     has_title = document.is_markdown and len(document.sections) > 1
-    return not has_title and any(section.prose for section in document.sections) and lines.matches(document)
+    return (
+        not has_title and any(section.prose for section in document.sections) and lines.is_line_list(document)
+    )

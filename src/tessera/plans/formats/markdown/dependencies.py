@@ -97,7 +97,7 @@ def _is_between(item: Item, first: str, last: str) -> bool:
     return len(first) != len(last) or first <= key <= last or key in (first, last)
 
 
-def stated(text: str, index: Index) -> Iterator[Item | str]:
+def _stated_in(text: str, index: Index) -> Iterator[Item | str]:
     """Yield the items that a text says it depends on, and the names that cannot be resolved."""
     return (other for phrase in _DEPENDS.finditer(text) for other in _named(text, phrase, index))
 

@@ -31,7 +31,7 @@ def parse(text: str, file: str) -> Document:
     document = _parse(lines, lines, file)
     if (
         any(remark.is_warning for remark in document.remarks)
-        and (nested := syntax.with_nested_fences(lines)) != lines
+        and (nested := syntax._with_nested_fences(lines)) != lines
     ):
         repaired = _parse(lines, nested, file)
         if len(repaired.boxes) > len(document.boxes):
@@ -46,7 +46,7 @@ def parse(text: str, file: str) -> Document:
 def _parse(lines: list[str], source: list[str], file: str) -> Document:
     document = Document(file, lines, front_matter.length(lines))
     document.is_sequential = front_matter.is_sequential(lines[: document.start])
-    _Builder(document).add(syntax.tokens([""] * document.start + source[document.start :], file))
+    _Builder(document).add(syntax._block_tokens([""] * document.start + source[document.start :], file))
     return document
 
 

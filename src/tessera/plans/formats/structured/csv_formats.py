@@ -56,7 +56,7 @@ def first_lines(text: str) -> list[str]:
     return list(islice(io.StringIO(text[:_HEAD_CHARS], newline=""), 2 * TITLE_ROWS_MAX))
 
 
-def header(text: str, matches: Callable[[set[str]], bool]) -> Header | None:
+def find_header(text: str, matches: Callable[[set[str]], bool]) -> Header | None:
     """Return the first CSV row whose set of column names satisfies `matches`, or None.
 
     Returns None for a Markdown table, which would otherwise pass as pipe-separated CSV.
@@ -64,7 +64,7 @@ def header(text: str, matches: Callable[[set[str]], bool]) -> Header | None:
     lines = first_lines(text)
     for separator in SEPARATORS:
         for number, cells in islice(read_rows(lines, separator, strict=False), TITLE_ROWS_MAX):
-            names = [*map(_name, cells)]
+            names = [*map(_column_name, cells)]
             if matches(set(names)):
                 is_markdown = separator == "|" and _TABLE_RULE.match("".join(lines[number : number + 1]))
                 return None if is_markdown else Header(separator, number, names, cells)
@@ -73,7 +73,7 @@ def header(text: str, matches: Callable[[set[str]], bool]) -> Header | None:
     return None
 
 
-def rows(text: str, file: str, head: Header) -> Iterator[Row]:
+def rows_below(text: str, file: str, head: Header) -> Iterator[Row]:
     """Yield the non-empty rows below the header. Raise `InvalidRequest` for malformed CSV."""
     reader = csv.reader(io.StringIO(text, newline=""), delimiter=head.separator, strict=True)
     place = Place(file, 1)
@@ -88,7 +88,9 @@ def rows(text: str, file: str, head: Header) -> Iterator[Row]:
             for name, cell in zip(head.names, cells, strict=False):
                 if cell := cell.strip():
                     named.setdefault(name, []).append(cell.replace("\r\n", "\n").replace("\r", "\n"))
-            is_header = [*map(_name, cells[:3])] == head.names[:3]  # joined exports repeat their header
+            is_header = [*map(_column_name, cells[:3])] == head.names[
+                :3
+            ]  # joined exports repeat their header
             if named and number > head.number and not is_header:
                 record = {name: cell for name, cell in zip(head.written, cells, strict=False) if cell}
                 yield Row(place, named, record)
@@ -113,5 +115,5 @@ def _has_only_amounts(item: Item) -> bool:
     return sum(not _AMOUNT.fullmatch(str(cell)) for cell in item.record.values()) <= 1
 
 
-def _name(cell: str) -> str:
+def _column_name(cell: str) -> str:
     return field_name(unicodedata.normalize("NFKC", cell))
