@@ -9,7 +9,7 @@ import pytest
 from tessera import Tessera
 from tessera.core.errors import Unavailable
 from tessera.landing.dependencies import task_status
-from tessera.plans import comparison, reading, storing, tasks
+from tessera.plans import reading, storing, tasks
 from tests.plans.sample_plans import phases
 from tests.plans.stored_lists import Lists
 
@@ -243,9 +243,7 @@ def test_joins_survive_progress(lists: Lists) -> None:
     assert lists.work(1) == ["Step 0"]
     plan = phases(102)
     plan.items[1].skipped = "done"
-    assert storing.store(lists.store, plan, tasks.of(plan, "q"), "q").totals == {
-        comparison.Status.QUEUED: 203
-    }
+    assert storing.store(lists.store, plan, tasks.of(plan, "q"), "q").totals == {storing.Status.QUEUED: 203}
     titles = lists.work()
     assert [title for title in titles if title != "(join)"] == [f"Step {n % 102}" for n in range(1, 204)]
     assert titles.count("(join)") == 3

@@ -10,8 +10,8 @@ from dataclasses import replace
 from tessera.changes.names import LEFT_PLAN
 from tessera.library import Tessera
 from tessera.plans import graph, identity, matching, tasks
-from tessera.plans.comparison import History, Status
 from tessera.plans.model import Item, Plan
+from tessera.plans.storing import History, Status
 from tessera.queue.models import TaskView
 
 

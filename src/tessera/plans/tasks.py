@@ -12,7 +12,7 @@ from tessera.changes.names import JOIN_KIND
 from tessera.core.documents import decoding_errors
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import BRIEF_BYTES_MAX, PRIORITY_MAX
-from tessera.plans import graph, identity, references
+from tessera.plans import graph, identity
 from tessera.plans.model import Item, Plan, Remark
 from tessera.queue.models import TaskSpec
 from tessera.queue.state.titles import TITLE_CHARS
@@ -105,7 +105,7 @@ def instructions(item: Item, file: str) -> str:
         origin.append(f"Item: {item.key}")
     paragraphs = [item.title, item.body.strip("\n"), "\n".join(origin)]
     remaining = CONTEXT_CHARS_MAX
-    for parent in references.ancestors(item, _PARENTS_MAX):
+    for parent in graph.ancestors(item, _PARENTS_MAX):
         body = _shortened(parent.body, remaining).strip("\n") if remaining > 0 else ""
         remaining -= len(body)
         if body or parent.title not in item.headings:

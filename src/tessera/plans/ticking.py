@@ -14,7 +14,7 @@ from typing import Final
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.text.text_decoding import decoded, encoded_like
-from tessera.plans import identity, namesakes, reading, references
+from tessera.plans import graph, identity, matching, reading
 from tessera.plans.model import Item, Plan
 
 _LINE_END: Final = re.compile(r"\r\n?|\n")
@@ -24,7 +24,7 @@ IsTask = Callable[[str], bool]  # returns True if the store has a task with this
 
 
 def ticked(
-    content: bytes, source: identity.Source, is_task: IsTask, brief_of: namesakes.BriefOf = lambda _: None
+    content: bytes, source: identity.Source, is_task: IsTask, brief_of: matching.BriefOf = lambda _: None
 ) -> bytes:
     """Check off one item in a plan file, and return the file's new content.
 
@@ -51,7 +51,7 @@ def ticked(
 
 
 def tick_file(
-    path: Path, source: identity.Source, is_task: IsTask, brief_of: namesakes.BriefOf = lambda _: None
+    path: Path, source: identity.Source, is_task: IsTask, brief_of: matching.BriefOf = lambda _: None
 ) -> None:
     """Check the checkbox of the item identified by `source`, editing the plan file in place.
 
@@ -90,7 +90,7 @@ def _exact_text(content: bytes, source: identity.Source) -> tuple[str, Callable[
     )
 
 
-def _find(plan: Plan, source: identity.Source, is_task: IsTask, brief_of: namesakes.BriefOf) -> Item:
+def _find(plan: Plan, source: identity.Source, is_task: IsTask, brief_of: matching.BriefOf) -> Item:
     """Return the item of `plan` that `source` refers to, or raise `InvalidRequest`.
 
     Match by id. If that fails, the item may have moved, which changes its id. Then accept an item with the
@@ -101,7 +101,7 @@ def _find(plan: Plan, source: identity.Source, is_task: IsTask, brief_of: namesa
         (plan.items, plan.list_items), (False, True)
     ):  # earlier releases come last
         named = identity.named_sources(replace(plan, items=items), source.file, verbatim=verbatim)
-        same_title += namesakes.renumber_namesakes(
+        same_title += matching.renumber_namesakes(
             plan, (each for each in named if each[2].title == source.title), brief_of
         ).items()
         if found := [item for item, other in same_title if other.id == source.id]:
@@ -135,6 +135,6 @@ def _finished_with(plan: Plan, item: Item) -> list[Item]:
     return [
         item,
         *takewhile(
-            lambda each: each.is_group and not (each.skipped or open_parts[each]), references.ancestors(item)
+            lambda each: each.is_group and not (each.skipped or open_parts[each]), graph.ancestors(item)
         ),
     ]

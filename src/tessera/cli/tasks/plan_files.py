@@ -18,7 +18,7 @@ from tessera.core import text_tasks
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DEPENDENCIES_PER_TASK_MAX
 from tessera.plans.formats import structured
-from tessera.plans.formats.structured import csv_formats, json_formats, ralph, records
+from tessera.plans.formats.structured import csv_formats, json_formats, records
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -47,7 +47,7 @@ def is_plan(file: TaskFile, defaults: Mapping[str, str]) -> bool:
         return not _has_task_fields(head)
     if format := structured.recognize(head):
         # Workers may rely on the fields of an issue or a story being its brief.
-        is_array = format == json_formats.GITHUB or (format == ralph.RALPH and head.startswith("["))
+        is_array = format == json_formats.GITHUB or (format == json_formats.RALPH and head.startswith("["))
         has_own_briefs = is_array and ("kind" in defaults or "queue" not in defaults)
         return not has_own_briefs and not _has_task_fields(head)
     is_json = head.startswith(("{", "[")) and not _MARKDOWN_START.match(head)
@@ -95,7 +95,7 @@ def enqueue(
     With `in_words`, items become tasks in words, unless they have the fields of a tracker's export.
     """
     from tessera.cli.common import plan_readings
-    from tessera.plans import comparison, matching, preview, storing, tasks
+    from tessera.plans import matching, preview, storing, tasks
     from tessera.team.supervisor.advice import Advice
     from tessera.team.supervisor.reruns import Reruns
 
@@ -140,7 +140,7 @@ def enqueue(
     click.echo(preview.summary(name, plan, planned, counts), err=True)
     if dry_run:
         return []
-    return [task.task_id for task in planned if counts.statuses[task.item] is not comparison.Status.HELD]
+    return [task.task_id for task in planned if counts.statuses[task.item] is not storing.Status.HELD]
 
 
 def _has_task_fields(head: str) -> bool:

@@ -12,7 +12,7 @@ import click
 from tessera.cli.common import options
 from tessera.cli.workers.plan_files import PlanFile
 from tessera.core.errors import InvalidRequest
-from tessera.plans import difference
+from tessera.plans import preview
 from tessera.repository import config
 from tessera.repository.git.checkout import Checkout
 from tessera.team.supervisor import default_store, last_run, plan_record, processes, validation
@@ -60,8 +60,8 @@ def apply(
         )
         validation.require_agents_for(plan.tasks, settings)
         edit = plan.edit(store, target, advice)
-        click.echo("\n".join(difference.change_lines(edit.changes)) or _UNCHANGED)
-        if not (before or sequential) and any(difference.NEW_RULES in each.details for each in edit.changes):
+        click.echo("\n".join(preview.change_lines(edit.changes)) or _UNCHANGED)
+        if not (before or sequential) and any(preview.NEW_RULES in each.details for each in edit.changes):
             raise InvalidRequest(
                 f"nothing was changed, because {path} may have been started with --sequential. If so, add"
                 " that flag. Otherwise stop the agents, and start them again with this plan"

@@ -17,18 +17,7 @@ from tessera.cli.workers import plan_prompt
 from tessera.core.errors import InvalidRequest, NotFound, TesseraError
 from tessera.core.runtime import Runtime
 from tessera.library import Tessera
-from tessera.plans import (
-    chosen_order,
-    comparison,
-    difference,
-    doubts,
-    identity,
-    matching,
-    preview,
-    reading,
-    storing,
-    tasks,
-)
+from tessera.plans import chosen_order, doubts, identity, matching, preview, reading, storing, tasks
 from tessera.plans.model import Item, Plan
 from tessera.queue.models import TaskView
 from tessera.repository import config
@@ -43,7 +32,7 @@ from tessera.team.supervisor.target_check import Target
 class Edit(NamedTuple):
     """How a plan differs from its stored tasks, and the plan's part of the run's report."""
 
-    changes: list[difference.Change]
+    changes: list[preview.Change]
     refused: list[str]
     run: Run
 
@@ -134,7 +123,7 @@ class PlanFile:
             return True
         click.echo(preview.proposal(str(self._path), plan, planned, counts, removed), err=True)
         self._shown_summary = preview.summary(str(self._path), plan, planned, counts)
-        to_run = sum(status not in comparison.NOT_RUN for status in counts.statuses.values())
+        to_run = sum(status not in storing.NOT_RUN for status in counts.statuses.values())
         answer = plan_prompt.ask(
             runtime,
             can_order=to_run > 1 and not plan.is_sequential,
@@ -175,11 +164,11 @@ class PlanFile:
             refused.append(f"only an admin key can cancel the tasks of removed items ({len(removed):,})")
             removed = []
         reruns.history.dropped = {task.task_id for task in removed}
-        return Edit(difference.changes_of(planned, counts, removed), refused, reruns.run(planned, counts))
+        return Edit(preview.changes_of(planned, counts, removed), refused, reruns.run(planned, counts))
 
     def _compare(
-        self, store: Tessera, history: comparison.History
-    ) -> tuple[Plan, list[tasks.PlannedTask], comparison.Counts]:
+        self, store: Tessera, history: storing.History
+    ) -> tuple[Plan, list[tasks.PlannedTask], storing.Counts]:
         plan = replace(self._plan, remarks=[*self._plan.remarks])  # comparing modifies a plan and its tasks
         planned = tasks.of(plan, self._queue)
         return plan, planned, storing.compare(store, plan, planned, self._queue, history)
@@ -191,7 +180,7 @@ class PlanFile:
         return [task for task, file in files if file and reading.includes(path, file.resolve())]
 
     def _unapplied(
-        self, planned: list[tasks.PlannedTask], counts: comparison.Counts, target: Target, advice: Advice
+        self, planned: list[tasks.PlannedTask], counts: storing.Counts, target: Target, advice: Advice
     ) -> list[str]:
         """Return warnings about the removals and moves of items that have no effect."""
         warnings = [
@@ -199,14 +188,14 @@ class PlanFile:
             f"To stop it: {advice.command('tasks', 'cancel', task.task_id)}"
             for task in self._removed(counts.unmatched_landings, target)
         ]
-        if item := difference.out_of_turn(planned, counts):
+        if item := preview.out_of_turn(planned, counts):
             warnings.append(
                 f"{item.label} starts after the items that were queued before it. "
                 "To change that, make them wait with `after=`"
             )
         return warnings
 
-    def _put_in_order(self, store: Tessera, history: comparison.History) -> None:
+    def _put_in_order(self, store: Tessera, history: storing.History) -> None:
         chosen_order.choose(store, self._plan, self._queue, history)
         self.tasks = tasks.of(self._plan, self._queue)
 
@@ -250,7 +239,7 @@ def _stored(plan: Plan, queue: str, open_store: Callable[[], AbstractContextMana
     return set()
 
 
-def _unlisted(counts: comparison.Counts, advice: Advice) -> Iterator[str]:
+def _unlisted(counts: storing.Counts, advice: Advice) -> Iterator[str]:
     for task in counts.unlisted[:LINES_MAX]:
         title = preview.title_of(task)
         cancel = advice.command("tasks", "cancel", task.task_id)

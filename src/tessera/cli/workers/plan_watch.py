@@ -16,7 +16,7 @@ from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.text.safe_text import visible
 from tessera.landing.lifecycle.listing import tasks_in
 from tessera.library import Tessera
-from tessera.plans import difference, preview, reading
+from tessera.plans import preview, reading
 from tessera.repository.config import TeamConfig
 from tessera.team.supervisor import plan_record, validation
 from tessera.team.supervisor.advice import LINES_MAX, Advice
@@ -57,7 +57,7 @@ class PlanWatch:
         self._seen = stored.signature  # at the last poll
         self._compared = stored.signature
         self._refused = stored.refused
-        self._shown: list[difference.Change] = []
+        self._shown: list[preview.Change] = []
         self._shown_error = ""
         self._started: set[str] = set()
         self.applied: Run | None = None
@@ -124,7 +124,7 @@ class PlanWatch:
                 self._refused = plan.version.refused
                 if late := sorted(set(shown).difference(changes)):
                     self._say(
-                        "\n".join(["warning: these changes no longer apply:", *difference.change_lines(late)])
+                        "\n".join(["warning: these changes no longer apply:", *preview.change_lines(late)])
                     )
             else:
                 self._show(changes, may_offer=True)
@@ -152,7 +152,7 @@ class PlanWatch:
             self._say(f"warning: {len(new) - LINES_MAX:,} more edits cannot be applied")
         self._refused = frozenset(refused)
 
-    def _show(self, changes: list[difference.Change], *, may_offer: bool) -> None:
+    def _show(self, changes: list[preview.Change], *, may_offer: bool) -> None:
         """Report `changes`, unless the user has seen them all."""
         is_new = not set(changes).issubset(self._shown)
         self._shown = changes
@@ -160,13 +160,11 @@ class PlanWatch:
             self._withdraw_offer()
             self._forget_edit()
             return
-        summary = self._record(f"was edited ({difference.change_tally(changes)})")
+        summary = self._record(f"was edited ({preview.change_tally(changes)})")
         if is_new:
             has_key = may_offer and self._offer.open(self._answer)
             how = f"Press {KEY} to apply the edit, or run" if has_key else "To apply the edit"
-            self._say(
-                "\n".join([f"{summary}:", *difference.change_lines(changes), f"{how}: {self._command}"])
-            )
+            self._say("\n".join([f"{summary}:", *preview.change_lines(changes), f"{how}: {self._command}"]))
 
     @contextmanager
     def _reporting_errors(self) -> Iterator[None]:

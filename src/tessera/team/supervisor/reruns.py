@@ -8,7 +8,7 @@ from typing import Final
 from tessera.core.text.safe_text import visible
 from tessera.landing.dependencies.task_status import Status
 from tessera.library import Tessera
-from tessera.plans import comparison
+from tessera.plans import storing
 from tessera.plans.model import Item, Plan
 from tessera.plans.tasks import PlannedTask
 from tessera.team.supervisor import last_run, plan_check
@@ -18,10 +18,10 @@ from tessera.team.supervisor.target_check import Target
 
 ALL_MISSING: Final = "missing"  # as the value of `--rerun`
 _PLAN_STATUSES: Final = {
-    Status.MISSING: comparison.Status.MISSING,
-    Status.UNKNOWN: comparison.Status.UNKNOWN,
-    Status.FAILED: comparison.Status.FAILED,
-    Status.CANCELLED: comparison.Status.CANCELLED,
+    Status.MISSING: storing.Status.MISSING,
+    Status.UNKNOWN: storing.Status.UNKNOWN,
+    Status.FAILED: storing.Status.FAILED,
+    Status.CANCELLED: storing.Status.CANCELLED,
 }
 _HELD: Final = "needs an item that is not done. Run that item again, or mark it as done in the plan"
 
@@ -50,7 +50,7 @@ class Reruns:
         self._queue = queue
         self._advice = advice
         self._arguments = tuple(arguments)
-        self.history = comparison.History()
+        self.history = storing.History()
         if target:
             self.history.landing = plan_check.landing_ids(store, queue, target)
         self._shown: dict[Item, plan_check.Earlier] = {}
@@ -79,14 +79,14 @@ class Reruns:
             yield f"To run all {self._missing_count:,} items that are not in the target again: {command}"
             yield "If you have kept or dropped an item's work on purpose, mark the item as done in the plan."
 
-    def run(self, planned: Sequence[PlannedTask], counts: comparison.Counts) -> Run:
+    def run(self, planned: Sequence[PlannedTask], counts: storing.Counts) -> Run:
         """Return what the run's report needs to know about the plan, once that has been stored."""
         shown = self._shown
         rows = [self._row(item, each) for item, each in shown.items() if not each.is_stored]
         held = [
             Row(task.task_id, "", self._queue, task.item.title, Status.BLOCKED, needs_you=True, detail=_HELD)
             for task in planned
-            if not task.is_join and counts.statuses[task.item] is comparison.Status.HELD
+            if not task.is_join and counts.statuses[task.item] is storing.Status.HELD
         ]
         missing = frozenset(each.task_ids[0] for each in shown.values() if each.is_stored)
         has_failure = any(row.status is Status.FAILED for row in rows)
@@ -101,7 +101,7 @@ class Reruns:
         )
 
     def _reopen(self, item: Item) -> None:
-        self.history.statuses[item] = comparison.Status.AGAIN
+        self.history.statuses[item] = storing.Status.AGAIN
         if item.skipped:
             self.history.ticked.add(item)
             item.skipped = None

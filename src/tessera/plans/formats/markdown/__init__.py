@@ -11,40 +11,33 @@ from tessera.core.errors import InvalidRequest
 from tessera.plans.formats.markdown import (
     checklists,
     detection,
-    elements,
     items,
-    kiro,
-    lines,
     plain_lists,
-    plausibility,
-    prose,
     sections,
     spec_kit,
-    steps,
     tables,
-    todos,
     tool_formats,
     whole,
 )
 from tessera.plans.formats.markdown.document import Document
 from tessera.plans.formats.markdown.parser import parse
 from tessera.plans.formats.markdown.tool_formats import read_backlog_directory
+from tessera.plans.graph import hold_dependents
 from tessera.plans.model import WHOLE, Item, Place, Plan, Remark
-from tessera.plans.references import hold_dependents
 
 __all__ = ["FORMATS", "read", "read_directory"]
 
 _READERS: Final[dict[str, Callable[[Document], Plan]]] = {
     tool_formats.BACKLOG: tool_formats.read_backlog,
     spec_kit.NAME: spec_kit.read,
-    kiro.KIRO: kiro.read_kiro,
-    steps.STEPS: steps.read_steps,
+    tool_formats.KIRO: tool_formats.read_kiro,
+    checklists.STEPS: checklists.read_steps,
     checklists.CHECKLIST: checklists.read_checklist,
     sections.NAME: sections.read,
-    todos.TODOS: todos.read_todos,
-    elements.TASK_ELEMENTS: elements.read_task_elements,
+    tool_formats.TODOS: tool_formats.read_todos,
+    tool_formats.TASK_ELEMENTS: tool_formats.read_task_elements,
     tables.NAME: tables.read,
-    lines.LINES: lines.read_lines,
+    plain_lists.LINES: plain_lists.read_lines,
     plain_lists.BULLETS: plain_lists.read_bullets,
     WHOLE: whole.read,
     checklists.OPENSPEC: checklists.read_checklist,
@@ -52,7 +45,7 @@ _READERS: Final[dict[str, Callable[[Document], Plan]]] = {
 }
 FORMATS: Final = tuple(_READERS)
 _SELF_CONTAINED: Final = (tool_formats.BACKLOG, WHOLE)  # the task is the whole file
-_WITHOUT_BACKGROUND: Final = (*_SELF_CONTAINED, spec_kit.NAME, lines.LINES)
+_WITHOUT_BACKGROUND: Final = (*_SELF_CONTAINED, spec_kit.NAME, plain_lists.LINES)
 _NUMBERED: Final = re.compile(r"[*_]{0,2}(?:Step \d|\d+[.)])", re.I)
 
 
@@ -73,7 +66,7 @@ def read(text: str, file: str, format: str | None = None) -> Plan:
     plan.remarks += document.remarks if name not in _SELF_CONTAINED else ()
     plan.remarks += (Remark(doubt.place, doubt.cause, format is not None) for doubt in document.doubts)
     if name not in _WITHOUT_BACKGROUND:
-        prose.attach_background(document, plan.items)
+        items.attach_background(document, plan.items)
     if any(item.spans for item in plan.items):
         plan.list_items = _list_items(replace(document, remarks=[], doubts=[]))
     hold_dependents(plan)
@@ -84,7 +77,7 @@ def read(text: str, file: str, format: str | None = None) -> Plan:
         plan.is_sequential = document.is_sequential
         plan.is_declared_parallel = not document.is_sequential
     if format is None:
-        plan.doubts = [*plausibility.doubts(document, plan), *document.doubts]
+        plan.doubts = [*detection.doubts(document, plan), *document.doubts]
     plan.remarks = sorted(dict.fromkeys(plan.remarks), key=lambda remark: remark.place.line)
     return plan
 

@@ -1,4 +1,4 @@
-"""Checklists, such as a TODO.md or a roadmap. Only checkboxes are tasks.
+"""Checklists.
 
 OpenSpec's `tasks.md` and the `fix_plan.md` of the Ralph agent loop are checklists too.
 """
@@ -9,18 +9,7 @@ import re
 from typing import Final
 
 from tessera.plans import numbering
-from tessera.plans.formats.markdown import (
-    headings,
-    items,
-    lines,
-    marks,
-    parts,
-    phases,
-    prose,
-    sections,
-    series,
-    tables,
-)
+from tessera.plans.formats.markdown import dependencies, headings, items, marks, plain_lists, sections, tables
 from tessera.plans.formats.markdown.document import Document, Entry, Section, words
 from tessera.plans.model import CRITERION, DONE, PLACEHOLDER, Item, Plan
 
@@ -28,6 +17,8 @@ CHECKLIST: Final = "checklist"
 OPENSPEC: Final = "openspec"
 RALPH: Final = "ralph-fix-plan"
 _UNNUMBERED_TASK: Final = re.compile(r"[*_]{0,2}Task[*_]{0,2}:")
+STEPS: Final = "steps"
+_STEP: Final = re.compile(r"[*_]{0,2}Step \d", re.I)
 
 
 def is_checklist(document: Document) -> bool:
@@ -52,14 +43,14 @@ def read_checklist(document: Document) -> Plan:
     if _has_plain_lines(document):
         line = next(section.prose[0] for section in document.sections if section.prose)
         document.warn(line, "Lines without a checkbox are not tasks in this file.")
-    prose.attach_to_lone_items(document, found)
+    items.attach_to_lone_items(document, found)
     _skip_criteria(document, found)
     placed = _place_summaries(document, found)
     listed = items.finish(document, found)
-    parts.merge_details(document, found)
+    items.merge_details(document, found)
     return Plan(
         CHECKLIST,
-        listed + phases.order_phases(document, listed, placed),
+        listed + dependencies.order_phases(document, listed, placed),
         is_sequential=_is_ordered(document, found),
     )
 
@@ -134,17 +125,17 @@ def _place_summaries(document: Document, found: dict[Entry, Item]) -> dict[Item,
 
     If the phase has a checklist, that has the tasks, unless the summary is ticked.
     """
-    named = [each for each in document.sections if phases.is_phase(each.title) and not each.is_title]
+    named = [each for each in document.sections if dependencies.is_phase(each.title) and not each.is_title]
     summaries = sections.tracking_boxes(document, named)
     placed = {}
     is_tracked = headings.has_tracker(document)
     for section in named:
         boxes = [
             box
-            for box in series.boxes_in(document, section)
+            for box in sections.boxes_in(document, section)
             if box in found and found[box].skipped not in (CRITERION, PLACEHOLDER)
         ]
-        has_tasks = any(map(series.is_work, boxes))
+        has_tasks = any(map(sections.is_work, boxes))
         own = [found[box] for box in summaries.get(section, ()) if box in found]
         for box in boxes if own and all(item.skipped == DONE for item in own) else ():
             found[box].skipped = found[box].skipped or DONE
@@ -159,5 +150,34 @@ def _place_summaries(document: Document, found: dict[Entry, Item]) -> dict[Item,
 def _has_plain_lines(document: Document) -> bool:
     has_title = document.is_markdown and len(document.sections) > 1
     return (
-        not has_title and any(section.prose for section in document.sections) and lines.is_line_list(document)
+        not has_title
+        and any(section.prose for section in document.sections)
+        and plain_lists.is_line_list(document)
     )
+
+
+def is_step_list(document: Document) -> bool:
+    """Return True if at least half of the top-level checkboxes are numbered steps."""
+    top = [entry for entry in document.boxes if entry.parent is None]
+    return 2 * sum(bool(_STEP.match(entry.text)) for entry in top) >= len(top) > 0
+
+
+def read_steps(document: Document) -> Plan:
+    """Return a plan whose steps run in order.
+
+    Text before a section's first step becomes shared context for all steps in that section.
+    """
+    found = items.of_boxes(document)
+    below = items.loose_text(document, found)
+    groups: dict[Section, Item] = {}
+    for entry, item in found.items():
+        section = entry.section
+        item.headings = section.path
+        items.attach_text(document, item, below.get(entry, []))
+        if item.parent is None and section.level and section in below:
+            if section not in groups:
+                document.attached.update(below[section])
+                groups[section] = items.of_section(document, section, below[section], is_group=True)
+            item.parent = groups[section]
+    steps = [*groups.values(), *items.finish(document, found)]
+    return Plan(STEPS, sorted(steps, key=lambda item: item.place.line), is_sequential=True)

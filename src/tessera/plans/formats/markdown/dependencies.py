@@ -1,14 +1,16 @@
-"""Parse task ids such as "T012", and dependencies in words, such as "depends on T002-T004"."""
+"""Dependencies."""
 
 from __future__ import annotations
 
 import re
-from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import pairwise
 from typing import Final
 
 from tessera.plans import numbering
-from tessera.plans.formats.markdown.document import Document, words
+from tessera.plans.formats.markdown.document import Document, Section, words
+from tessera.plans.graph import ancestors
 from tessera.plans.model import Doubt, Item
 
 _ID: Final = r"(?:[A-Z]{1,8}-?|#)?\d{1,9}(?:\.\d{1,9}){0,5}[a-z]?(?!\w|\.\d)"
@@ -37,6 +39,7 @@ _STARTS_NOTE: Final = re.compile(r"\n *(?:[-*+] +[(\[]?|[(\[])[*_]*\Z")  # a bul
 _NAME_END: Final = re.compile(r"[)\]\n\uff09]")
 _DIGITS: Final = re.compile(r"\d+")
 _RANGE_MAX: Final = 300
+_VERSIONS: Final = ("", "v", "version", "release")
 
 
 def key_of(title: str) -> str | None:
@@ -151,3 +154,68 @@ def _named(text: str, phrase: re.Match[str], index: Index) -> list[Item | str]:
         return named
     is_ordered = numbering.parts(name).kind is numbering.Kind.PHASE  # phases run in order anyway
     return [name[:40]] if phrase["verb"] and not is_ordered and not _NOTHING.match(name) else []
+
+
+def order_phases(document: Document, items: list[Item], summaries: Mapping[Item, Section] = {}) -> list[Item]:
+    """Make the items of each phase wait for the previous phase.
+
+    Return one new "End of PHASE" item for each phase. It waits for the phase's items, and the next phase
+    waits for it. It is not their parent, because a task's id is a hash that includes the parents.
+
+    `summaries` are items that are listed elsewhere, but belong to the given phase, as do their parts.
+    """
+    phases: dict[tuple[str, ...], list[Item]] = defaultdict(list)
+    titles = {section.path for section in document.sections if section.is_title}
+    homes = {
+        item: summaries[each] for item in items for each in (*ancestors(item), item) if each in summaries
+    }
+    for item in sorted(items, key=lambda item: homes[item].line if item in homes else item.place.line):
+        path = homes[item].path if item in homes else item.headings
+        depth = max((at for at, title in enumerate(path, 1) if is_phase(title)), default=0)
+        if depth and path[:depth] not in titles:
+            phases[path[:depth]].append(item)
+    if len(phases) < 2 or document.is_sequential is False:
+        return []
+    _check_stated_order(document)
+    versions = [[int(part) for part in re.findall(r"\d{1,9}", path[-1].split(":")[0])[:3]] for path in phases]
+    is_newest_first = all(later > earlier for later, earlier in pairwise(versions))
+    ends: list[Item] = []
+    for headings, members in reversed(phases.items()) if is_newest_first else phases.items():
+        for item in members:
+            item.follows += ends[-1:]
+        # The earlier phases still count if every item of this one runs out of turn.
+        awaited = members + (ends[-1:] if all(item.after for item in members) else [])
+        ends.append(
+            Item(
+                members[-1].place, f"End of {headings[-1]}", headings=headings, follows=awaited, is_group=True
+            )
+        )
+    return ends
+
+
+def is_phase(title: str) -> bool:
+    """Return True if the number of a heading implies an order, as in "Milestone 2" or "Version 0.3"."""
+    number = numbering.parts(title)
+    return number.kind not in (None, numbering.Kind.OTHER) or (
+        number.label in _VERSIONS and "." in number.value
+    )
+
+
+def _check_stated_order(document: Document) -> None:
+    """Add a doubt for a phase that says it depends on a later one."""
+    phases = [
+        Item(
+            document.place(each.line),
+            each.title,
+            numbering.parts(each.title).value,
+            document.text(each.prose),
+        )
+        for each in document.sections
+        if is_phase(each.title)
+    ]
+    index = Index(phases)
+    for phase in phases:
+        for other in _stated_in(phase.body, index):
+            if isinstance(other, Item) and other.place > phase.place:
+                cause = f"{phase.label} depends on {other.label}, but phases run in the file's order"
+                document.doubts.append(Doubt(phase.place, cause))

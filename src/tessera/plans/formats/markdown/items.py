@@ -1,17 +1,19 @@
-"""Convert Markdown list entries to plan items, for all list-based formats."""
+"""Items."""
 
 from __future__ import annotations
 
 import re
-from collections import Counter
+from bisect import bisect
+from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterator
+from functools import cache
 from itertools import pairwise
 from typing import Final
 
 from tessera.plans import settings
-from tessera.plans.formats.markdown import dependencies, marks
-from tessera.plans.formats.markdown.document import Document, Entry, Section
-from tessera.plans.model import DONE, DROPPED, PLACEHOLDER, Item
+from tessera.plans.formats.markdown import dependencies, headings, marks
+from tessera.plans.formats.markdown.document import Document, Entry, Section, words
+from tessera.plans.model import CRITERION, DONE, DROPPED, PLACEHOLDER, Item
 from tessera.plans.vocabulary import DEFERRED
 
 _WORD: Final = re.compile(r"\w")
@@ -23,6 +25,14 @@ _PLACEHOLDER: Final = re.compile(
 _WRAP_COLUMN_MIN: Final = 60
 _NEW_BLOCK: Final = re.compile(r"[|>#<]|[*_]*+\w[\w ]{0,20}[*_]*+:(?!//)")
 _OPEN_END: Final = re.compile(r"(?:,| (?:an?|the|and|or|of|to|for|with|from|in|on|that))$")
+# "Commit the lockfile" is work, so only a message or words such as "the changes" may follow.
+_COMMIT: Final = re.compile(
+    r"(?:step|run)?[\W\d_]*+(?:git add [^&]++&& )?(?:git |final |stage and )?"
+    r"(?:commit|提交代码|コミット|커밋|коммит)"
+    r"(?: (?:the|all|your|changes|work|and|&|push|with(?: message)?|message(?=:)|phase [\d.]+))*"
+    r"(?:[\W_]*+$|[*_ ]*+(?:[:\uff1a]|-a?m |[-\u2013\u2014( ]*+[\"'`“]\w+(?:\(.*\))?[: ]))",
+    re.I,
+)
 
 
 def of_boxes(
@@ -196,3 +206,120 @@ def report_ignored(document: Document, chosen: Collection[Entry], *, has_notes: 
             next(iter(mixed)).line,
             f"Bullets next to checkboxes are ignored ({len(mixed)}, from here). Add [ ] to run them.",
         )
+
+
+def merge_details(document: Document, found: dict[Entry, Item]) -> None:
+    """Merge each instruction to commit, and each list that the last line of a bullet introduces.
+
+    A merged item stays in the plan as skipped, so that a task that it already has is still recognized.
+    """
+    latest: dict[object, Entry] = {}  # in each list, without the merged entries
+    lead_ins: dict[str | None, Entry] = {}  # the bullet to which each such line belongs
+    parents = {item.parent for item in found.values()}
+    for entry, item in found.items():
+        above = latest.get((entry.section, entry.parent), entry.parent)
+        if above and above.label in (None, *lead_ins) and _is_introduced(document, entry, above):
+            lead_ins = {entry.label: above}
+            attach_text(document, found[above], list(range(max([above.line, *above.lines]) + 1, entry.line)))
+        if owner := lead_ins.get(entry.label):
+            item.id_headings, item.headings = item.headings, entry.section.path
+        is_detail = owner and owner is above and entry.marker[-1:] != owner.marker[-1:]
+        is_plain = item.is_open and not (item in parents or item.given_key or item.after or item.alone)
+        if above and is_plain and not found[above].is_group and (is_detail or _COMMIT.match(item.title)):
+            item.skipped = "part of the item above"
+            item.merged_into = found[above]
+            item.follows += [] if above is entry.parent else [found[above]]
+            found[above].body += f"\n{entry.marker} {item.title}\n{item.body}".rstrip()
+            found[above].step_boxes += [(item.place.line, item.box)] if item.box else []
+        elif not is_detail:
+            latest[entry.section, entry.parent] = entry
+
+
+def _is_introduced(document: Document, entry: Entry, above: Entry) -> bool:
+    """Return True if `above` ends with a line like "It can:", and `entry` starts a new kind of list."""
+    lines = document.lines[max([above.line, *above.lines]) + 1 : entry.line]
+    label = entry.label or ""
+    return (
+        not document.boxes
+        and entry.marker[-1:] != above.marker[-1:]
+        and "\n".join(lines).rstrip() == f"{label}:"
+        and label.partition(" ")[2].islower()  # not a name, such as "Backend" or "Phase 2"
+        and not (headings.role_of(label) or marks.is_known(label) or marks.priority(label))
+    )
+
+
+def loose_text(document: Document, items: dict[Entry, Item]) -> dict[Entry | Section, list[int]]:
+    """Find the loose text that follows each top-level list entry.
+
+    Loose text is any line that is not part of a task. Return its line indexes, keyed by the preceding entry.
+    Lines before a section's first entry are keyed by the section.
+    """
+    loose = {section: list(section.prose) for section in document.sections}
+    top: dict[Section, list[Entry]] = defaultdict(list)
+    ignored: set[Entry | None] = {None}
+    for entry in document.entries:
+        if entry not in items and entry.parent in ignored:
+            ignored.add(entry)
+            loose[entry.section] += [entry.line, *entry.lines]
+        elif entry.parent is None:
+            top[entry.section].append(entry)
+    found: dict[Entry | Section, list[int]] = defaultdict(list)
+    for section, lines in loose.items():
+        for line in sorted(set(lines)):
+            count = bisect(top[section], line, key=lambda entry: entry.line)
+            found[top[section][count - 1] if count else section].append(line)
+    return found
+
+
+def attach_text(document: Document, item: Item, lines: list[int]) -> None:
+    """Append lines to an item's text."""
+    document.attached.update(lines)
+    item.body = "\n\n".join(filter(None, [item.body, document.text(lines)]))
+
+
+def attach_to_lone_items(document: Document, items: dict[Entry, Item]) -> None:
+    """Treat the unindented text below a checkbox as that item's description.
+
+    If several checkboxes appear in a row, the text below them is not added to any of them.
+    """
+    below = loose_text(document, items)
+    top = [entry for entry in items if entry.parent is None]
+    for before, entry, after in zip([None, *top], top, [*top[1:], None], strict=False):
+        lines = below.get(entry, [])
+        if after and after.section is entry.section and after.label and after.label != entry.label:
+            lines = lines[:-1]
+        if not before or before.section is not entry.section or before in below:
+            attach_text(document, items[entry], lines)
+
+
+def attach_background(document: Document, items: list[Item]) -> None:
+    """Set each item's `background`.
+
+    Loose text reaches the items of the nearest enclosing section that has any. So a plan's goal reaches all
+    items, and a phase's goal reaches the items of that phase.
+    """
+    tasks = [item for item in items if item.skipped != CRITERION]
+    starts = {item.place.line - 1 for item in tasks}
+    owned = {line - 1 for item in tasks for span in item.spans for line in span} | starts
+    owned |= document.comments | document.attached
+    for entry in document.entries:
+        if entry.line in starts or (entry.parent and entry.parent.line in owned):
+            owned.update((entry.line, *entry.lines))
+    homes = {item: document.section_at(item.place.line - 1) for item in tasks}
+    holding = {section for home in set(homes.values()) for section in home.lineage}
+    lines: dict[Section, list[int]] = defaultdict(list)
+    for section in document.sections:
+        holder = next((each for each in section.lineage if each in holding), document.sections[0])
+        loose = range(section.line, section.children[0].line if section.children else section.end)
+        # The headings above an item are part of its instructions already.
+        has_heading = section is holder and section.level
+        lines[holder] += (at for at in loose[bool(has_heading) :] if at not in owned)
+
+    @cache
+    def texts_above(section: Section) -> tuple[str, ...]:
+        text = document.text(lines[section])
+        has_words = any(words(line) for line in text.split("\n") if not line.startswith("#"))
+        return (*(texts_above(section.parent) if section.parent else ()), *([text] if has_words else ()))
+
+    for item, home in homes.items():
+        item.background = texts_above(home)

@@ -1,4 +1,4 @@
-"""Lists without checkboxes. Each top-level item is a task, and nested items are its details."""
+"""Plain lists."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ import re
 from collections import Counter
 from typing import Final
 
-from tessera.plans.formats.markdown import headings, items, marks, parts, phases
-from tessera.plans.formats.markdown.document import Document, Entry, words
+from tessera.plans.formats.markdown import dependencies, headings, items, marks
+from tessera.plans.formats.markdown.document import Document, Entry, Section, words
 from tessera.plans.model import DONE, Item, Plan
 
 BULLETS: Final = "bullets"
@@ -15,6 +15,12 @@ _ANCHOR: Final = re.compile(r"\[[^\]]*\]\(#[^)]*\)")
 _FIELD: Final = re.compile(r"[*_]{0,2}([^\W\d_][\w ]{1,20})[*_]{0,2}:")
 _PROSE_LINES_MAX: Final = 30
 _NOTES: Final = ("notes", "references", "links", "see also", "legend", "contents", "table of contents")
+LINES: Final = "lines"
+LABEL: Final = "a label"
+_LABEL_LINE: Final = re.compile(r"(?:\S++ ){0,2}\S{0,30}[:\uff1a][*_]*+")
+_COMMENT: Final = re.compile(r"#(?!\d)")  # "#12 Fix the build" is a task
+_BULLET: Final = re.compile(r"^[-*+•] +")
+_PROSE: Final = re.compile(r"^(?:\*\*|[>!<|\[])|[a-z]{2}[.!?] [A-Z]|[:,]$")
 
 
 def is_bullet_list(document: Document) -> bool:
@@ -56,8 +62,8 @@ def read_bullets(document: Document) -> Plan:
             f"Every top-level bullet is read as a task. Other lines ignored: {len(prose)}, from here.",
         )
     listed = items.finish(document, found)
-    parts.merge_details(document, found)
-    return Plan(BULLETS, listed + phases.order_phases(document, listed))
+    items.merge_details(document, found)
+    return Plan(BULLETS, listed + dependencies.order_phases(document, listed))
 
 
 def bullets_are_details(document: Document) -> bool:
@@ -103,3 +109,79 @@ def prose_lines(document: Document) -> list[int]:
 
 def _is_label(document: Document, line: int) -> bool:
     return document.lines[line].rstrip("* ").endswith(":")
+
+
+def is_line_list(document: Document) -> bool:
+    """Return True if the file looks like plain text with one task per line.
+
+    Returns False if the file is mainly a bulleted list, or prose under Markdown headings.
+    """
+    texts = [document.lines[line].strip() for section in document.sections for line in section.prose]
+    has_headings = document.is_markdown and len(document.sections) > 1
+    if document.has_commented_list or (document.is_markdown and (document.code or document.tables)):
+        return False
+    if top := [entry for entry in document.entries if entry.parent is None and entry.marker]:
+        lazy = [document.lines[line] for entry in top for line in entry.lines if line not in document.code]
+        count = sum(not _PROSE.search(text) for text in texts + lazy if text[:1].strip())
+        is_first = any(section.prose and section.prose[0] < top[0].line for section in document.sections)
+        is_minor = count >= len(top) or all(entry.indent for entry in top)
+        return is_first and count > 1 and is_minor and not has_headings and not document.code
+    return not has_headings or 3 * sum(bool(_PROSE.search(text)) for text in texts) <= len(texts)
+
+
+def read_lines(document: Document) -> Plan:
+    """Return a plan with one task for each line, except headings, labels and comments.
+
+    A bullet below a line is not a task, but is added to that line's description.
+    """
+    sections = {section.line: section for section in document.sections[1:]}
+    bullets = {entry.line for entry in document.entries if entry.marker}
+    boxes = {entry.line: entry for entry in document.boxes}
+    section = document.sections[0]
+    found: dict[Entry, Item] = {}
+    details: dict[Item, list[int]] = {}
+    last: Item | None = None
+    for index in range(document.start, len(document.lines)):
+        text = document.lines[index].strip()
+        if index in sections and _is_heading(document, sections[index]):
+            section = sections[index]
+            last = None
+        elif index in document.comments or not words(text) or _COMMENT.match(text):
+            continue
+        elif last and index in bullets:
+            details.setdefault(last, []).append(index)
+        else:
+            last = Item(document.place(index), _BULLET.sub("", text), headings=section.path)
+            last.skipped = marks.of_text(text) or items.under_heading(last)
+            if _LABEL_LINE.fullmatch(text):
+                last.skipped = LABEL
+            if box := boxes.get(index):
+                last.title = box.text
+                last.box = box.box
+                last.skipped = marks.of_box(box.mark or "")
+            found[Entry(index, 0, "", text, section)] = last
+    for item, lines in details.items():
+        item.body = document.text(lines)
+        if item.skipped == LABEL:  # with its details, it describes work
+            item.skipped = marks.of_text(item.title) or items.under_heading(item)
+        document.remark(lines[0], "Bullets are read as details of the line above them.")
+    if found and document.is_markdown and len(sections) > 1:
+        document.warn(
+            next(iter(found)).line, "This file has no list, so every line except headings is a task."
+        )
+    return Plan(LINES, items.finish(document, found))
+
+
+def _is_heading(document: Document, section: Section) -> bool:
+    """Return True if a section's title is really a heading, and not a task followed by a `---` separator.
+
+    Dashes count as a heading's underline only if they are about as long as the title. Each underlined heading
+    is also reported to the user, through `document.remark`.
+    """
+    if document.lines[section.line].lstrip(" >").startswith("#"):
+        return True
+    underline = document.lines[section.line + 1].strip()
+    is_heading = not underline.startswith("-") or abs(len(underline) - len(section.title)) <= 1
+    if is_heading:
+        document.remark(section.line, "This line is underlined, so it is read as a heading.")
+    return is_heading

@@ -1,26 +1,40 @@
-"""Plans in which each task is a numbered section, such as `## Task 1: …` or `### Step 2: …`."""
+"""Sections.
+
+A series is a run of sibling sections with the same word before their numbers. That word, the heading above
+the series and the sections' content give it a rank. The series with the highest rank holds the tasks.
+"""
 
 from __future__ import annotations
 
 import re
+from bisect import bisect
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from enum import IntEnum
 from functools import cache
 from typing import Final
 
 from tessera.plans import numbering, settings, vocabulary
-from tessera.plans.formats.markdown import headings, items, marks, series, tables
+from tessera.plans.formats.markdown import headings, items, marks, tables
 from tessera.plans.formats.markdown.document import Document, Entry, Section, words
 from tessera.plans.model import DONE, DROPPED, Item, Plan
 
 NAME: Final = "task-headings"
 _STATUS: Final = re.compile(r"[-*>\s]*+(?i:status|estado|statut|статус|状态)(?:\*\*)? ?[:\uff1a][*\s]*+(.*)")
 _BOX: Final = re.compile(r"\[([ xX])\] ")
+_PATH: Final = re.compile(r"[\w-]\.(?:[a-z]{2,4}|[ch])(?:`|\]|:\d|$)|\w/[\w-]+\.[a-z]{1,4}\b", re.M)
+VERB: Final = re.compile(
+    r"\W*+(?:add|create|update|implement|remove|delete|fix|refactor|write|replace|move|rename|extract|build|"
+    r"set|wire|make|extend|change|use|install|configure|migrate|convert|enable|support|modify|"
+    r"optimi[sz]e|improve|integrate|document|verify|split|merge|upgrade|rewrite)\b",
+    re.I,
+)
 
 
 def read(document: Document) -> Plan:
     """Return a plan with one item for each section, with its steps and criteria as the body, in order."""
-    found = series.find_series(document)
+    found = find_series(document)
     units = found[0].units if found else _commonest_level(document)
     trackers = tracking_boxes(document, units)
     rows = states_in_tables(document, units)
@@ -28,7 +42,7 @@ def read(document: Document) -> Plan:
     made: dict[Entry, Item] = {}
     for section in units:
         item = items.of_section(document, section, list(range(section.line + 1, section.end)), is_group=False)
-        own = _deciding(series.boxes_in(document, section))
+        own = _deciding(boxes_in(document, section))
         outside = trackers.get(section, [])
         above = (state_of(each) for each in section.lineage)
         item.skipped = (
@@ -136,3 +150,162 @@ def _report_neighbours(document: Document, units: Sequence[Section]) -> None:
                     "To make it a task, number it like them.",
                     is_warning=is_nested or section.line < units[-1].line,
                 )
+
+
+class Rank(IntEnum):
+    """How strong the evidence is that the sections of a series are work."""
+
+    NONE = 0  # the outline of a document, or a list of risks or options
+    POSSIBLE = 1
+    LIKELY = 2
+    PHASE = 3
+    TASK = 4
+
+
+@dataclass(eq=False)
+class Series:
+    """Sections that belong together, and the tasks in them.
+
+    Attributes:
+        sections: The outermost numbered sections. Their numbering may continue below several headings.
+        units: Each of those sections, or its numbered subsections if it only groups them.
+    """
+
+    rank: Rank
+    sections: list[Section] = field(default_factory=list)
+    units: list[Section] = field(default_factory=list)
+
+    @property
+    def size(self) -> int:
+        """The number of lines."""
+        return sum(section.end - section.line for section in self.sections)
+
+    @property
+    def is_weak(self) -> bool:
+        """False if the units are called tasks, or are changes in a phase, such as "1.2 Add the cache"."""
+        changes = sum(
+            bool(VERB.match(numbering.parts(unit.title).rest))
+            for unit in set(self.units) - set(self.sections)
+        )
+        return self.rank < Rank.TASK and 3 * changes < 2 * len(self.units)
+
+
+def find_series(document: Document) -> list[Series]:
+    """Return the document's series, most plausible first."""
+    finder = _Finder(document)
+    found: list[Series] = []
+    current: dict[object, tuple[Series, set[str]]] = {}
+    for section in finder.ranked(document.sections[0]):
+        rank = finder.ranks[section]
+        number = numbering.parts(section.title)
+        key = number.label if rank >= Rank.PHASE else rank
+        is_repeated = key in current and rank >= Rank.PHASE and number.value in current[key][1]
+        if key not in current or (is_repeated and section.parent is not current[key][0].sections[-1].parent):
+            found.append(Series(rank))
+            current[key] = found[-1], set()
+        series, values = current[key]
+        values.add(number.value)
+        series.sections.append(section)
+        series.units += finder.units(section)
+        series.rank = max(series.rank, finder.ranks[series.units[-1]])
+    return sorted(found, key=lambda series: (-series.rank, -series.size))
+
+
+def boxes_in(document: Document, section: Section) -> list[Entry]:
+    """Return the checkboxes of a section and its subsections."""
+    start, stop = (
+        bisect(document.boxes, at, key=lambda box: box.line) for at in (section.line, section.end - 1)
+    )
+    return document.boxes[start:stop]
+
+
+def is_work(box: Entry) -> bool:
+    """Return True if a checkbox could be a task: it is neither a criterion nor a part of another checkbox."""
+    return not (box.parent and box.parent.mark is not None) and not headings.is_criterion(box)
+
+
+class _Finder:
+    """Ranks every section of a document."""
+
+    def __init__(self, document: Document) -> None:
+        self._document = document
+        self._is_listed = set(document.sections).__contains__
+        self.ranks: dict[Section, Rank] = defaultdict(lambda: Rank.NONE)
+        self._rank_children(document.sections[0], None)
+        # Steps that start again in each section are the parts of one change, whatever its heading says.
+        stepped = {box.section for box in document.boxes if _is_first_step(box) and box.section.level}
+        self.ranks |= {each: Rank.TASK for each in stepped if len(stepped) > 1 or self.ranks[each]}
+
+    def ranked(self, parent: Section) -> Iterator[Section]:
+        """Yield the outermost sections below `parent` that may be work."""
+        for child in parent.children:
+            yield from [child] if self.ranks[child] and self._is_listed(child) else self.ranked(child)
+
+    def units(self, section: Section) -> list[Section]:
+        """Return the tasks in a ranked section: its numbered subsections, or else the section itself."""
+        inner = [] if self.ranks[section] is Rank.TASK else list(self.ranked(section))
+        if not any(self.ranks[each] >= Rank.PHASE for each in inner):
+            inner = [
+                each
+                for each in inner
+                if numbering.parts(each.title).label or "." in numbering.parts(each.title).value
+            ]
+            # Sections that are numbered from "1." again, or are verified together, are mere steps.
+            has_own_boxes = len(boxes_in(self._document, section)) > sum(
+                len(boxes_in(self._document, each)) for each in inner
+            )
+            if has_own_boxes or 2 * Series(Rank.NONE, inner).size < section.end - section.line:
+                inner = []
+        return [unit for each in inner for unit in self.units(each)] or [section]
+
+    def _rank_children(self, parent: Section, role: headings.Role | None) -> None:
+        runs: dict[str, list[Section]] = defaultdict(list)
+        for child in parent.children:
+            number = numbering.parts(child.title)
+            if number.value:
+                runs[number.label].append(child)
+        for run in runs.values():
+            self.ranks |= dict.fromkeys(run, self._rank(run, role))
+        for child in parent.children:
+            own = None if child.is_title else headings.role_of(child.title)
+            self._rank_children(
+                child, headings.Role.WORK if self.ranks[child] > Rank.POSSIBLE else own or role
+            )
+
+    def _rank(self, run: list[Section], above: headings.Role | None) -> Rank:
+        number = numbering.parts(run[0].title)
+        if (
+            number.kind is numbering.Kind.OTHER
+            or above in (headings.Role.CRITERIA, headings.Role.CHECKS)
+            or run[0].is_title
+        ):
+            return Rank.NONE
+        if number.kind:
+            return Rank.TASK if number.kind in (numbering.Kind.TASK, numbering.Kind.STEP) else Rank.PHASE
+        roles = [headings.role_of(section.title) for section in run]
+        explaining = sum(role in headings.EXPLAINING for role in roles)
+        if above is headings.Role.WORK:
+            is_series = len(run) > 1 or "." in number.value or not number.label
+            return Rank.LIKELY if is_series and 2 * explaining < len(run) else Rank.NONE
+        has_work_chapter = any(
+            numbering.parts(child.title).kind for section in run for child in section.children
+        )
+        if above is headings.Role.BACKGROUND or explaining or has_work_chapter or len(run) < 2:
+            return Rank.NONE
+        # An outline would number its last chapter, such as "Verification", too.
+        siblings = run[0].parent.children if run[0].parent else run
+        is_verified = (
+            siblings[-1] is not run[-1] and headings.role_of(siblings[-1].title) is headings.Role.CHECKS
+        )
+        changes = sum(map(self._describes_a_change, run))
+        is_likely = is_verified or 3 * changes >= 2 * len(run) or headings.is_list(self._document)
+        return Rank.LIKELY if (number.is_first if number.label else is_likely) else Rank.POSSIBLE
+
+    def _describes_a_change(self, section: Section) -> bool:
+        text = "\n".join(self._document.lines[section.line : section.end])
+        return bool(VERB.match(numbering.parts(section.title).rest) or _PATH.search(text))
+
+
+def _is_first_step(box: Entry) -> bool:
+    number = numbering.split(box.text) if box.parent is None else None
+    return number is not None and number.kind is numbering.Kind.STEP and number.is_first

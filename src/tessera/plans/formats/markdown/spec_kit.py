@@ -11,10 +11,10 @@ from collections import defaultdict
 from itertools import pairwise
 from typing import Final
 
-from tessera.plans.formats.markdown import dependencies, items, prose
+from tessera.plans.formats.markdown import dependencies, items
 from tessera.plans.formats.markdown.document import Document, Entry, Section
+from tessera.plans.graph import ancestors
 from tessera.plans.model import Item, Plan
-from tessera.plans.references import ancestors
 
 NAME: Final = "spec-kit"
 _TASK: Final = re.compile(r"[*`~\[]{0,4}T\d{3}")
@@ -73,7 +73,7 @@ def _phases(document: Document, found: dict[Entry, Item]) -> dict[Item, list[Ite
 
     Return a map from each parent item to its unfinished top-level tasks.
     """
-    below = prose.loose_text(document, found)
+    below = items.loose_text(document, found)
     sections: dict[Section, list[Item]] = defaultdict(list)
     for entry, item in found.items():
         if item.parent is None:

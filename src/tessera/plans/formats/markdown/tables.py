@@ -6,7 +6,7 @@ import re
 from typing import Final
 
 from tessera.plans import settings, vocabulary
-from tessera.plans.formats.markdown import dependencies, items, marks, phases
+from tessera.plans.formats.markdown import dependencies, items, marks
 from tessera.plans.formats.markdown.document import Document, Table, words
 from tessera.plans.model import DONE, Doubt, Item, Plan
 
@@ -82,7 +82,7 @@ def read(document: Document) -> Plan:
             f"Only table rows are tasks in this file. List items ignored: {len(document.entries)}.",
         )
     _link(document, found)
-    return Plan(NAME, [*found, *phases.order_phases(document, list(found))])
+    return Plan(NAME, [*found, *dependencies.order_phases(document, list(found))])
 
 
 def states(document: Document) -> list[tuple[str, str | None]]:

@@ -5,32 +5,20 @@ from __future__ import annotations
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
-from tessera.plans.formats.structured import (
-    asana,
-    beads,
-    csv_formats,
-    jira,
-    json_formats,
-    linear,
-    ralph,
-    records,
-    taskmaster,
-    trello,
-    unknown,
-)
+from tessera.plans.formats.structured import csv_formats, json_formats, records, unknown
 from tessera.plans.model import Plan
 
 _JSON: Final = {  # how to recognize each format by its first object, and how to read it
-    taskmaster.TASKMASTER: (taskmaster.is_taskmaster, taskmaster.read_taskmaster),
-    ralph.RALPH: (ralph.is_ralph, ralph.read_ralph),
-    trello.TRELLO: (trello.is_trello, trello.read_trello),
-    beads.BEADS: (beads.is_beads, beads.read_beads),
+    json_formats.TASKMASTER: (json_formats.is_taskmaster, json_formats.read_taskmaster),
+    json_formats.RALPH: (json_formats.is_ralph, json_formats.read_ralph),
+    json_formats.TRELLO: (json_formats.is_trello, json_formats.read_trello),
+    json_formats.BEADS: (json_formats.is_beads, json_formats.read_beads),
     json_formats.GITHUB: (json_formats.is_github, json_formats.read_github),
 }
 _CSV: Final = {  # how to recognize each format by its columns, how to read it, and the column of the titles
-    jira.JIRA: (jira.is_jira, jira.read_jira, jira.JIRA_TITLE),
-    linear.LINEAR: (linear.is_linear, linear.read_linear, linear.LINEAR_TITLE),
-    asana.ASANA: (asana.is_asana, asana.read_asana, asana.ASANA_TITLE),
+    csv_formats.JIRA: (csv_formats.is_jira, csv_formats.read_jira, csv_formats.JIRA_TITLE),
+    csv_formats.LINEAR: (csv_formats.is_linear, csv_formats.read_linear, csv_formats.LINEAR_TITLE),
+    csv_formats.ASANA: (csv_formats.is_asana, csv_formats.read_asana, csv_formats.ASANA_TITLE),
 }
 FORMATS: Final = (*_JSON, *_CSV)
 

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from tessera.core.text.safe_text import shortened
-from tessera.plans import references, vocabulary
+from tessera.plans import graph, vocabulary
 from tessera.plans.model import DONE, DROPPED, Item, Place, Plan, Remark
 
 
@@ -86,11 +86,11 @@ class Builder:
                 named.setdefault(name, entry.item)
         for entry in self._entries:
             self._link(entry, named)
-        self.plan.items = references.parents_first(entry.item for entry in self._entries)
+        self.plan.items = graph.parents_first(entry.item for entry in self._entries)
         for item in self.plan.items:
             self._drop_links_to_parents(item)
             self._adjust_state(item)
-        references.hold_dependents(self.plan)
+        graph.hold_dependents(self.plan)
         parents = {item.parent for item in self.plan.items}
         for entry in self._entries:
             entry.item.is_group = entry.is_epic and entry.item in parents
@@ -112,7 +112,7 @@ class Builder:
 
         A parent waits for its children, so a child that depended on its parent would form a cycle.
         """
-        ancestors = list(references.ancestors(item, references.DEPTH_MAX))
+        ancestors = list(graph.ancestors(item, graph.DEPTH_MAX))
         if not item.skipped and any(other in ancestors for other in item.after):
             self.warn(item.place, f"{item.label} is blocked by its own parent: that link is ignored")
         item.after = [other for other in dict.fromkeys(item.after) if other not in ancestors]

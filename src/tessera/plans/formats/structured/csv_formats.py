@@ -1,6 +1,9 @@
-"""Read the rows of a CSV export by column name.
+"""x
 
 Several columns may have the same name, so each name maps to a list of values.
+
+Status names differ between Jira sites, so the "Status Category" and "Resolution" columns also help decide
+whether an issue is finished.
 """
 
 from __future__ import annotations
@@ -9,20 +12,52 @@ import csv
 import io
 import re
 import unicodedata
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Set
 from itertools import islice
 from typing import Final, NamedTuple
 
 from tessera.core.documents.csv_rows import SEPARATORS, TITLE_ROWS_MAX, field_name, read_rows
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import BRIEF_BYTES_MAX
-from tessera.plans.model import Item, Place, Plan, Remark
+from tessera.plans import vocabulary
+from tessera.plans.formats.structured.builder import Builder, Entry, body
+from tessera.plans.model import DONE, DROPPED, Item, Place, Plan, Remark
 
 _HEAD_CHARS: Final = 256 << 10
 _MARKDOWN: Final = re.compile(r"```|~~~|[-*+] ")
 _TABLE_RULE: Final = re.compile(r"[\s|:]*-+[\s:]*\|")
 _AMOUNT: Final = re.compile(r"[\d\s.,:%$€£]*")
 _TOTAL: Final = re.compile(r"\b(?:sub)?totals?\b", re.IGNORECASE)
+JIRA: Final = "jira"
+JIRA_TITLE: Final = "summary"
+# An outward link reads "this issue blocks that one", or "this issue depends on that one".
+_JIRA_AFTER: Final = (
+    "inward_issue_link_(blocks)",
+    "inward_issue_link_(blocker)",
+    "outward_issue_link_(depends)",
+    "outward_issue_link_(dependency)",
+)
+_JIRA_BEFORE: Final = (
+    "outward_issue_link_(blocks)",
+    "outward_issue_link_(blocker)",
+    "inward_issue_link_(depends)",
+    "inward_issue_link_(dependency)",
+)
+_JIRA_LINK: Final = re.compile(r"(?:in|out)ward_issue_link_\((.+)\)")
+_JIRA_KNOWN_LINKS: Final = frozenset(
+    {"blocks", "blocker", "depends", "dependency", "relates", "cloners", "duplicate"}
+)
+LINEAR: Final = "linear"
+LINEAR_TITLE: Final = "title"
+_LINEAR_OWN_COLUMNS: Final = frozenset(
+    {"team", "estimate", "parent_issue", "canceled", "cycle_number", "blocked_by"}
+)
+_LINEAR_PRIORITIES: Final = {"0": "no priority", "1": "urgent", "2": "high", "3": "medium", "4": "low"}
+_LINEAR_REFERENCE: Final = re.compile(r"[^,;\s]+")
+ASANA: Final = "asana"
+ASANA_TITLE: Final = "name"
+_ASANA_SECTION: Final = ("section/column", "section", "column")
+_ASANA_ID: Final = re.compile(r"\b\d{10,}\b")
 
 
 class Header(NamedTuple):
@@ -117,3 +152,166 @@ def _has_only_amounts(item: Item) -> bool:
 
 def _column_name(cell: str) -> str:
     return field_name(unicodedata.normalize("NFKC", cell))
+
+
+def is_jira(columns: set[str]) -> bool:
+    """Return True if these are the columns of a Jira export."""
+    return JIRA_TITLE in columns and not columns.isdisjoint(
+        {"issue_key", "issue_id", "issue_type", "work_item_key"}
+    )
+
+
+def read_jira(rows: Iterable[Row]) -> Plan:
+    """Build a plan from the rows of a Jira export, keeping the issues' parents and dependencies."""
+    builder = Builder(JIRA, is_excerpt=True)
+    for row in rows:
+        key = row.text("issue_key", "work_item_key", "key")
+        number = row.text("issue_id", "work_item_id")
+        criteria = row.text("custom_field_(acceptance_criteria)", "acceptance_criteria")
+        item = Item(
+            row.place,
+            row.text(JIRA_TITLE),
+            key=key or number or None,
+            body=body(row.text("description"), [("Acceptance criteria", criteria)]),
+            skipped=_jira_skipped(builder, row),
+            record=row.record,
+        )
+        for link in filter(None, map(_JIRA_LINK.fullmatch, row.cells)):
+            if not item.skipped and link[1] not in _JIRA_KNOWN_LINKS:
+                builder.warn(row.place, f"unknown link type {link[1]!r}: such links make no task wait")
+        builder.add(
+            Entry(
+                item,
+                row.text("parent", "parent_id", "parent_key", "custom_field_(epic_link)", "epic_link"),
+                row.values_of(*_JIRA_AFTER),
+                row.values_of(*_JIRA_BEFORE),
+                names=[key, number, row.text("custom_field_(epic_name)", "epic_name")],
+                is_epic=row.text("issue_type", "work_type").lower() == "epic",
+                priority=row.text("priority"),
+            )
+        )
+    return builder.finish()
+
+
+def _jira_skipped(builder: Builder, row: Row) -> str | None:
+    status = row.text("status")
+    resolution = row.text("resolution")
+    state = vocabulary.state_of(status)
+    category = vocabulary.state_of(row.text("status_category"))
+    is_resolved = resolution.lower() not in ("", "unresolved") or bool(row.text("resolved"))
+    if category == DONE or (is_resolved and category is None and state != vocabulary.OPEN):
+        return DROPPED if DROPPED in (state, vocabulary.state_of(resolution)) else DONE
+    if is_resolved and state != DONE:
+        builder.warn(row.place, f"issues in the status {status!r} have a resolution, which is ignored")
+    if not status and category is None:
+        builder.warn(row.place, "issues without a status are treated as open")
+    return None if category and state is None else builder.skipped(row.place, status)
+
+
+def is_linear(columns: set[str]) -> bool:
+    """Return True if these are the columns of a Linear export."""
+    return columns >= {"id", LINEAR_TITLE, "status"} and len(columns & _LINEAR_OWN_COLUMNS) > 1
+
+
+def read_linear(rows: Iterable[Row]) -> Plan:
+    """Build a plan from the rows of a Linear export, including parents and blocking links."""
+    builder = Builder(LINEAR, is_excerpt=True)
+    for row in rows:
+        item = Item(
+            row.place,
+            row.text(LINEAR_TITLE),
+            key=row.text("id") or None,
+            body=row.text("description"),
+            skipped=_linear_skipped(builder, row),
+            record=row.record,
+        )
+        priority = _LINEAR_PRIORITIES.get(row.text("priority"), row.text("priority"))
+        after, before = (_LINEAR_REFERENCE.findall(row.text(name)) for name in ("blocked_by", "blocking"))
+        builder.add(Entry(item, row.text("parent_issue"), after, before, priority=priority))
+    return builder.finish()
+
+
+def _linear_skipped(builder: Builder, row: Row) -> str | None:
+    """Return the reason to skip an issue, or None if it is open.
+
+    Status names differ between teams, so the "Canceled", "Completed" and "Archived" date columns take
+    precedence over the status.
+    """
+    for column, reason in (("canceled", DROPPED), ("completed", DONE), ("archived", "archived")):
+        if row.text(column).lower() not in ("", "false"):
+            return reason
+    return builder.skipped(row.place, row.text("status"))
+
+
+def is_asana(columns: set[str]) -> bool:
+    """Return True if these are the columns of an Asana export."""
+    return ASANA_TITLE in columns and (
+        "section/column" in columns
+        or ("gid" in columns and not columns.isdisjoint({"completed", "completed_at"}))
+        or (columns >= {"task_id", "completed_at"} and not columns.isdisjoint({"notes", "parent_task"}))
+    )
+
+
+def read_asana(rows: Iterable[Row]) -> Plan:
+    """Build a plan from the rows of an Asana export.
+
+    Subtasks refer to their parent by title. If several tasks have that title, the closest one above is used.
+    """
+    builder = Builder(ASANA, is_excerpt=True)
+    tasks = list(rows)
+    names = {row.text(ASANA_TITLE) for row in tasks}
+    earlier: dict[str, Item] = {}
+    for row in tasks:
+        name = row.text(ASANA_TITLE)
+        parent_name = row.text("parent_task", "parent")
+        parent = earlier.get(parent_name)
+        item = earlier[name] = Item(
+            row.place,
+            name,
+            key=row.text("task_id", "gid") or None,
+            body=row.text("notes", "description"),
+            skipped=_asana_skipped(builder, row),
+            record=row.record,
+            parent=parent,
+        )
+        if not item.skipped and parent and parent.skipped == DONE:
+            item.skipped = DONE
+            builder.warn(row.place, "subtasks that are open under a completed task are skipped")
+        after = _asana_references(row.text("blocked_by_(dependencies)", "blocked_by"), names)
+        before = _asana_references(row.text("blocking_(dependencies)", "blocking"), names)
+        builder.add(
+            Entry(
+                item,
+                "" if parent else parent_name,
+                after,
+                before,
+                names=[item.key or "", name],
+                priority=row.text("priority"),
+            )
+        )
+    return builder.finish()
+
+
+def _asana_skipped(builder: Builder, row: Row) -> str | None:
+    if row.text("completed_at") or row.text("completed").lower() not in ("", "false", "no", "0"):
+        return DONE
+    if row.text("resource_subtype") == "section":
+        return "not a work item"
+    section = row.text(*_ASANA_SECTION)
+    state = vocabulary.state_of(section)  # most sections are topics, not states
+    if state is None and (guess := vocabulary.likely_state_of(section)) in vocabulary.HELD:
+        state = guess
+    if state in (None, vocabulary.OPEN):
+        return None
+    builder.warn(row.place, f"the tasks in the section {section!r} are skipped, although not completed")
+    return state
+
+
+def _asana_references(cell: str, names: Set[str]) -> list[str]:
+    """Split a CSV cell into the comma-separated task ids or names that it lists.
+
+    A name may itself contain a comma, so `names` gives the known task names.
+    """
+    if cell in names:
+        return [cell] if cell else []
+    return _ASANA_ID.findall(cell) or [part.strip() for part in cell.split(",") if part.strip()]
