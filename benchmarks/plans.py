@@ -18,7 +18,7 @@ from pathlib import Path
 import psutil
 
 import tessera
-from tessera.plans import reading, storing, tasks
+from tessera.plans import importer, storing, tasks
 
 SIZES = (2_000, 20_000)
 
@@ -55,7 +55,7 @@ def measure(directory: Path, text_of: Callable[[int], str], items: int) -> str:
         store.define_queue("tasks")
         for run in ("store", "store again"):
             start = time.process_time()
-            plan = reading.read(path)
+            plan = importer.read(path)
             planned = tasks.of(plan, "tasks")
             read_at = time.process_time()
             storing.store(store, plan, planned, "tasks")

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tessera.cli.common import csv_cells
+from tessera.plans.records import csv_cells
 
 FORMULAS = ["=SUM(A1)", "-1+2", "@x", "+49 30", "\t=1+1", " =1+1", "\uff1d1+1", "'=1+1", "- a bullet"]
 HARMLESS = ["-5", "a=b", "'quoted'", "'-5", "a;=1+1", "a\t=1+1", "a\r=1+1", 'a",=1+1']

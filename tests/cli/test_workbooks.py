@@ -10,7 +10,7 @@ from pathlib import Path
 import openpyxl
 import pytest
 
-from tessera.cli.tasks import worksheets
+from tessera.plans.records import workbooks
 from tests.cli.hints import suggested
 from tests.cli.sheet_helpers import finish, work
 
@@ -221,13 +221,13 @@ def test_a_small_file_with_huge_or_invalid_content_is_refused(cli, rows, prolog,
 
 
 def test_cells_that_share_a_long_text_count_with_its_length(cli, monkeypatch):
-    monkeypatch.setattr(worksheets, "CHARS_MAX", 1_000)
+    monkeypatch.setattr(workbooks, "CHARS_MAX", 1_000)
     save(one=[["prompt"], *[["x" * 100]] * 10])
     assert "1,000 characters" in add(cli, code=2).stderr
 
 
 def test_the_limit_of_cells_covers_all_worksheets_that_are_read(cli, monkeypatch):
-    monkeypatch.setattr(worksheets, "CELLS_MAX", 3)
+    monkeypatch.setattr(workbooks, "CELLS_MAX", 3)
     save(one=[["prompt"], ["a"]], two=[["text"], ["b"]])
     assert "--worksheet" in add(cli, code=2).stderr
     add(cli, "prompt", "--worksheet", "one")

@@ -11,8 +11,7 @@ from markdown_it import MarkdownIt, rules_block
 from markdown_it.rules_block import StateBlock
 
 from tessera.core.errors import InvalidRequest
-from tessera.plans import doubts, reading
-from tessera.plans.formats import markdown
+from tessera.plans import doubts, importer, markdown
 from tessera.plans.model import Item, Plan
 
 
@@ -141,7 +140,7 @@ def test_documents_are_refused() -> None:
     essay = "# Design\n\n" + "It is slow. We know why.\n\n" * 40
     for text in (essay, essay + "- a cause\n"):
         with pytest.raises(InvalidRequest, match=r"plan\.md:1: this looks like a document"):
-            doubts.settled(reading.parse(text, "plan.md"))
+            doubts.settled(importer.parse(text, "plan.md"))
     assert len(markdown.read(essay + "- a cause\n", "plan.md", "bullets").items) == 1
 
 

@@ -5,8 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tessera.core.errors import InvalidRequest
-from tessera.plans import graph
-from tessera.plans.formats import markdown
+from tessera.plans import graph, markdown
 from tessera.plans.model import Plan
 
 SPEC_KIT = """\

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tessera.plans import preview, reading, tasks
+from tessera.plans import importer, preview, tasks
 
 PHASES = (
     "## Phase 1\n### Low Priority\n- [ ] A\n### High Priority\n- [ ] B\n### Deferred\n- [ ] X\n"
@@ -53,7 +53,7 @@ BOARD = {
     ],
 )
 def test_tasks_and_order(text: str, expected: list[str]) -> None:
-    plan = reading.parse(text, "plan")
+    plan = importer.parse(text, "plan")
     planned = tasks.of(plan, "q")
     titles = {task.task_id: task.item.title for task in planned}
     assert [
@@ -75,7 +75,7 @@ def test_tasks_and_order(text: str, expected: list[str]) -> None:
     ],
 )
 def test_concurrency_is_stated(text: str, sequential: bool, is_concurrent: bool, is_warned: bool) -> None:
-    plan = reading.parse(text, "plan.md")
+    plan = importer.parse(text, "plan.md")
     plan.is_sequential |= sequential
     planned = tasks.of(plan, "q")
     assert preview.summary("plan.md", plan, planned).endswith("2 may run at the same time") == is_concurrent
@@ -95,6 +95,6 @@ def test_backlog_dependencies(tmp_path: Path) -> None:
         (tmp_path / folder / f"task-{number}.md").write_text(
             f"---\nid: task-{number}\ntitle: Job {number}\nstatus: {status}\ndependencies: [{after}]\n---\n"
         )
-    plan = reading.read(tmp_path)
+    plan = importer.read(tmp_path)
     assert [task.item.title for task in tasks.of(plan, "q")] == ["Job 2"]
     assert preview.warnings(plan) == []

@@ -9,7 +9,7 @@ import pytest
 from tessera import Tessera
 from tessera.core.errors import Unavailable
 from tessera.landing.dependencies import task_status
-from tessera.plans import reading, storing, tasks
+from tessera.plans import importer, storing, tasks
 from tests.plans.sample_plans import phases
 from tests.plans.stored_lists import Lists
 
@@ -80,7 +80,7 @@ def test_removing_items_with_one_title_repeats_no_task(lists: Lists) -> None:
 
 def test_an_id_is_recognized_in_the_task_of_an_earlier_release(lists: Lists) -> None:
     (lists.directory / "plan.md").write_text(bump("", "id=foo"))
-    (task,) = tasks.of(reading.read(lists.directory / "plan.md"), "q")
+    (task,) = tasks.of(importer.read(lists.directory / "plan.md"), "q")
     task.request["brief"]["plan_item"].pop("key", None)
     lists.store.enqueue(task.request)
     assert lists.up(bump("", "id=bar") + bump("", "id=foo")) == {"new": 1, "queued": 1}

@@ -8,8 +8,7 @@ from typing import Any
 import pytest
 
 from tessera.core.errors import InvalidRequest
-from tessera.plans import tasks
-from tessera.plans.formats import structured
+from tessera.plans import structured, tasks
 from tessera.plans.model import Plan
 
 

@@ -15,8 +15,7 @@ from typing import Final, get_args
 from tessera.core.errors import InvalidRequest
 from tessera.core.models import EffectClass
 from tessera.core.text.safe_text import shortened, visible
-from tessera.plans import reading, settings, vocabulary
-from tessera.plans.formats import structured
+from tessera.plans import importer, settings, structured, vocabulary
 from tessera.plans.graph import Lookup
 from tessera.plans.model import WHOLE, Item, Plan
 
@@ -51,7 +50,7 @@ def _chosen(plan: Plan, choose: Choose | None, stored: Callable[[], set[Item]]) 
     distinct: dict[object, Plan] = {}
     for format in dict.fromkeys([plan.format, *(name for doubt in doubts for name in doubt.formats), WHOLE]):
         with suppress(InvalidRequest):
-            other = reading.parse(plan.text, doubts[0].place.file, format)
+            other = importer.parse(plan.text, doubts[0].place.file, format)
             distinct.setdefault((format.partition(":")[0], *(item.place for item in other.items)), other)
     readings = [replace(each, given_encoding=plan.given_encoding) for each in distinct.values() if each.items]
     lines = [visible(f"{doubt.place}: {doubt.cause}") for doubt in doubts[:_SHOWN_MAX]]

@@ -14,7 +14,7 @@ from typing import Final
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.text.text_decoding import decoded, encoded_like
-from tessera.plans import graph, identity, matching, reading
+from tessera.plans import graph, identity, importer, matching
 from tessera.plans.model import Item, Plan
 
 _LINE_END: Final = re.compile(r"\r\n?|\n")
@@ -34,12 +34,12 @@ def ticked(
 
     Raises `InvalidRequest` if the plan cannot be parsed or no longer contains the item.
     """
-    if len(content) > reading.BYTES_MAX:
-        raise InvalidRequest(f"{source.file} is larger than {reading.BYTES_MAX >> 20} MiB")
-    text = reading.decode(content, source.file, source.encoding)
+    if len(content) > importer.BYTES_MAX:
+        raise InvalidRequest(f"{source.file} is larger than {importer.BYTES_MAX >> 20} MiB")
+    text = importer.decode(content, source.file, source.encoding)
     if not _BOX.search(text):
         return content
-    plan = reading.parse(text, source.file, source.format)
+    plan = importer.parse(text, source.file, source.format)
     text, encode = _exact_text(content, source)
     starts = [0, *(end.end() for end in _LINE_END.finditer(text))]
     for item in _finished_with(plan, _find(plan, source, is_task, brief_of)):
@@ -63,7 +63,7 @@ def tick_file(
     """
     if not path.is_file():
         raise InvalidRequest(f"{source.file} no longer exists")
-    before = reading.bytes_of(path)
+    before = importer.bytes_of(path)
     after = ticked(before, source, is_task, brief_of)
     changes = [at for at, (old, new) in enumerate(zip(before, after, strict=True)) if old != new]
     if changes:

@@ -20,7 +20,7 @@ from tessera.core.system.atomic_write import atomic_write
 from tessera.core.system.temporary_directories import TemporaryDirectory
 from tessera.core.text.safe_text import visible
 from tessera.core.text.terminal_text import strip_escapes
-from tessera.plans import doubts, preview, reading, tasks
+from tessera.plans import doubts, importer, preview, tasks
 from tessera.repository.config import Agents, TeamConfig
 from tessera.repository.git.command import GitError
 from tessera.repository.git.worktree import Worktree
@@ -219,7 +219,7 @@ def validate_draft(settings: TeamConfig, draft: Path, allow_warnings: bool) -> N
 
     Warnings from parsing the plan also count as errors, unless `allow_warnings` is set.
     """
-    plan = doubts.settled(reading.read(draft))
+    plan = doubts.settled(importer.read(draft))
     if not any(item.is_open and item.box is not None for item in plan.items):
         raise InvalidRequest(f"{draft}:1: the plan has no open task. Start each task with `- [ ]`")
     planned = tasks.of(plan, settings.queues[0])
@@ -243,5 +243,5 @@ def publish_draft(draft: Path, output: Path, *, replace: bool) -> None:
 
 def task_tree(settings: TeamConfig, file: Path) -> str:
     """Return the tasks of a plan as `tessera up --dry-run` shows them."""
-    plan = reading.read(file)
+    plan = importer.read(file)
     return preview.tree(plan, tasks.of(plan, settings.queues[0]))

@@ -10,7 +10,7 @@ import pytest
 
 import tessera
 from tessera.core.errors import NotFound
-from tessera.plans import reading, storing, tasks
+from tessera.plans import importer, storing, tasks
 from tessera.repository.git.checkout import Checkout
 from tessera.team.supervisor.advice import Advice
 from tessera.team.supervisor.reruns import Reruns
@@ -43,7 +43,7 @@ class Planned(Scenario):
     target: Target | None = None
 
     def up(self, text: str, *rerun: str) -> list[str]:
-        plan = reading.parse(text, "plan.md", None)
+        plan = importer.parse(text, "plan.md", None)
         reruns = Reruns(self.store, plan, "work", self.target, Advice(), ["plan.md"], rerun)
         planned = tasks.of(plan, "work")
         counts = storing.store(self.store, plan, planned, "work", reruns.history)

@@ -12,7 +12,7 @@ import click
 from tessera import models
 from tessera.cli.common import command_lines, options, queue_names
 from tessera.cli.common.model_options import TASK_HELP
-from tessera.cli.tasks import dependency_fields, enqueue_arguments
+from tessera.cli.tasks import enqueue_arguments
 from tessera.cli.tasks.file_options import Reading, file_options
 from tessera.cli.tasks.waiting_hints import (
     agents_of,
@@ -24,6 +24,7 @@ from tessera.cli.tasks.waiting_hints import (
 from tessera.core import text_tasks
 from tessera.core.errors import Forbidden, IdempotencyConflict, InvalidRequest, NotFound
 from tessera.core.task_addresses import RECIPIENT
+from tessera.plans.records import dependency_fields
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

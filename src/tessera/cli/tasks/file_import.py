@@ -13,18 +13,19 @@ import click
 from tessera.cli.common import options
 from tessera.cli.common.byte_streams import size_of
 from tessera.cli.maintenance.commands import progress
-from tessera.cli.tasks import plan_files, worksheets
-from tessera.cli.tasks.dependency_fields import for_store
-from tessera.cli.tasks.enqueue_files import Sender, describe, encode_all, store_all
+from tessera.cli.tasks import plan_files
 from tessera.cli.tasks.file_options import RECORDS, Reading
-from tessera.cli.tasks.sheet_columns import Template
-from tessera.cli.tasks.task_files import FileTask, TaskFile
-from tessera.cli.tasks.task_tables import Table
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import TASKS_PER_BATCH_MAX
 from tessera.core.runtime import real_runtime
 from tessera.core.text.safe_text import visible
 from tessera.core.text.text_decoding import NotText
+from tessera.plans.records import workbooks
+from tessera.plans.records.batches import Sender, describe, encode_all, store_all
+from tessera.plans.records.dependency_fields import for_store
+from tessera.plans.records.sheet_columns import Template
+from tessera.plans.records.tables import Table
+from tessera.plans.records.task_files import FileTask, TaskFile
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -55,9 +56,9 @@ class FileImport:
             and format != RECORDS
             and Path(self._name).is_dir()
         ):
-            from tessera.plans import reading
+            from tessera.plans import importer
 
-            self._add_plan(reading.read(Path(self._name), format, encoding))
+            self._add_plan(importer.read(Path(self._name), format, encoding))
             return
         with _opened(self._name) as stream:
             with as_usage_error():
@@ -70,13 +71,13 @@ class FileImport:
             else:
                 self._add_plan(plan)
 
-    def _source(self, stream: BinaryIO) -> BinaryIO | worksheets.Worksheet:
-        if not worksheets.is_workbook(self._name, self._reading.worksheet):
+    def _source(self, stream: BinaryIO) -> BinaryIO | workbooks.Worksheet:
+        if not workbooks.is_workbook(self._name, self._reading.worksheet):
             return stream
         with progress() as report:
-            return worksheets.read(stream, self._reading.worksheet, self._may_have_tasks, report)
+            return workbooks.read(stream, self._reading.worksheet, self._may_have_tasks, report)
 
-    def _may_have_tasks(self, worksheet: worksheets.Worksheet) -> bool:
+    def _may_have_tasks(self, worksheet: workbooks.Worksheet) -> bool:
         """Return False if a worksheet lacks a column that the import needs."""
         with suppress(ValueError):
             table = Table.of_worksheet(worksheet, self._defaults)

@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from tessera.cli.common import options
-from tessera.cli.tasks.task_files import TABLES, TaskFile
 from tessera.core import text_tasks
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DEPENDENCIES_PER_TASK_MAX
-from tessera.plans.formats import structured
-from tessera.plans.formats.structured import csv_formats, json_formats, records
+from tessera.plans import structured
+from tessera.plans.records.task_files import TABLES, TaskFile
+from tessera.plans.structured import csv_formats, json_formats, records
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -67,17 +67,17 @@ def is_plain_list(plan: TaskFile) -> bool:
 
 def read(file: TaskFile, format: str | None, encoding: str | None) -> Plan:
     """Read a plan from an open file, which may be a pipe."""
-    from tessera.plans import reading
+    from tessera.plans import importer
 
     if file.name != "-" and Path(file.name).is_file():
-        return reading.read(Path(file.name), format, encoding)
+        return importer.read(Path(file.name), format, encoding)
     name = "<stdin>" if file.name == "-" else file.name
     pieces = []
     while piece := file.text.read():
-        if file.text.bytes_read > reading.BYTES_MAX:
-            raise InvalidRequest(f"{name}: the plan is larger than {reading.BYTES_MAX >> 20} MiB. Split it")
+        if file.text.bytes_read > importer.BYTES_MAX:
+            raise InvalidRequest(f"{name}: the plan is larger than {importer.BYTES_MAX >> 20} MiB. Split it")
         pieces.append(piece)
-    return reading.parse(reading.decode("".join(pieces).encode(), name, "utf-8"), name, format)
+    return importer.parse(importer.decode("".join(pieces).encode(), name, "utf-8"), name, format)
 
 
 def enqueue(

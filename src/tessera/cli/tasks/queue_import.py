@@ -9,12 +9,10 @@ from typing import Any, Final
 
 import click
 
-from tessera.cli.common import command_lines, csv_cells, options, queue_names
-from tessera.cli.tasks import plan_files, retries, sheet_rows, worksheets
+from tessera.cli.common import command_lines, options, queue_names
+from tessera.cli.tasks import plan_files, retries
 from tessera.cli.tasks.file_import import FileImport
 from tessera.cli.tasks.file_options import LINES, RECORDS, SHEET, Reading
-from tessera.cli.tasks.task_files import TABLES, FileTask, TaskFile
-from tessera.cli.tasks.task_tables import Table
 from tessera.core import text_tasks
 from tessera.core.limits import PAGE_MAX
 from tessera.core.operations.paging import all_items
@@ -22,6 +20,9 @@ from tessera.core.states import state_word
 from tessera.library import Tessera
 from tessera.monitoring.queue_advice import APP_WORKER, has_app
 from tessera.plans.model import Plan
+from tessera.plans.records import csv_cells, sheet_rows, workbooks
+from tessera.plans.records.tables import Table
+from tessera.plans.records.task_files import TABLES, FileTask, TaskFile
 
 IDS_SHOWN_MAX: Final = 10
 _PLAN_FIELDS: Final = frozenset({"queue", "kind", "effect_class", "recipient"})
@@ -157,7 +158,7 @@ class QueueImport(FileImport):
         program = ["claude", "-p"] if self._reading.words else ["COMMAND"]
         encoding = ["--encoding", self._reading.encoding] if self._reading.encoding else []
         worksheet = ["--worksheet", self._reading.worksheet] if self._reading.worksheet else []
-        suffix = "xlsx" if worksheets.is_workbook(self._name) else "csv"
+        suffix = "xlsx" if workbooks.is_workbook(self._name) else "csv"
         sheet = ["--sheet", self._name, *encoding, *worksheet, "-o", f"{self._queue}-answers.{suffix}"]
         is_for_app = has_app(self._store, self._queue)
         work = APP_WORKER if is_for_app else ("work", self._queue, "--drain", "--", *program)

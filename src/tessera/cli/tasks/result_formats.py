@@ -13,15 +13,15 @@ import click
 import msgspec
 
 from tessera.api.queue_results import TaskResult
-from tessera.cli.common import answer_text, csv_cells, json_output, text_layout
-from tessera.cli.tasks import workbook_output
-from tessera.cli.tasks.worksheets import Typed
+from tessera.cli.common import answer_text, json_output, text_layout
 from tessera.core.agent_names import agent_name
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
 from tessera.core.states import state_word
 from tessera.core.text.safe_text import one_line
 from tessera.core.text.terminal_text import escape_controls, strip_escapes
+from tessera.plans.records import csv_cells, workbook_output
+from tessera.plans.records.workbooks import Typed
 
 Writer = Callable[[Iterator[TaskResult], StreamWriter], None]
 COLUMNS: Final = ("task_id", "title", "kind", "state", "requeued_as", "worker", "error", "output", "brief")

@@ -14,26 +14,27 @@ import msgspec
 
 from tessera.api import queue_results
 from tessera.api.queue_results import TaskResult
-from tessera.cli.common import csv_cells, options
+from tessera.cli.common import options
 from tessera.cli.maintenance.commands import progress
-from tessera.cli.tasks import result_formats, retries, sheet_rows, task_tables, workbook_output, worksheets
+from tessera.cli.tasks import result_formats, retries
 from tessera.cli.tasks.file_options import Reading
-from tessera.cli.tasks.sheet_rows import Import
-from tessera.cli.tasks.task_tables import Table
-from tessera.cli.tasks.workbook_output import cut
 from tessera.core.limits import PAGE_MAX
 from tessera.core.operations.paging import all_pages
 from tessera.core.states import ENDED_STATES, state_word
 from tessera.core.text import terminal_text
 from tessera.core.text.text_decoding import TextReader
 from tessera.library import Tessera
+from tessera.plans.records import csv_cells, sheet_rows, tables, workbook_output, workbooks
+from tessera.plans.records.sheet_rows import Import
+from tessera.plans.records.tables import Table
+from tessera.plans.records.workbook_output import cut
 from tessera.queue.models import TaskView
 
 _STAYS: Final = re.compile(r"'.*|[-+][\d\s.,%]*", re.DOTALL)  # already escaped, or a number in any locale
 _NO_TEXT: Final = ["", "", "no text", ""]
 _NO_TASK: Final = ["", "the row was not added as it is now, or its task was removed or moved", "no task", ""]
 _NEEDS_COLUMN: Final = ["", "to find the task of an edited row, pass its --column", "no task", ""]
-_ANY_TASK: Final = dict.fromkeys(task_tables.REQUIRED)
+_ANY_TASK: Final = dict.fromkeys(tables.REQUIRED)
 
 
 class AnsweredSheet:
@@ -53,9 +54,9 @@ class AnsweredSheet:
         self._offsets: dict[str, int] = {}  # of each task's result in the spool
         self._stored = sheet_rows.stored_among(self._read_queue(queue))
         self._rows: Iterable[list[str]]
-        if worksheets.is_workbook(name, reading.worksheet):
+        if workbooks.is_workbook(name, reading.worksheet):
             with progress() as report:
-                worksheet = worksheets.read(source, reading.worksheet, self._has_tasks, report)
+                worksheet = workbooks.read(source, reading.worksheet, self._has_tasks, report)
             self._title = worksheet.name
             self._table = Table.of_worksheet(worksheet, _ANY_TASK)
             self._rows = worksheet.rows
@@ -104,7 +105,7 @@ class AnsweredSheet:
         task = retries.current(self._store, self._store.task(task_id))
         return queue_results.result_of(task, None, self._store.results(task.task_id))
 
-    def _has_tasks(self, worksheet: worksheets.Worksheet) -> bool:
+    def _has_tasks(self, worksheet: workbooks.Worksheet) -> bool:
         with suppress(ValueError):
             tasks = self._match(Table.of_worksheet(worksheet, _ANY_TASK))
             return any(isinstance(task, str) for task in tasks.values())

@@ -77,7 +77,7 @@ def plan(
     from tessera.cli.common.confinement import read_settings
     from tessera.core.errors import InvalidRequest
     from tessera.core.runtime import real_runtime
-    from tessera.plans import reading
+    from tessera.plans import importer
     from tessera.repository import config
     from tessera.repository.git.checkout import Checkout
     from tessera.team import planning
@@ -88,7 +88,7 @@ def plan(
     from tessera.team.supervisor.progress import say
 
     if document is not None:
-        goal = planning.conversion_goal(document.name, reading.text_of(document), goal)
+        goal = planning.conversion_goal(document.name, importer.text_of(document), goal)
     if goal is None:
         raise click.UsageError("give a GOAL, or pass --from FILE")
     if not goal.strip() or (agent is not None and not agent.strip()):

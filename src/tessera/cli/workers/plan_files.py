@@ -17,7 +17,7 @@ from tessera.cli.workers import plan_prompt
 from tessera.core.errors import InvalidRequest, NotFound, TesseraError
 from tessera.core.runtime import Runtime
 from tessera.library import Tessera
-from tessera.plans import chosen_order, doubts, identity, matching, preview, reading, storing, tasks
+from tessera.plans import chosen_order, doubts, identity, importer, matching, preview, storing, tasks
 from tessera.plans.model import Item, Plan
 from tessera.queue.models import TaskView
 from tessera.repository import config
@@ -64,8 +64,8 @@ class PlanFile:
         self._rerun = rerun
         self._reruns: Reruns | None = None
         self._shown_summary = ""
-        signature = reading.signature(path)
-        plan = reading.read(path, format, encoding)
+        signature = importer.signature(path)
+        plan = importer.read(path, format, encoding)
         plan.is_sequential |= sequential
         settle = plan_readings.settled if may_ask else doubts.settled
         self._plan = settle(plan, stored=lambda: _stored(plan, queue, open_store) if open_store else set())
@@ -83,7 +83,7 @@ class PlanFile:
     def is_outdated(self) -> bool:
         """True if the plan has been edited since it was read."""
         is_saved = self._path.is_file() or self._path.is_dir()
-        return is_saved and reading.signature(self._path) != self.version.signature
+        return is_saved and importer.signature(self._path) != self.version.signature
 
     def arguments(self) -> list[str]:
         """Return the `tessera up` arguments that select this plan: its absolute path and format flags.
@@ -177,7 +177,7 @@ class PlanFile:
         """Return those of the tasks without an item that came from this plan, and not from another."""
         path = self._path.resolve()
         files = ((task, identity.file_of(task.brief, target.checkout.root)) for task in unmatched)
-        return [task for task, file in files if file and reading.includes(path, file.resolve())]
+        return [task for task, file in files if file and importer.includes(path, file.resolve())]
 
     def _unapplied(
         self, planned: list[tasks.PlannedTask], counts: storing.Counts, target: Target, advice: Advice

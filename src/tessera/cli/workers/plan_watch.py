@@ -16,7 +16,7 @@ from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.text.safe_text import visible
 from tessera.landing.lifecycle.listing import tasks_in
 from tessera.library import Tessera
-from tessera.plans import preview, reading
+from tessera.plans import importer, preview
 from tessera.repository.config import TeamConfig
 from tessera.team.supervisor import plan_record, validation
 from tessera.team.supervisor.advice import LINES_MAX, Advice
@@ -66,7 +66,7 @@ class PlanWatch:
         """Report an edit of the `stored` version, once the file has stayed the same for one poll."""
         stored = stored or self._stored
         before = self._seen
-        self._seen = reading.signature(self._path)
+        self._seen = importer.signature(self._path)
         if self._seen != before and not is_last:
             return
         was_applied = stored != self._stored  # by another process
@@ -175,7 +175,7 @@ class PlanWatch:
             raise
         except TesseraError as error:
             self._withdraw_offer()
-            if reading.signature(self._path):
+            if importer.signature(self._path):
                 summary = self._record("was edited, but cannot be applied as it is")
             else:
                 self._forget_edit()

@@ -18,7 +18,7 @@ from tessera.core.errors import RateLimited, Unavailable
 from tessera.core.text.safe_text import visible
 from tessera.landing.lifecycle.listing import tasks_in
 from tessera.library import Tessera
-from tessera.plans import identity, reading
+from tessera.plans import identity, importer
 from tessera.repository.config import TeamConfig
 from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
@@ -64,7 +64,7 @@ class WatchedPlans:
             self._watch(given.version)
         unwatched = []
         for file in self._unfinished_files():
-            paths = (path for path in (*self._watches, *record.plans) if reading.includes(Path(path), file))
+            paths = (path for path in (*self._watches, *record.plans) if importer.includes(Path(path), file))
             path = next(paths, None)
             if path is None:  # the flags with which it was read are unknown
                 unwatched.append(file)

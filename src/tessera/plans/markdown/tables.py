@@ -6,8 +6,8 @@ import re
 from typing import Final
 
 from tessera.plans import settings, vocabulary
-from tessera.plans.formats.markdown import dependencies, items, marks
-from tessera.plans.formats.markdown.document import Document, Table, words
+from tessera.plans.markdown import dependencies, items, marks
+from tessera.plans.markdown.document import Document, Table, words
 from tessera.plans.model import DONE, Doubt, Item, Plan
 
 NAME: Final = "table"

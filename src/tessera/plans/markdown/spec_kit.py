@@ -11,9 +11,9 @@ from collections import defaultdict
 from itertools import pairwise
 from typing import Final
 
-from tessera.plans.formats.markdown import dependencies, items
-from tessera.plans.formats.markdown.document import Document, Entry, Section
 from tessera.plans.graph import ancestors
+from tessera.plans.markdown import dependencies, items
+from tessera.plans.markdown.document import Document, Entry, Section
 from tessera.plans.model import Item, Plan
 
 NAME: Final = "spec-kit"

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from itertools import groupby
 from typing import Final
 
-from tessera.plans.formats.markdown import (
+from tessera.plans.markdown import (
     checklists,
     dependencies,
     front_matter,
@@ -24,7 +24,7 @@ from tessera.plans.formats.markdown import (
     tables,
     tool_formats,
 )
-from tessera.plans.formats.markdown.document import Document, Entry
+from tessera.plans.markdown.document import Document, Entry
 from tessera.plans.model import WHOLE, Doubt, Item, Plan, Remark
 
 # The first format that matches is used. A tool's own format is certain, but a list may only explain the work.

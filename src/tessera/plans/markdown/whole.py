@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import PurePath
 
-from tessera.plans.formats.markdown.document import Document
+from tessera.plans.markdown.document import Document
 from tessera.plans.model import WHOLE, Item, Plan
 
 

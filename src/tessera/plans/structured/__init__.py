@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
-from tessera.plans.formats.structured import csv_formats, json_formats, records, unknown
 from tessera.plans.model import Plan
+from tessera.plans.structured import csv_formats, json_formats, records, unknown
 
 _JSON: Final = {  # how to recognize each format by its first object, and how to read it
     json_formats.TASKMASTER: (json_formats.is_taskmaster, json_formats.read_taskmaster),

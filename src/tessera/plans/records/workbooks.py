@@ -9,8 +9,8 @@ from contextlib import closing
 from decimal import Decimal
 from typing import Any, BinaryIO, Final, NamedTuple
 
-from tessera.cli.common import csv_cells
 from tessera.core.operations.progress import ProgressCallback
+from tessera.plans.records import csv_cells
 
 SUFFIXES: Final = (".xlsx", ".xlsm")
 NO_VALUE: Final = "#UNCALCULATED!"  # stands for a formula that was saved without its result

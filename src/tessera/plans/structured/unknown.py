@@ -14,7 +14,7 @@ from typing import Any, Final
 from tessera.core.documents.csv_rows import first_row, read_rows
 from tessera.core.errors import InvalidRequest
 from tessera.core.text.safe_text import shortened
-from tessera.plans.formats.structured import csv_formats
+from tessera.plans.structured import csv_formats
 
 _BY_SUFFIX: Final = {
     ".csv": "CSV",

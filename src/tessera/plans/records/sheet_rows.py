@@ -17,11 +17,11 @@ from contextlib import suppress
 from itertools import zip_longest
 from typing import Any, Final, NamedTuple
 
-from tessera.cli.tasks.sheet_columns import Template, normal_name
-from tessera.cli.tasks.task_files import FileTask
-from tessera.cli.tasks.task_tables import Table
 from tessera.core import text_tasks
 from tessera.core.canonical_json import json_text
+from tessera.plans.records.sheet_columns import Template, normal_name
+from tessera.plans.records.tables import Table
+from tessera.plans.records.task_files import FileTask
 from tessera.queue.models import TaskView
 
 _NAME_DIGITS: Final = 4

@@ -9,8 +9,8 @@ import re
 from typing import Final
 
 from tessera.plans import numbering
-from tessera.plans.formats.markdown import dependencies, headings, items, marks, plain_lists, sections, tables
-from tessera.plans.formats.markdown.document import Document, Entry, Section, words
+from tessera.plans.markdown import dependencies, headings, items, marks, plain_lists, sections, tables
+from tessera.plans.markdown.document import Document, Entry, Section, words
 from tessera.plans.model import CRITERION, DONE, PLACEHOLDER, Item, Plan
 
 CHECKLIST: Final = "checklist"

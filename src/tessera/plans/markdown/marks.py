@@ -7,7 +7,7 @@ from functools import lru_cache
 from typing import Final
 
 from tessera.plans import vocabulary
-from tessera.plans.formats.markdown.document import words
+from tessera.plans.markdown.document import words
 from tessera.plans.model import DONE, DROPPED
 
 _TICKS: Final = "✅✔✓☑☒🗹"

@@ -11,7 +11,7 @@ from typing import Final
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.text.text_decoding import TextReader
-from tessera.plans.formats import markdown, structured
+from tessera.plans import markdown, structured
 from tessera.plans.identity import digest
 from tessera.plans.model import Place, Plan, Remark
 

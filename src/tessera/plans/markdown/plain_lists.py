@@ -6,8 +6,8 @@ import re
 from collections import Counter
 from typing import Final
 
-from tessera.plans.formats.markdown import dependencies, headings, items, marks
-from tessera.plans.formats.markdown.document import Document, Entry, Section, words
+from tessera.plans.markdown import dependencies, headings, items, marks
+from tessera.plans.markdown.document import Document, Entry, Section, words
 from tessera.plans.model import DONE, Item, Plan
 
 BULLETS: Final = "bullets"

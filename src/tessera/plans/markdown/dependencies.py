@@ -9,8 +9,8 @@ from itertools import pairwise
 from typing import Final
 
 from tessera.plans import numbering
-from tessera.plans.formats.markdown.document import Document, Section, words
 from tessera.plans.graph import ancestors
+from tessera.plans.markdown.document import Document, Section, words
 from tessera.plans.model import Doubt, Item
 
 _ID: Final = r"(?:[A-Z]{1,8}-?|#)?\d{1,9}(?:\.\d{1,9}){0,5}[a-z]?(?!\w|\.\d)"

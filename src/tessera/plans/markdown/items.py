@@ -11,8 +11,8 @@ from itertools import pairwise
 from typing import Final
 
 from tessera.plans import settings
-from tessera.plans.formats.markdown import dependencies, headings, marks
-from tessera.plans.formats.markdown.document import Document, Entry, Section, words
+from tessera.plans.markdown import dependencies, headings, marks
+from tessera.plans.markdown.document import Document, Entry, Section, words
 from tessera.plans.model import CRITERION, DONE, DROPPED, PLACEHOLDER, Item
 from tessera.plans.vocabulary import DEFERRED
 

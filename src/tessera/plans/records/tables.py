@@ -17,13 +17,12 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from tessera.cli.common import csv_cells
-from tessera.cli.tasks import table_doubts, worksheets
 from tessera.core.documents.csv_rows import SEPARATORS, TITLE_ROWS_MAX, field_name, first_row, read_rows
 from tessera.core.documents.exact_json import document
 from tessera.core.limits import BRIEF_BYTES_MAX
 from tessera.core.text.safe_text import shortened
 from tessera.core.times.time_parsing import seconds
+from tessera.plans.records import csv_cells, table_doubts, workbooks
 from tessera.plans.vocabulary import priority_of
 
 REQUIRED: Final = frozenset({"queue", "kind"})
@@ -102,7 +101,7 @@ class Table:
             )
 
     @classmethod
-    def of_worksheet(cls, worksheet: worksheets.Worksheet, defaults: Mapping[str, Any]) -> Table:
+    def of_worksheet(cls, worksheet: workbooks.Worksheet, defaults: Mapping[str, Any]) -> Table:
         """Return the table in a worksheet."""
         return cls(worksheet.lines(), defaults, ",", raw=True)
 
@@ -158,7 +157,7 @@ class Table:
             if not cell:
                 continue
             try:
-                if cell == worksheets.NO_VALUE:
+                if cell == workbooks.NO_VALUE:
                     raise ValueError(
                         "the formula has no result: open and save the file in a spreadsheet program"
                     )

@@ -7,12 +7,12 @@ import json
 from collections.abc import Iterator, Mapping
 from typing import Any, BinaryIO, Final, NamedTuple
 
-from tessera.cli.tasks.task_tables import Table, fields_among, has_header
-from tessera.cli.tasks.worksheets import SUFFIXES, Worksheet
 from tessera.core.documents.json_documents import DocumentTooLarge, documents
 from tessera.core.text.text_decoding import NotText, TextReader
-from tessera.plans.formats.structured import json_formats
-from tessera.plans.formats.structured.unknown import largest_array
+from tessera.plans.records.tables import Table, fields_among, has_header
+from tessera.plans.records.workbooks import SUFFIXES, Worksheet
+from tessera.plans.structured import json_formats
+from tessera.plans.structured.unknown import largest_array
 from tessera.plans.vocabulary import priority_of
 
 TABLES: Final = (".csv", ".tsv", ".tab", *SUFFIXES)

@@ -6,8 +6,8 @@ import re
 from collections.abc import Iterable
 from typing import Any, BinaryIO, Final
 
-from tessera.cli.tasks.worksheets import ROWS_MAX, Typed
 from tessera.core.errors import InvalidRequest
+from tessera.plans.records.workbooks import ROWS_MAX, Typed
 
 CELL_BYTES_MAX: Final = 64_000  # in UTF-16, of which Excel's cells hold 65,534
 _SHORTENED: Final = "… [shortened to fit a cell]"

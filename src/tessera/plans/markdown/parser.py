@@ -14,8 +14,8 @@ from markdown_it import MarkdownIt, rules_block
 from markdown_it.token import Token
 
 from tessera.core.errors import InvalidRequest
-from tessera.plans.formats.markdown import front_matter
-from tessera.plans.formats.markdown.document import Document, Entry, Section, Table, split_lines
+from tessera.plans.markdown import front_matter
+from tessera.plans.markdown.document import Document, Entry, Section, Table, split_lines
 
 _BULLET: Final = r"(?:[-*+]|\d{1,9}[.)])"
 _MARKER: Final = re.compile(rf"[\s>]*+({_BULLET})\s*+")

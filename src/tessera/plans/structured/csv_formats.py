@@ -20,8 +20,8 @@ from tessera.core.documents.csv_rows import SEPARATORS, TITLE_ROWS_MAX, field_na
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import BRIEF_BYTES_MAX
 from tessera.plans import vocabulary
-from tessera.plans.formats.structured.builder import Builder, Entry, body
 from tessera.plans.model import DONE, DROPPED, Item, Place, Plan, Remark
+from tessera.plans.structured.builder import Builder, Entry, body
 
 _HEAD_CHARS: Final = 256 << 10
 _MARKDOWN: Final = re.compile(r"```|~~~|[-*+] ")

@@ -8,7 +8,8 @@ from dataclasses import replace
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
-from tessera.plans.formats.markdown import (
+from tessera.plans.graph import hold_dependents
+from tessera.plans.markdown import (
     checklists,
     detection,
     items,
@@ -19,10 +20,9 @@ from tessera.plans.formats.markdown import (
     tool_formats,
     whole,
 )
-from tessera.plans.formats.markdown.document import Document
-from tessera.plans.formats.markdown.parser import parse
-from tessera.plans.formats.markdown.tool_formats import read_backlog_directory
-from tessera.plans.graph import hold_dependents
+from tessera.plans.markdown.document import Document
+from tessera.plans.markdown.parser import parse
+from tessera.plans.markdown.tool_formats import read_backlog_directory
 from tessera.plans.model import WHOLE, Item, Place, Plan, Remark
 
 __all__ = ["FORMATS", "read", "read_directory"]

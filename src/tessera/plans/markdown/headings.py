@@ -10,7 +10,7 @@ from pathlib import PurePath
 from typing import Final
 
 from tessera.plans import numbering
-from tessera.plans.formats.markdown.document import Document, Entry, words
+from tessera.plans.markdown.document import Document, Entry, words
 
 
 class Role(Enum):

@@ -16,8 +16,8 @@ from functools import cache
 from typing import Final
 
 from tessera.plans import numbering, settings, vocabulary
-from tessera.plans.formats.markdown import headings, items, marks, tables
-from tessera.plans.formats.markdown.document import Document, Entry, Section, words
+from tessera.plans.markdown import headings, items, marks, tables
+from tessera.plans.markdown.document import Document, Entry, Section, words
 from tessera.plans.model import DONE, DROPPED, Item, Plan
 
 NAME: Final = "task-headings"

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from tessera.cli.tasks.task_tables import Table
+from tessera.plans.records.tables import Table
 
 _FIELD: Final = re.compile(r'\{([^{}"\n]+)\}')  # not a JSON object
 

@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import click
 from msgspec import json
 
-from tessera.cli.tasks.task_files import FileTask
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import IdempotencyConflict, TesseraError
 from tessera.core.limits import BATCH_BYTES_MAX, TASKS_PER_BATCH_MAX
 from tessera.core.models import decode
 from tessera.core.text.safe_text import visible
+from tessera.plans.records.task_files import FileTask
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

@@ -10,9 +10,9 @@ from typing import Any, Final
 
 from tessera.core.errors import InvalidRequest
 from tessera.plans import numbering, settings
-from tessera.plans.formats.markdown import dependencies, front_matter, items, marks
-from tessera.plans.formats.markdown.document import Document, Entry, split_lines
 from tessera.plans.graph import hold_dependents, parents_first
+from tessera.plans.markdown import dependencies, front_matter, items, marks
+from tessera.plans.markdown.document import Document, Entry, split_lines
 from tessera.plans.model import DONE, DROPPED, Item, Place, Plan, Remark
 
 BACKLOG: Final = "backlog"
