@@ -18,9 +18,9 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 from cryptography.hazmat.primitives.serialization import load_pem_public_key
 
 import tessera
+from tessera.changes.stored import Landed
 from tessera.core.locations import checkout_update
 from tessera.core.runtime import real_runtime
-from tessera.landing.lifecycle.outcomes import Landed
 from tessera.landing.lifecycle.work import work_in
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.destinations import Destination

@@ -11,7 +11,7 @@ import msgspec
 from tessera.changes import acceptance
 from tessera.changes.reviews import diffs, questions
 from tessera.changes.reviews.verdicts import CHECKPOINT_KEY, Comment, Review, Verdict
-from tessera.changes.stored import Advance, Record
+from tessera.changes.stored import Advance, Landed, Record, SentBack
 from tessera.changes.work import work_in
 from tessera.landing.dependencies.blocked import ANSWER_SCHEMA
 from tessera.landing.lifecycle import outcomes
@@ -136,7 +136,7 @@ class SampleTeam:
         """Submit an agent's work, and land it after a review and a check."""
         review = self.review(task_id, verdict=_APPROVAL, approvers=("codex, reviewer agent",))
         landing = self.finish(task_id, None, diff, review=review, advance=Advance("a", "b", "b", "make test"))
-        self.submit(landing, outcomes.Landed(_commit(landing), "main", f"tessera/{task_id}/1"))
+        self.submit(landing, Landed(_commit(landing), "main", f"tessera/{task_id}/1"))
 
     def send_back(self, task_id: str, why: str) -> str:
         """Submit an agent's first work, and send it back. Return the id of the rework."""
@@ -145,7 +145,7 @@ class SampleTeam:
         again = landing_tasks.send_back(
             self.store, self.store.task(task_id), returned, self._title(task_id), []
         )
-        self.submit(landing, outcomes.SentBack(again, branch, why))
+        self.submit(landing, SentBack(again, branch, why))
         return again
 
     def review(self, task_id: str, **fields: Any) -> Review:

@@ -10,10 +10,10 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from tessera.changes.calls import call_in
+from tessera.changes.stored import Landed
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.landing.lifecycle import resolution
 from tessera.landing.lifecycle import tasks as landing_tasks
-from tessera.landing.lifecycle.outcomes import Landed
 from tessera.landing.lifecycle.work import Work, stored_output, work_in
 from tessera.library import Tessera
 from tessera.queue.models import TaskView

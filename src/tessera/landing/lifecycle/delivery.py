@@ -9,9 +9,10 @@ from typing import Any, Final
 
 from tessera.changes import acceptance
 from tessera.changes.calls import call_in
+from tessera.changes.stored import Accepted, Refused
 from tessera.core.text.safe_text import shortened
 from tessera.landing.lifecycle import resolution, tasks
-from tessera.landing.lifecycle.outcomes import Accepted, NeedsApproval, Refused
+from tessera.landing.lifecycle.outcomes import NeedsApproval
 from tessera.landing.lifecycle.work import split_brief
 from tessera.library import Tessera
 from tessera.queue.models import TaskView

@@ -19,6 +19,7 @@ from tessera.changes.names import RETURNED, derived_id
 from tessera.changes.related_tasks import Lookups
 from tessera.changes.reviews.verdicts import review_in
 from tessera.changes.rounds import addressing, output_of
+from tessera.changes.stored import Refused
 from tessera.core.errors import Forbidden, InvalidState, ScopeDenied
 from tessera.core.limits import PRIORITY_MAX, TITLE_CHARS_MAX
 from tessera.core.names import LAPSED
@@ -173,7 +174,7 @@ def cancelled_prerequisites(store: Tessera, task: TaskView) -> list[TaskView]:
             if chain and chain.landings and chain.status is not chains.Status.LANDED:
                 todo += chain.tasks
                 if chain.status is chains.Status.CANCELLED or (
-                    isinstance(chain.outcome, outcomes.Refused)
+                    isinstance(chain.outcome, Refused)
                     and review_in(store.handover(chain.last.task_id).checkpoint)
                 ):
                     cancelled += chain.tasks

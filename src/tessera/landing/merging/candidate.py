@@ -8,11 +8,10 @@ from typing import Any
 from msgspec import Struct
 
 from tessera.changes.reviews.verdicts import Review, review_in
-from tessera.changes.stored import REMOVES_FILES
+from tessera.changes.stored import REMOVES_FILES, Checked
 from tessera.core.purposes import Subject
 from tessera.landing.dependencies import own_change
 from tessera.landing.lifecycle import delivery, tasks
-from tessera.landing.lifecycle.outcomes import Checked
 from tessera.landing.lifecycle.pull_request_state import inherited
 from tessera.landing.lifecycle.work import Cause, Work, split_brief
 from tessera.queue.models import TaskView

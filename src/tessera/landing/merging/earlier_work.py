@@ -15,11 +15,11 @@ from msgspec import structs
 from tessera.api.briefing.sections import bullets
 from tessera.changes.calls import call_in
 from tessera.changes.rounds import UNKNOWN_COMMIT
+from tessera.changes.stored import Landed
 from tessera.core.errors import InvalidState
 from tessera.core.text.safe_text import visible
 from tessera.landing.dependencies import dropped, missing_work, own_change
 from tessera.landing.lifecycle import resolution
-from tessera.landing.lifecycle.outcomes import Landed
 from tessera.landing.lifecycle.work import Work, output_of, split_brief, work_in
 from tessera.landing.uncommitted import tracking
 from tessera.repository.blockers import Blocked, Kind

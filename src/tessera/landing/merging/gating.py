@@ -6,11 +6,12 @@ import re
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
+from tessera.changes.stored import Refused
 from tessera.core.text.safe_text import shortened, visible
 from tessera.landing.gates import excerpts, verdicts
 from tessera.landing.gates.findings import Finding, Rule, describe, fingerprint
 from tessera.landing.gates.inspection import Inspection
-from tessera.landing.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outcome, Refused
+from tessera.landing.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outcome
 from tessera.landing.lifecycle.work import Cause, stored_output, work_in
 from tessera.landing.merging import judging
 from tessera.landing.merging.candidate import Candidate

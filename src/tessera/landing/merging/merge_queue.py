@@ -19,12 +19,13 @@ from typing import Final
 import msgspec
 
 from tessera.changes.calls import call_in
+from tessera.changes.stored import Checked, Landed
 from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.landing.gates import verdicts
 from tessera.landing.lifecycle import tasks
-from tessera.landing.lifecycle.outcomes import Checked, Landed, NeedsChanges, Outcome, Postponed, Redundant
+from tessera.landing.lifecycle.outcomes import NeedsChanges, Outcome, Postponed, Redundant
 from tessera.landing.merging import advances, attempts, blame, gating, judging, migrations, protection
 from tessera.landing.merging.branch_check import BranchCheck
 from tessera.landing.merging.candidate import Candidate

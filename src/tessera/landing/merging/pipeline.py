@@ -12,6 +12,7 @@ import msgspec
 from tessera.changes.calls import CALL_KIND, call_in
 from tessera.changes.competing_attempts import Attempts
 from tessera.changes.names import RETURNED, derived_id
+from tessera.changes.stored import Accepted, Landed, Refused, SentBack
 from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX
 from tessera.core.states import state_word
@@ -19,16 +20,12 @@ from tessera.core.text.money import amount_text, total_text
 from tessera.landing.lifecycle import checkpoint, delivery, listing, resolution, tasks
 from tessera.landing.lifecycle.commit_message import summary_of
 from tessera.landing.lifecycle.outcomes import (
-    Accepted,
     Held,
-    Landed,
     NeedsApproval,
     NeedsChanges,
     Outcome,
     Postponed,
     Redundant,
-    Refused,
-    SentBack,
 )
 from tessera.landing.lifecycle.work import (
     Cause,

@@ -19,13 +19,14 @@ from zlib import crc32
 import msgspec
 
 from tessera.changes.calls import call_in
+from tessera.changes.stored import SentBack
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import shortened
 from tessera.core.times.timestamps import instant_us
 from tessera.landing.lifecycle import checkpoint, tasks
-from tessera.landing.lifecycle.outcomes import Postponed, SentBack
+from tessera.landing.lifecycle.outcomes import Postponed
 from tessera.landing.merging import attempts
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.schedule import Place, ahead_of

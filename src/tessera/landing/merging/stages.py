@@ -6,10 +6,11 @@ import hashlib
 from dataclasses import dataclass
 from typing import Final
 
+from tessera.changes.stored import Refused
 from tessera.core.purposes import Subject
 from tessera.landing.dependencies import dropped, missing_work
 from tessera.landing.lifecycle import tasks
-from tessera.landing.lifecycle.outcomes import NeedsApproval, Outcome, Refused
+from tessera.landing.lifecycle.outcomes import NeedsApproval, Outcome
 from tessera.landing.lifecycle.work import stored_output, work_in
 from tessera.landing.merging import replies
 from tessera.landing.merging.candidate import Candidate

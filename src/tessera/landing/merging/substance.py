@@ -7,8 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from tessera.changes.stored import Accepted, Refused
 from tessera.landing.lifecycle import delivery, tasks
-from tessera.landing.lifecycle.outcomes import Accepted, NeedsApproval, Refused
+from tessera.landing.lifecycle.outcomes import NeedsApproval
 from tessera.landing.lifecycle.work import Cause, Work, split_brief, stored_output, work_in
 from tessera.landing.merging.candidate import Candidate
 from tessera.plans.identity import source_in

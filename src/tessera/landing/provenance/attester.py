@@ -12,13 +12,13 @@ from typing import Final
 
 import msgspec
 
+from tessera.changes.stored import Landed
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.system.atomic_write import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.core.times.timestamps import rfc3339_uncached
-from tessera.landing.lifecycle.outcomes import Landed
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.provenance import archive, dsse, facts, keys
 from tessera.repository.blockers import Blocked, Kind

@@ -8,9 +8,9 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final, NamedTuple
 
+from tessera.changes.stored import Landed
 from tessera.landing.lifecycle import tasks
 from tessera.landing.lifecycle.commit_message import trailers_of
-from tessera.landing.lifecycle.outcomes import Landed
 from tessera.landing.lifecycle.work import Cause, split_brief, stored_output, work_in
 from tessera.landing.merging.candidate import Candidate
 from tessera.repository.git.command import Git, GitError

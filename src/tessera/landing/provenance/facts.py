@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from tessera.changes.stored import Landed
 from tessera.landing.lifecycle import authorship, tasks
-from tessera.landing.lifecycle.outcomes import Landed
 from tessera.landing.lifecycle.work import Work, stored_output, work_in
 from tessera.landing.merging import advances
 from tessera.landing.merging.candidate import Candidate

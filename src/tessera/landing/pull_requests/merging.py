@@ -7,9 +7,10 @@ import threading
 from typing import Final
 
 from tessera.changes.names import original_id
+from tessera.changes.stored import Checked, Landed, Refused
 from tessera.core.limits import SECOND_US
 from tessera.landing.lifecycle.commit_message import with_trailers
-from tessera.landing.lifecycle.outcomes import Checked, Landed, Outcome, Postponed, Refused
+from tessera.landing.lifecycle.outcomes import Outcome, Postponed
 from tessera.landing.lifecycle.pull_request_state import Awaited
 from tessera.landing.merging import advances
 from tessera.landing.merging.history import message_of

@@ -8,21 +8,14 @@ from typing import Final
 
 import msgspec
 
+from tessera.changes.stored import Accepted, Landed, Refused
 from tessera.changes.usage import used_by
 from tessera.core.errors import TesseraError
 from tessera.core.text.money import amount_text, total_text
 from tessera.landing.lifecycle import authorship, delivery, tasks
 from tessera.landing.lifecycle.commit_message import compose, summary_of, trailers_of
 from tessera.landing.lifecycle.origin import issue_of, origin_in
-from tessera.landing.lifecycle.outcomes import (
-    Accepted,
-    Landed,
-    NeedsChanges,
-    Outcome,
-    Postponed,
-    Redundant,
-    Refused,
-)
+from tessera.landing.lifecycle.outcomes import NeedsChanges, Outcome, Postponed, Redundant
 from tessera.landing.merging.gating import hold_at_gates
 from tessera.landing.merging.history import message_of
 from tessera.landing.merging.stages import hold_for_approval, hold_git_programs

@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import msgspec
 
+from tessera.changes.stored import Refused
 from tessera.core.limits import SECOND_US
 from tessera.landing.lifecycle import tasks
-from tessera.landing.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outcome, Postponed, Refused
+from tessera.landing.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outcome, Postponed
 from tessera.landing.lifecycle.pull_request_state import Awaited
 from tessera.landing.merging.pipeline import QUESTION_CHARS_MAX, Stage
 from tessera.landing.pull_requests import publishing

@@ -11,9 +11,10 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
+from tessera.changes.stored import Landed, Refused
 from tessera.core.runtime import Runtime
 from tessera.landing.lifecycle import delivery, origin, tasks
-from tessera.landing.lifecycle.outcomes import Landed, Outcome, Postponed, Refused
+from tessera.landing.lifecycle.outcomes import Outcome, Postponed
 from tessera.landing.lifecycle.pull_request_state import Awaited
 from tessera.landing.merging import substance
 from tessera.landing.merging.candidate import Candidate

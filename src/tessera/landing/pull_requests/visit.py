@@ -15,14 +15,14 @@ from typing import Final, Protocol
 import msgspec
 
 from tessera.api.admin_check import is_admin
-from tessera.changes.stored import BRANCH_PREFIX, Record
+from tessera.changes.stored import BRANCH_PREFIX, Checked, Record
 from tessera.core.errors import NotFound
 from tessera.core.limits import SECOND_US
 from tessera.core.text.safe_text import shortened
 from tessera.core.times.timestamps import instant_us
 from tessera.landing.lifecycle import pull_request_state as state
 from tessera.landing.lifecycle import tasks
-from tessera.landing.lifecycle.outcomes import Checked, NeedsChanges, Postponed
+from tessera.landing.lifecycle.outcomes import NeedsChanges, Postponed
 from tessera.landing.lifecycle.pull_request_state import Awaited, State
 from tessera.landing.lifecycle.work import Cause
 from tessera.landing.merging.candidate import Candidate

@@ -22,17 +22,11 @@ from msgspec.structs import replace
 from tessera.changes.reviews import questions
 from tessera.changes.reviews.display import one_line
 from tessera.changes.reviews.verdicts import APPROVE, CHECKPOINT_KEY, REJECT, Review, Verdict
+from tessera.changes.stored import Checked, Refused
 from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import shortened
 from tessera.landing.lifecycle import checkpoint
-from tessera.landing.lifecycle.outcomes import (
-    Checked,
-    NeedsApproval,
-    NeedsChanges,
-    Outcome,
-    Postponed,
-    Refused,
-)
+from tessera.landing.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outcome, Postponed
 from tessera.landing.lifecycle.work import Cause, fitted
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.destinations import Destination
