@@ -14,7 +14,8 @@ from tessera.core.text.safe_text import shortened
 from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.landing.lifecycle.work import title_of
 from tessera.library import Tessera
-from tessera.models import FoundTask, Lease, TaskView
+from tessera.models import FoundTask
+from tessera.queue.models import Lease, TaskView
 
 TITLE_CHARS: Final = 100
 ID_CHARS: Final = 10

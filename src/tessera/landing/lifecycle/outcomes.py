@@ -6,12 +6,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from tessera.changes.stored import Accepted as Accepted
-from tessera.changes.stored import Checked as Checked
-from tessera.changes.stored import Landed as Landed
-from tessera.changes.stored import Record
-from tessera.changes.stored import Refused as Refused
-from tessera.changes.stored import SentBack as SentBack
+from tessera.changes.stored import Accepted, Landed, Record, Refused
 from tessera.core.purposes import Purpose, Subject
 from tessera.landing.lifecycle.work import Cause
 

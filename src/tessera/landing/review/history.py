@@ -22,7 +22,6 @@ from tessera.repository.git import provenance
 from tessera.repository.git.command import GitError, joined
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree
-from tessera.team.agents.prompts import task_prompt
 
 # The limit for a review's diffs, description and earlier comments together. With the reviewer agent's
 # verdict, it keeps a review below 58 KiB.
