@@ -3,7 +3,7 @@
 import pytest
 
 from tessera.changes.usage import used_by
-from tessera.team.agents.costs.task_costs import spent_on
+from tessera.team.agents.task_costs import spent_on
 
 
 @pytest.fixture(autouse=True)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tessera.team.agents.costs.task_costs import spent_on
+from tessera.team.agents.task_costs import spent_on
 
 
 @pytest.mark.parametrize("command", ["costs", "status", "stats", "stats --by time"])

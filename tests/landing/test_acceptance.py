@@ -14,7 +14,7 @@ from tessera.core.runtime import real_runtime
 from tessera.landing.dependencies import task_status
 from tessera.landing.lifecycle import tasks
 from tessera.repository.git.checkout import Checkout
-from tessera.team.agents.starting.dependency_gate import Gate
+from tessera.team.agents.dependency_gate import Gate
 from tessera.team.supervisor.idle import Drain
 from tessera.testing import World
 from tests.support.team.cli_runner import InProcess

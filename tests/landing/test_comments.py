@@ -21,8 +21,8 @@ from tessera.repository.config import Agents
 from tessera.repository.forges.connect import open_forge
 from tessera.repository.forges.model import ForgeNotFound, ForgeUnavailable
 from tessera.repository.forges.rest import RestForge
+from tessera.team.agents import mailbox
 from tessera.team.agents.committing import results
-from tessera.team.agents.prompts import mailbox
 from tessera.team.supervisor import idle
 from tests.repository.forges.fixtures import *  # noqa: F403
 from tests.repository.forges.team import TOKEN_VARIABLE

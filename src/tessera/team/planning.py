@@ -29,7 +29,7 @@ from tessera.repository.workspace import workspaces
 from tessera.repository.workspace.workspaces import SCRATCH_PREFIX, SetupFailed, Workspaces
 from tessera.team.agents.costs.allowance import Allowance
 from tessera.team.agents.costs.shares import Share
-from tessera.team.agents.read_only import throwaway
+from tessera.team.agents.read_only import starting
 from tessera.team.agents.read_only.agent import Agent, AgentError, OverBudget, ShareUsedUp
 from tessera.team.supervisor import validation
 
@@ -118,7 +118,7 @@ class Planner:
         for number in _SIGNALS:  # a second signal must not interrupt the cleanup
             asyncio.get_running_loop().add_signal_handler(number, lambda: task.cancelling() or task.cancel())
         with self._worktree(commit) as worktree, TemporaryDirectory(SCRATCH_PREFIX) as scratch:
-            agent = throwaway.start_agent(self.block, share, self.workspaces, worktree, scratch, self.say)
+            agent = starting.start_agent(self.block, share, self.workspaces, worktree, scratch, self.say)
             try:
                 return await self._converse(agent, goal)
             finally:

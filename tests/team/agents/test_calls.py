@@ -18,11 +18,11 @@ from tessera.core.runtime import real_runtime
 from tessera.core.times.timestamps import instant_us
 from tessera.durable.costs import prices
 from tessera.errors import InvalidState
-from tessera.landing.lifecycle import unlanded
+from tessera.landing.lifecycle import call_branches
 from tessera.repository.config import Landing
 from tessera.repository.git.repository import Repository
-from tessera.team.agents.costs.task_costs import ModelJob
 from tessera.team.agents.launching.programs import TESSERA
+from tessera.team.agents.task_costs import ModelJob
 from tessera.testing import World
 from tessera.worker.agent_runs import AgentRun
 from tests.changes.board_queries import read
@@ -79,7 +79,7 @@ def test_a_workflow_decides_what_lands(project, tmp_path, monkeypatch):
     assert f"tessera/{result['unlanded']}/1" in kept
     for days, expected in ((6, kept), (2, ["main"])):
         with later(project, days) as future:
-            unlanded.delete_abandoned(future, Repository(project.path, real_runtime(), Landing(), print))
+            call_branches.delete_abandoned(future, Repository(project.path, real_runtime(), Landing(), print))
         assert project.branches() == expected
 
 

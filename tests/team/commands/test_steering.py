@@ -11,9 +11,8 @@ from tessera.changes import steering
 from tessera.core.errors import InvalidState
 from tessera.core.system.user_name import user_name
 from tessera.repository.config import Agents
+from tessera.team.agents import mailbox, watchdog
 from tessera.team.agents.committing import results
-from tessera.team.agents.prompts import mailbox
-from tessera.team.agents.turns import watchdog
 from tests.support.long_runs import cases
 from tests.support.team.in_process import draining, invoke, running, written
 from tests.support.team.project import AGENT

@@ -25,9 +25,9 @@ from tessera.repository.sandbox import allowed_hosts
 from tessera.repository.sandbox.sandbox import Sandbox
 from tessera.repository.workspace import included_files
 from tessera.team.agents.costs.allowance import daily_limits, is_subscription
-from tessera.team.agents.costs.task_costs import spent_on
 from tessera.team.agents.launching import login_kinds
 from tessera.team.agents.reviewing import default_reviewers
+from tessera.team.agents.task_costs import spent_on
 from tessera.team.started.records import Records
 
 Rows = dict[str, str]

@@ -17,7 +17,7 @@ from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import SECOND_US
 from tessera.core.system.atomic_write import write_atomically
 from tessera.core.times.timestamps import instant_us, rfc3339
-from tessera.landing.lifecycle import other_clones, resolution, tasks, unlanded
+from tessera.landing.lifecycle import call_branches, other_clones, resolution, tasks
 from tessera.library import Tessera
 from tessera.repository import blockers
 from tessera.repository.git.repository import Repository
@@ -88,7 +88,7 @@ def reconcile(store: Tessera, repository: Repository, queues: Sequence[str]) -> 
 
 def _state(store: Tessera, task_id: str) -> resolution.State | None:
     found = resolution.resolve(store, task_id)
-    if found and found.task and found.task.kind == CALL_KIND and unlanded.is_abandoned(store, task_id):
+    if found and found.task and found.task.kind == CALL_KIND and call_branches.is_abandoned(store, task_id):
         return None
     return found.state if found and not isinstance(found.outcome, Accepted) else None
 

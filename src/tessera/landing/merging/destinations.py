@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 
 from tessera.landing.lifecycle.work import Work
-from tessera.landing.merging.history import History
+from tessera.landing.merging.merge_commits import History
 from tessera.landing.uncommitted import tracking
 from tessera.repository.blockers import Blocked, Kind
 from tessera.repository.checks.checker import Checker

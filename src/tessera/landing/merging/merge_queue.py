@@ -26,11 +26,11 @@ from tessera.core.runtime import Runtime
 from tessera.landing.gates import verdicts
 from tessera.landing.lifecycle import tasks
 from tessera.landing.lifecycle.outcomes import NeedsChanges, Outcome, Postponed, Redundant
-from tessera.landing.merging import advances, attempts, blame, gating, judging, migrations, protection
+from tessera.landing.merging import advances, blame, gating, judging, migrations, protection, rival_attempts
 from tessera.landing.merging.branch_check import BranchCheck
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.destinations import Base, Destination
-from tessera.landing.merging.history import History
+from tessera.landing.merging.merge_commits import History
 from tessera.landing.merging.pipeline import Hold, Stage
 from tessera.landing.merging.schedule import Action, Schedule
 from tessera.landing.merging.stages import hold_for_approval, hold_git_programs
@@ -274,7 +274,7 @@ class MergeQueue:
                     awaits_person = candidate.awaits_approval()
                     is_alone = (
                         awaits_person
-                        or attempts.group_of(candidate)
+                        or rival_attempts.group_of(candidate)
                         or candidate in self._suspects
                         or judging.must_be_alone(self._repository, candidate, tip, added)
                     )
@@ -303,7 +303,7 @@ class MergeQueue:
         """
         git = self._repository.clone.git
         work = candidate.work
-        if dropped := attempts.drop_if_overtaken(git, candidate, batch.base.commit):
+        if dropped := rival_attempts.drop_if_overtaken(git, candidate, batch.base.commit):
             return dropped
         if held := self._hold(candidate, ()) or hold_for_approval(
             self._repository, candidate, batch.base.commit
@@ -440,7 +440,9 @@ class MergeQueue:
         if lost := [each for each in group if not advances.announce_move(each.context, batch.tips[each])]:
             advances.retract_moves(each.context for each in group)
             self._decide(lost, Postponed())
-        elif any(attempts.is_contested(self._repository.clone.git, c, self._destination) for c in group):
+        elif any(
+            rival_attempts.is_contested(self._repository.clone.git, c, self._destination) for c in group
+        ):
             advances.retract_moves(each.context for each in group)
             self._decide(group, Postponed(self._runtime.uniform(0.2, 2)))
         elif batch.tip == batch.base.tip or self._move_target(batch):

@@ -36,7 +36,7 @@ from tessera.landing.lifecycle.work import (
     title_of,
     work_in,
 )
-from tessera.landing.merging import advances, attempts, failure_line, included, replies, worth_reading
+from tessera.landing.merging import advances, failure_line, included, replies, rival_attempts, worth_reading
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.earlier_work import starting_point
 from tessera.queue.models import Lease
@@ -130,7 +130,7 @@ class Pipeline:
         state = self._repository.clone.state
         blocked_hosts.apply_answers(context, state)
         try:
-            if dropped := attempts.drop_if_lost(candidate):
+            if dropped := rival_attempts.drop_if_lost(candidate):
                 return self._conclude(candidate, dropped)
             if candidate.is_unchanged:
                 return self._conclude(candidate, self._accept(candidate))

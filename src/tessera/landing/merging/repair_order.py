@@ -27,7 +27,7 @@ from tessera.core.text.safe_text import shortened
 from tessera.core.times.timestamps import instant_us
 from tessera.landing.lifecycle import checkpoint, tasks
 from tessera.landing.lifecycle.outcomes import Postponed
-from tessera.landing.merging import attempts
+from tessera.landing.merging import rival_attempts
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.schedule import Place, ahead_of
 from tessera.library import Tessera
@@ -67,7 +67,7 @@ class Repairs:
                 self._runtime.now_us(), task_id, shortened(candidate.title, 60)
             )
             own = replace(
-                own, conflicts=_hashed(conflicts) | own.conflicts, attempts=attempts.group_of(candidate)
+                own, conflicts=_hashed(conflicts) | own.conflicts, attempts=rival_attempts.group_of(candidate)
             )
             own = replace(own, files=_hashed(candidate.output.get("files") or ()) | own.conflicts)
             ahead = ahead_of(own, self._line.values(), self._is_advancing)

@@ -18,7 +18,7 @@ from weakref import WeakSet
 
 from tessera.core.errors import InvalidRequest, NotFound, TesseraError
 from tessera.landing.merging.candidate import Candidate
-from tessera.landing.merging.history import History
+from tessera.landing.merging.merge_commits import History
 from tessera.plans.identity import Source, source_in
 from tessera.repository.git import trees
 from tessera.repository.git.command import GitError

@@ -17,7 +17,7 @@ from tessera.landing.lifecycle.outcomes import Held, NeedsChanges, Outcome
 from tessera.landing.merging import blame, gating, judging, protection
 from tessera.landing.merging.branch_check import BranchCheck
 from tessera.landing.merging.candidate import Candidate
-from tessera.landing.merging.history import FILES_SHOWN_MAX, History, message_of
+from tessera.landing.merging.merge_commits import FILES_SHOWN_MAX, History, message_of
 from tessera.landing.pull_requests import texts
 from tessera.repository.blockers import Blocked, Kind
 from tessera.repository.checks.checker import Checker

@@ -13,7 +13,7 @@ from tessera.landing.lifecycle.commit_message import with_trailers
 from tessera.landing.lifecycle.outcomes import Outcome, Postponed
 from tessera.landing.lifecycle.pull_request_state import Awaited
 from tessera.landing.merging import advances
-from tessera.landing.merging.history import message_of
+from tessera.landing.merging.merge_commits import message_of
 from tessera.landing.pull_requests import feedback, texts
 from tessera.landing.pull_requests.activity import Activity
 from tessera.landing.pull_requests.reconcile import Action

@@ -17,7 +17,7 @@ from tessera.landing.lifecycle.commit_message import compose, summary_of, traile
 from tessera.landing.lifecycle.origin import issue_of, origin_in
 from tessera.landing.lifecycle.outcomes import NeedsChanges, Outcome, Postponed, Redundant
 from tessera.landing.merging.gating import hold_at_gates
-from tessera.landing.merging.history import message_of
+from tessera.landing.merging.merge_commits import message_of
 from tessera.landing.merging.stages import hold_for_approval, hold_git_programs
 from tessera.landing.pull_requests import feedback, texts
 from tessera.landing.pull_requests.activity import Activity

@@ -16,7 +16,7 @@ from tessera.landing.lifecycle import tasks
 from tessera.landing.lifecycle.prompt_text import whole_request
 from tessera.landing.lifecycle.work import Cause, fitted, split_brief
 from tessera.landing.merging.candidate import Candidate
-from tessera.landing.merging.history import History
+from tessera.landing.merging.merge_commits import History
 from tessera.library import Tessera
 from tessera.repository.git import provenance
 from tessera.repository.git.command import GitError, joined

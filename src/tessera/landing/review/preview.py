@@ -22,7 +22,7 @@ from tessera.landing.lifecycle.outcomes import NeedsChanges
 from tessera.landing.lifecycle.work import Cause, fitted, split_brief
 from tessera.landing.merging import judging
 from tessera.landing.merging.candidate import Candidate
-from tessera.landing.merging.history import History
+from tessera.landing.merging.merge_commits import History
 from tessera.landing.review import history
 from tessera.repository.blockers import Blocked, Kind
 from tessera.repository.git import provenance, submodules

@@ -27,22 +27,22 @@ from tessera.repository.sandbox.policy import Access
 from tessera.repository.workspace.workspaces import SCRATCH_PREFIX
 from tessera.team.agents.acp_client.acp_process import AcpProcess, CannotStart
 from tessera.team.agents.acp_client.conversation import Conversation, Turn
+from tessera.team.agents.acp_client.turn_usage import TurnUsage
 from tessera.team.agents.agent_tools.tools import ToolSocket
 from tessera.team.agents.checkpoint import Checkpoint
 from tessera.team.agents.costs.shares import USED_UP, Share
 from tessera.team.agents.costs.spending import request_for_more
-from tessera.team.agents.costs.task_costs import ModelJob
-from tessera.team.agents.costs.turn_usage import TurnUsage
 from tessera.team.agents.handler import Settings, TaskHandler, progress_line
 from tessera.team.agents.launching import missing_login
 from tessera.team.agents.launching.choices import Choice, choices_of
 from tessera.team.agents.launching.codex_tools import with_loaded_tools
 from tessera.team.agents.launching.opencode_usage import with_usage_plugin
 from tessera.team.agents.launching.programs import Program, program_for
+from tessera.team.agents.mailbox import Mailbox
 from tessera.team.agents.permissions.approvals import Approvals
 from tessera.team.agents.permissions.asking_permission import Asker
 from tessera.team.agents.prompts import feedback, task_prompt
-from tessera.team.agents.prompts.mailbox import Mailbox
+from tessera.team.agents.task_costs import ModelJob
 from tessera.team.agents.turns.ending import Ending
 from tessera.team.agents.turns.reports import Report
 from tessera.worker import Context, Failed, Park, Unfit

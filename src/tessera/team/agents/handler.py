@@ -50,16 +50,16 @@ from tessera.team.agents.checkpoint import Checkpoint
 from tessera.team.agents.committing import results
 from tessera.team.agents.costs.shares import Share
 from tessera.team.agents.costs.spending import budget_of, request_for_more
+from tessera.team.agents.fallback import Chooser
 from tessera.team.agents.launching import missing_login
 from tessera.team.agents.launching.program_access import refresh_login
+from tessera.team.agents.mailbox import Mailbox
 from tessera.team.agents.permissions.approvals import Approvals
 from tessera.team.agents.prompts import feedback, lessons, task_context, task_prompt
-from tessera.team.agents.prompts.mailbox import Mailbox
 from tessera.team.agents.starting import occupancy
 from tessera.team.agents.starting.attempts import Attempts
-from tessera.team.agents.starting.fallback import Chooser
 from tessera.team.agents.turns.reports import Report
-from tessera.team.agents.turns.watchdog import Watchdog
+from tessera.team.agents.watchdog import Watchdog
 from tessera.worker import Context, Failed, Park, Release, Stopped, Unfit
 from tessera.worker.patient_store import wait_out_outages
 

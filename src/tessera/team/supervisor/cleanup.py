@@ -21,7 +21,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import JOB_ENDED
 from tessera.core.system.temporary_directories import sweep
 from tessera.landing.dependencies.task_status import Status, UserTask
-from tessera.landing.lifecycle import unlanded
+from tessera.landing.lifecycle import call_branches
 from tessera.landing.provenance import archive
 from tessera.library import Tessera
 from tessera.repository import config
@@ -76,7 +76,7 @@ def remove_unused(store: Tessera, repository: Repository, workspaces: Workspaces
     try_directories.remove_unused(workspaces)
     installation_pool.trim_all(repository.runtime.now_us())
     with suppress(Forbidden, GitError, ScopeDenied):
-        unlanded.delete_abandoned(store, repository)
+        call_branches.delete_abandoned(store, repository)
 
 
 def _is_unused(store: Tessera, repository: Repository, worktree: Worktree, live: set[str]) -> bool:

@@ -19,7 +19,7 @@ from tessera.landing.dependencies.task_status import UNFINISHED, Status, UserTas
 from tessera.landing.lifecycle.listing import with_id
 from tessera.landing.lifecycle.work import title_of
 from tessera.library import Tessera
-from tessera.team.agents.costs.task_costs import spent_on
+from tessera.team.agents.task_costs import spent_on
 from tessera.team.supervisor import plan_record, reported
 from tessera.team.supervisor.advice import Advice
 from tessera.team.supervisor.next_steps import NextSteps

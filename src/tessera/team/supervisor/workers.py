@@ -18,8 +18,8 @@ from tessera.repository.worker_spec import WorkerSpec
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.agents.agent_limits.claim_gate import AgentLimits
 from tessera.team.agents.command import ShellCommandHandler
+from tessera.team.agents.dependency_gate import Gate
 from tessera.team.agents.handler import Settings
-from tessera.team.agents.starting.dependency_gate import Gate
 from tessera.team.supervisor import cleanup
 from tessera.team.verification import gate as verification
 from tessera.worker import Worker

@@ -37,7 +37,7 @@ from tessera.team.agents.acp_client.acp_sdk import (
     acp,
 )
 from tessera.team.agents.acp_client.activity import activity_of
-from tessera.team.agents.costs.turn_usage import TurnUsage
+from tessera.team.agents.acp_client.turn_usage import TurnUsage
 from tessera.team.agents.launching.programs import Program
 from tessera.team.agents.turns import outages
 

@@ -26,9 +26,9 @@ from tessera.core.system.socket_paths import socket_address
 from tessera.repository.processes.launcher import Launcher
 from tessera.repository.sandbox.launcher import SandboxLauncher
 from tessera.repository.sandbox.policy import Access
-from tessera.team.agents.agent_tools import tools_relay
+from tessera.team.agents import tools_relay
 from tessera.team.agents.agent_tools.tools_requests import CheckPaths, Operation, ToolRequests
-from tessera.team.agents.committing import commit_check
+from tessera.team.agents.committing import path_locks
 from tessera.team.agents.turns.reports import Report
 from tessera.worker import Context
 
@@ -104,7 +104,7 @@ class ToolSocket:
         check = [*self._relay, "paths"]
         return {
             **store_env,
-            **commit_check.environment(launcher.worktree, hooks, check, launcher.environment()),
+            **path_locks.environment(launcher.worktree, hooks, check, launcher.environment()),
         }
 
     def close(self) -> None:

@@ -18,7 +18,7 @@ from tessera.mcp.declarations import Caller, Declaration, Offer, Result, by_name
 from tessera.mcp.tool_schemas import shortened
 from tessera.repository.git.command import GitError
 from tessera.team.agents.agent_tools import tools_scope
-from tessera.team.agents.committing import commit_check
+from tessera.team.agents.committing import path_locks
 from tessera.team.agents.turns import reports
 from tessera.worker import Context
 
@@ -180,7 +180,7 @@ class ToolRequests:
             return {"refusal": None}
         lease = context.lease
         try:
-            return {"refusal": commit_check.refusal(context.store, lease.queue, lease.task_id, files)}
+            return {"refusal": path_locks.refusal(context.store, lease.queue, lease.task_id, files)}
         except TesseraError as error:
             return {"error": f"could not check whether another task has locked these files ({error.code})"}
 

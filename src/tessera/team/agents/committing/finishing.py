@@ -23,7 +23,7 @@ from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.git.worktrees import TaskBranch
 from tessera.team.agents.checkpoint import Checkpoint
-from tessera.team.agents.committing import commit_check, squashing
+from tessera.team.agents.committing import path_locks, squashing
 from tessera.team.agents.committing.commit_hooks import CommitHooks, Rejected, RunCommand
 from tessera.worker import Context, Failed
 
@@ -72,7 +72,7 @@ def commit_work(
     place = saved.worktree
     lease = context.lease
     files = [] if worktree.is_merging() else worktree.staged_files()
-    if why := commit_check.refusal(context.store, lease.queue, lease.task_id, files, at_end=True):
+    if why := path_locks.refusal(context.store, lease.queue, lease.task_id, files, at_end=True):
         raise Failed(f"the agent changed files that this task may not change: {why}")
     if left := list(side_work.save(worktree, place.branch, repository.branches)):
         where = "; ".join(map(_describe_side_work, left))

@@ -38,7 +38,7 @@ from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.transcript import recording
 from tessera.team.agents.checkpoint import Checkpoint, Finished
-from tessera.team.agents.committing import commit_check, finishing, ignored_files
+from tessera.team.agents.committing import finishing, ignored_files, path_locks
 from tessera.team.agents.committing.commit_hooks import Rejected, RunCommand
 from tessera.worker import Context
 
@@ -202,7 +202,7 @@ def _enqueue_landing(context: Context) -> None:
     lease = context.lease
     title = title_of(context.handover.title, lease.brief) or lease.task_id
     landing_tasks.enqueue_landing(
-        store, lease.queue, lease.task_id, title, commit_check.alone_of(store, lease.task_id)
+        store, lease.queue, lease.task_id, title, path_locks.alone_of(store, lease.task_id)
     )
 
 

@@ -22,7 +22,7 @@ from tessera.queue.limits.models import is_reached
 from tessera.repository.permissions.rules import Request
 from tessera.team.agents.costs.allowance import Allowance
 from tessera.team.agents.costs.ledger import Day, Reservation
-from tessera.team.agents.costs.task_costs import price_of
+from tessera.team.agents.task_costs import price_of
 from tessera.wake.reporting.presence import this_process
 from tessera.worker.agent_runs import AgentRun
 

@@ -16,7 +16,7 @@ from tessera.queue.models import TaskView
 from tessera.repository import config
 from tessera.repository.config import Agents
 from tessera.repository.permissions.rules import Request
-from tessera.team.agents.costs.task_costs import price_of
+from tessera.team.agents.task_costs import price_of
 from tessera.worker import Context
 from tessera.worker.agent_runs import AgentRun
 

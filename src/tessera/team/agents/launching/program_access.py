@@ -19,7 +19,7 @@ from tessera.repository.sandbox import package_settings, toolchains
 from tessera.repository.sandbox.launcher import SandboxLauncher
 from tessera.repository.sandbox.policy import NO_ACCESS, Access
 from tessera.repository.workspace.workspaces import Workspaces
-from tessera.team.agents.launching import login_kinds, program_logins, program_state
+from tessera.team.agents.launching import login_kinds, login_refresh, program_state
 
 
 @dataclass(frozen=True)
@@ -73,7 +73,7 @@ def program_access(
         readable += toolchains.of_program(Path(path).absolute(), Path.home())
     access = Access(read=tuple(readable), write=(root,)) + _model_access(program, environ, model)
     env = {**program.sandbox_env, **blanked, **_redirect(program, root, launcher.create_home(), environ)}
-    with program_logins.shared(program, root, environ, workspaces.repository.runtime):
+    with login_refresh.shared(program, root, environ, workspaces.repository.runtime):
         yield Granted(access, env, root / program.config.default)
     program_state.remove_expired(workspaces.repository, workspaces.repository.runtime.now_us())
 
@@ -81,7 +81,7 @@ def program_access(
 def refresh_login(workspaces: Workspaces, name: str) -> None:
     """Refresh a program's login if it is due. Async code calls this in a thread before `program_access`."""
     if workspaces.sandbox is not None and name in PROGRAMS:
-        program_logins.refresh(PROGRAMS[name], user_environment(workspaces), workspaces.repository.runtime)
+        login_refresh.refresh(PROGRAMS[name], user_environment(workspaces), workspaces.repository.runtime)
 
 
 def user_environment(workspaces: Workspaces) -> dict[str, str]:

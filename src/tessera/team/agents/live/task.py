@@ -12,12 +12,12 @@ from tessera.core.failures.account_errors import ProgramError, Signal, diagnose
 from tessera.landing.lifecycle.tasks import is_held
 from tessera.repository.transcript import recording
 from tessera.team.agents.checkpoint import Checkpoint
-from tessera.team.agents.costs.task_costs import ModelJob
 from tessera.team.agents.handler import Settings, progress_line
 from tessera.team.agents.live.events import Event
 from tessera.team.agents.live.session import LiveSession
+from tessera.team.agents.mailbox import Mailbox
 from tessera.team.agents.prompts import task_prompt
-from tessera.team.agents.prompts.mailbox import Mailbox
+from tessera.team.agents.task_costs import ModelJob
 from tessera.team.agents.turns.ending import Ending
 from tessera.team.agents.turns.reports import Report
 from tessera.wake.message_text import mentioned

@@ -12,8 +12,8 @@ from pathlib import Path
 from tessera.changes.calls import CALL_KIND, call_in
 from tessera.changes.usage import used_by
 from tessera.core.errors import NotFound
+from tessera.landing.lifecycle import call_branches
 from tessera.landing.lifecycle import tasks as landing_tasks
-from tessera.landing.lifecycle import unlanded
 from tessera.landing.lifecycle.work import Cause, split_brief
 from tessera.repository.git.repository import Repository
 from tessera.team.agents import checkpoint
@@ -42,7 +42,9 @@ def author_of(context: Context, repository: Repository) -> checkpoint.Checkpoint
             [*call_in(lease.brief).earlier, *landing_tasks.attempts_of(store.task(lease.task_id))][-2],
             follow=True,
         )
-        if lease.kind == CALL_KIND and not unlanded.may_continue(repository, earlier.task_id, lease.task_id):
+        if lease.kind == CALL_KIND and not call_branches.may_continue(
+            repository, earlier.task_id, lease.task_id
+        ):
             return None
         author = checkpoint.read(store.handover(earlier.task_id).checkpoint)
         if author is not None and author.session:

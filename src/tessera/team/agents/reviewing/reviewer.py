@@ -32,13 +32,13 @@ from tessera.team.agents.agent_limits.approvals import Approvals
 from tessera.team.agents.costs.allowance import Allowance, is_subscription
 from tessera.team.agents.costs.shares import Share
 from tessera.team.agents.costs.spending import budget_of, request_for_more
-from tessera.team.agents.costs.task_costs import ModelJob
 from tessera.team.agents.handler import PROGRESS_CHARS_MAX
 from tessera.team.agents.launching import missing_login
 from tessera.team.agents.launching.choices import choices_of
-from tessera.team.agents.read_only import throwaway
+from tessera.team.agents.read_only import starting
 from tessera.team.agents.read_only.agent import Agent, AgentError, CannotRun, OverBudget, ShareUsedUp
 from tessera.team.agents.reviewing import isolation, prompt
+from tessera.team.agents.task_costs import ModelJob
 from tessera.worker import Context
 
 ANSWERS_MAX: Final = 3  # including the first
@@ -173,7 +173,7 @@ class AgentReviewer:
 
         with TemporaryDirectory(SCRATCH_PREFIX) as scratch:
             context.progress(f"{self.name} is reviewing")
-            agent = throwaway.start_agent(
+            agent = starting.start_agent(
                 self._block,
                 share,
                 self._workspaces,

@@ -15,7 +15,7 @@ from tessera.core.credentials.redaction import redact
 from tessera.core.errors import NotFound
 from tessera.core.locations.repository_store import repository_of
 from tessera.landing.dependencies import stacking
-from tessera.landing.lifecycle import issue_messages, unlanded
+from tessera.landing.lifecycle import call_branches, issue_messages
 from tessera.landing.lifecycle.prompt_text import quoted
 from tessera.landing.lifecycle.work import Cause, Work, split_brief
 from tessera.landing.merging import earlier_work
@@ -36,8 +36,8 @@ from tessera.repository.workspace.workspaces import SetupFailed, Workspaces
 from tessera.team.agents.checkpoint import ALREADY_LANDED, Checkpoint
 from tessera.team.agents.committing import ignored_files
 from tessera.team.agents.launching.choices import Choice
+from tessera.team.agents.mailbox import Mailbox
 from tessera.team.agents.prompts import task_prompt
-from tessera.team.agents.prompts.mailbox import Mailbox
 from tessera.team.started.records import Records
 from tessera.worker import Context
 from tessera.worker.command_handler import lease_environment
@@ -125,7 +125,7 @@ class Attempts:
         last = _task_of_last_attempt(context, previous)
         try:
             if lease.kind == CALL_KIND:
-                unlanded.record(repository, lease.task_id)
+                call_branches.record(repository, lease.task_id)
             for task_id in {last.task_id, lease.task_id}:
                 self._remove_worktrees(task_id)
             earlier = repository.branches.of_task(name_of(last.task_id))
