@@ -14,7 +14,7 @@ import pytest
 import tessera
 from tessera.core.runtime import real_runtime
 from tessera.landing.lifecycle import issue_messages
-from tessera.landing.merging import stages
+from tessera.landing.merging import approvals
 from tessera.landing.provenance.verification import verify
 from tessera.repository.checks.checker import Checker
 from tessera.repository.config import Agents
@@ -307,7 +307,7 @@ def test_only_a_reply_keeps_the_approval_of_a_risky_change(
     project, workers, monkeypatch, response, questions
 ):
     store = project.store
-    monkeypatch.setattr(stages, "_cancelled_work", lambda *_: ["other"])
+    monkeypatch.setattr(approvals, "_cancelled_work", lambda *_: ["other"])
     workers.rules = None
     issue, task_id = workers.issue("Add a", "echo 1 > a", response)
     workers.run_until(lambda: store.questions(open=True).questions)

@@ -9,7 +9,7 @@ from functools import partial
 import pytest
 
 from tessera.core.credentials.redaction import Redactor
-from tessera.landing.gates import check_commands, check_settings, edits, removed_tests, unwanted_files
+from tessera.landing.gates import check_definition, check_settings, edits, removed_tests, unwanted_files
 from tessera.landing.gates.findings import Change, Finding, Rule, describe
 from tests.landing.gate_edits import GO, JAVA, JS, KEY, PY, RUBY, RUST, TOKEN, edit, relevant, sides
 
@@ -21,7 +21,7 @@ def rules(path: str, text: str) -> set[Rule]:
     changes = edit(path, text)
     found = (
         *removed_tests.removed_or_skipped(changes),
-        *check_settings.changed(changes, ci=True, has_failed=False),
+        *check_settings.findings_in(changes, ci=True, has_failed=False),
         *unwanted_files.secrets(changes, Redactor(["known-Value-71"])),
     )
     return {finding.rule for finding in found}
@@ -172,7 +172,7 @@ def test_one_edit_is_left_to_a_run(path: str, text: str) -> None:
 )
 def test_an_edit_is_held_only_after_a_failure(path: str, text: str) -> None:
     assert not rules(path, text)
-    assert list(check_settings.changed(edit(path, text), ci=True, has_failed=True))
+    assert list(check_settings.findings_in(edit(path, text), ci=True, has_failed=True))
 
 
 @pytest.mark.parametrize(
@@ -203,7 +203,7 @@ def test_an_edit_is_held_only_after_a_failure(path: str, text: str) -> None:
 )
 def test_what_the_check_reaches(check: str, files: dict[str, str], is_held: bool) -> None:
     trees = [{path: sides(text)[side] for path, text in files.items()} for side in (0, 1)]
-    before, after = (check_commands.reached(check, tree, tree.__getitem__) for tree in trees)
+    before, after = (check_definition.reached_by(check, tree, tree.__getitem__) for tree in trees)
     assert (before != after) == is_held
 
 

@@ -139,14 +139,14 @@ def test_a_reply_comes_with_its_thread_only_if_that_is_trusted():
         return Review(first, author, "commented", "", "", "1", (finding, reply))
 
     activity = Activity(PULL, [], [], [thread(1, "outsider"), thread(3, "helper[bot]")], NO_RULES, None)
-    found = feedback.unhandled(FORGE, activity, set(), ())
+    found = feedback.unhandled_feedback(FORGE, activity, set(), ())
     withheld, complete = found.requests.values()
     assert ("outsider" in withheld, [each.id for each in found.withheld]) == (False, [2])
     assert all(
         text in complete for text in ("Finding of helper", "a.py:3 (a line of the old version)", "-old")
     )
     # Earlier releases recorded comments by their ids alone.
-    assert not feedback.unhandled(FORGE, activity, {"l2", "l4"}, ()).requests
+    assert not feedback.unhandled_feedback(FORGE, activity, {"l2", "l4"}, ()).requests
 
 
 @pytest.mark.parametrize(

@@ -43,7 +43,7 @@ def test_the_context_of_a_later_review_shares_the_room_of_the_diff(monkeypatch: 
     monkeypatch.setattr(history.tasks, "lineage_of", lambda *_: rounds)
     candidate = SimpleNamespace(task=rounds[-1], context=SimpleNamespace(store=None))
 
-    review = history.completed(Review(*[""] * 7, (), revision=Revision("", "")), candidate, diff, diff)
+    review = history._with_context(Review(*[""] * 7, (), revision=Revision("", "")), candidate, diff, diff)
 
     assert len(msgspec.json.encode(review)) < CONTENT_CHARS_MAX + 300
     assert review.earlier_comments[0] == "[Earlier comments are omitted.]"

@@ -21,6 +21,7 @@ from msgspec.structs import replace
 from tessera.agent_programs import PROGRAMS, opencode
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.runtime import Runtime
+from tessera.landing.lifecycle import agent_checkpoint
 from tessera.repository import config
 from tessera.repository.git.checkout import CONTROL_DIRECTORY, HEADS
 from tessera.repository.git.repository import Repository
@@ -28,14 +29,13 @@ from tessera.repository.git.worktree import Worktree
 from tessera.repository.git.worktrees import TaskBranch
 from tessera.repository.processes import strays
 from tessera.repository.workspace import agent_settings
-from tessera.team.agents import checkpoint
 from tessera.team.agents.live import listing
 from tessera.team.agents.live.terminal import TMUX_VARIABLES
 
 if TYPE_CHECKING:
+    from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
     from tessera.library import Tessera
     from tessera.repository.workspace.workspaces import Workspaces
-    from tessera.team.agents.checkpoint import Checkpoint
 
 _SESSION_ID: Final = re.compile(r"\w[\w-]*")  # it comes from the store, and must not be taken for an option
 
@@ -58,7 +58,7 @@ def open_session(store: Tessera, root: Path | None, name: str, runtime: Runtime)
         if code and not sys.stdin.isatty():  # in a terminal, it means that the session has exited
             raise InvalidRequest(f"cannot attach to {name}: a session can be opened only from a terminal")
         return
-    saved = checkpoint.read(store.handover(name).checkpoint)
+    saved = agent_checkpoint.read(store.handover(name).checkpoint)
     program = None if saved is None else PROGRAMS.get(saved.program)
     if not (saved and program and program.fork_arguments and _SESSION_ID.fullmatch(saved.session)):
         raise NotFound(

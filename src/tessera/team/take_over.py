@@ -13,12 +13,12 @@ from tessera.changes.calls import call_in
 from tessera.changes.names import Cause
 from tessera.changes.rounds import UNKNOWN_COMMIT, Round
 from tessera.core.errors import InvalidState
+from tessera.landing.dependencies import earlier_work
+from tessera.landing.lifecycle import agent_checkpoint
 from tessera.landing.lifecycle.work import work_in
-from tessera.landing.merging import earlier_work
 from tessera.repository.git.checkout import HEADS, TAKE_OVER_PREFIX
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktrees import name_of
-from tessera.team.agents import checkpoint
 
 STOP_SECONDS: Final = 30  # after which the agent's worker is taken to be gone
 POLL_SECONDS: Final = 0.2
@@ -37,7 +37,7 @@ def take_over(current: Round, repository: Repository) -> str:
     git = repository.checkout.git
     if git.resolve(HEADS + branch) is None:
         task = next(each for each in reversed(current.earlier) if each.queue == current.task.queue)
-        saved = checkpoint.read(current.checkpoint(task))
+        saved = agent_checkpoint.read(current.checkpoint(task))
         commit = current.returned["start"]
         if saved is not None:
             _save_worktree(repository, saved, STOP_SECONDS if was_running else 0)
@@ -65,7 +65,7 @@ def _start(current: Round, repository: Repository) -> Round:
     task = current.task
     task_id = current.original_id
     work = current.unlanded_work()
-    saved = None if task.state == "done" else checkpoint.read(current.checkpoint(task))
+    saved = None if task.state == "done" else agent_checkpoint.read(current.checkpoint(task))
     if (change := call_in(task.brief).change) and change.is_uncommitted:
         raise InvalidState(
             f"{task_id} continues your uncommitted files, so a branch would commit those too. To work on a"
@@ -96,7 +96,7 @@ def _start(current: Round, repository: Repository) -> Round:
     )
 
 
-def _save_worktree(repository: Repository, saved: checkpoint.Checkpoint, seconds: float) -> None:
+def _save_worktree(repository: Repository, saved: agent_checkpoint.Checkpoint, seconds: float) -> None:
     """Wait for a cancelled attempt's worker to commit its files. If it does not, commit them here."""
     for remaining in range(int(seconds / POLL_SECONDS), -1, -1):
         worktree = repository.worktrees.find(Path(saved.worktree.path).name)

@@ -18,8 +18,9 @@ from tessera.changes.rounds import UNFINISHED, Round
 from tessera.core.errors import InvalidState
 from tessera.core.locations.repository_store import repository_of
 from tessera.core.runtime import Runtime
+from tessera.landing.dependencies import earlier_work
+from tessera.landing.lifecycle import agent_checkpoint
 from tessera.landing.lifecycle.work import work_in
-from tessera.landing.merging import earlier_work
 from tessera.queue.models import TaskView
 from tessera.repository import config
 from tessera.repository.git.checkout import HEADS
@@ -31,7 +32,6 @@ from tessera.repository.roots import root_of
 from tessera.repository.sandbox.sandbox import Sandbox
 from tessera.repository.workspace import try_directories
 from tessera.repository.workspace.workspaces import Workspaces
-from tessera.team.agents import checkpoint
 from tessera.team.setup import consent as consents
 from tessera.team.started.records import Records
 
@@ -126,7 +126,7 @@ def _newest_version(current: Round, repository: Repository) -> _Version:
 
 def _unfinished_work(current: Round, task: TaskView, repository: Repository) -> str | None:
     """Return a commit with the files of the last attempt that has changed any."""
-    saved = checkpoint.read(current.checkpoint(task))
+    saved = agent_checkpoint.read(current.checkpoint(task))
     if saved is None:
         return None
     place = saved.worktree

@@ -13,7 +13,7 @@ import tessera
 from tessera import Tessera
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState
 from tessera.core.purposes import INTERRUPTED_AT
-from tessera.landing.merging import stages
+from tessera.landing.merging import approvals
 from tessera.mcp import tool_server
 from tessera.mcp.tool_catalog import Tool
 from tessera.models import Question
@@ -65,7 +65,7 @@ def test_reworded_landing_approvals_hold(store: Tessera, monkeypatch: pytest.Mon
     for needs in landing_outcomes(store, "t"):
         asked = store.ask("t", 1, "Merge?", purpose=needs.purpose, subject=needs.subject)
         store.answer(asked.question_id, "allow")
-    monkeypatch.setitem(stages._REASONS, "settings", "It edits {settings}.")
+    monkeypatch.setitem(approvals._REASONS, "settings", "It edits {settings}.")
     assert landing_outcomes(store, "t") == [None, None]
     assert None not in landing_outcomes(store, "t", "another.toml")
 

@@ -11,12 +11,12 @@ import pytest
 
 from tessera.core.errors import NotFound
 from tessera.core.runtime import real_runtime
+from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
 from tessera.repository import config
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktrees import TaskBranch
 from tessera.repository.roots import root_of
 from tessera.repository.workspace import agent_settings
-from tessera.team.agents.checkpoint import Checkpoint
 from tessera.team.open_session import open_session
 from tests.support.team.project import Project
 

@@ -8,10 +8,9 @@ import msgspec
 import pytest
 
 from tessera.changes.usage import used_by
-from tessera.landing.lifecycle import tasks
+from tessera.landing.lifecycle import agent_checkpoint, tasks
 from tessera.landing.lifecycle.work import Cause, Returned, work_in
 from tessera.repository.config import Agents, Fallback
-from tessera.team.agents import checkpoint
 from tests.support.team.in_process import worker_for
 from tests.support.team.project import AGENT
 
@@ -35,7 +34,7 @@ def test_feedback_resumes_the_conversation(project):
         return [tuple(line.split()) for line in project.git("show", f"{commit}:log").splitlines()]
 
     def path(task_id):
-        return checkpoint.read(project.store.handover(task_id).checkpoint).worktree.path
+        return agent_checkpoint.read(project.store.handover(task_id).checkpoint).worktree.path
 
     project.task("a", "log log")
     with worker_for(project, agents, []) as worker:

@@ -6,9 +6,9 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
 from tessera.queue.models import Lease
 from tessera.repository.git.worktrees import TaskBranch
-from tessera.team.agents.checkpoint import Checkpoint
 from tessera.team.agents.live.activity import Activity
 from tessera.team.agents.live.events import Event
 from tessera.team.agents.live.task import STABLE_POLLS, LiveTask

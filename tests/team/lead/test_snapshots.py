@@ -94,7 +94,7 @@ class Checkout:
         before = users_files(self.workers.checkout), users_files(self.path)
         with mock.patch.dict(os.environ, self.project.env, clear=True):
             repository = Repository(self.workers.checkout, real_runtime(), Landing(**self.landing))
-            call = snapshots.take(repository, self.path, Redactor([]), "")
+            call = snapshots.take_snapshot(repository, self.path, Redactor([]), "")
         output = self.project.path.with_name("sessions") / "output"
         self.workers.scripts("look", f"({script}) > {output}; echo Seen.")
         brief = started_tasks.fields({}, call)["brief"]

@@ -138,7 +138,7 @@ def test_workers_print_no_error_codes_or_internal_ids():
     ids=["uvu", "mocha", "tap", "node", "jest", "eslint", "tsc", "missing", "pytest"],
 )
 def test_a_branch_is_sent_back_with_the_real_failure(output, failure):
-    assert failure_line.of(f"it fails:\n{NPM}{output}\n(exit code 1)") == f"it fails: {failure}"
+    assert failure_line.failure_line(f"it fails:\n{NPM}{output}\n(exit code 1)") == f"it fails: {failure}"
 
 
 @pytest.mark.costly

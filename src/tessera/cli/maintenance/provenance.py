@@ -43,13 +43,13 @@ def signing_key(emit: options.Body, rotate: bool, pem: bool) -> None:
     Example:
       tessera signing-key >> team-keys.txt
     """
-    from tessera.landing.provenance import dsse, keys
+    from tessera.landing.provenance import keys, signing
 
-    key = dsse.public_key(keys.secret(rotate=rotate))
+    key = signing.public_key(keys.private_key(rotate=rotate))
     options.report(
         emit,
-        {"public_key": key, "pem": dsse.pem(key), "directory": str(signing_directory())},
-        dsse.pem(key).strip() if pem else key,
+        {"public_key": key, "pem": signing.pem(key), "directory": str(signing_directory())},
+        signing.pem(key).strip() if pem else key,
     )
 
 

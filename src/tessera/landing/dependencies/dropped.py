@@ -24,7 +24,9 @@ from tessera.repository.git.remote import fetched_ref
 from tessera.repository.git.repository import Repository
 
 
-def commits_in(store: Tessera, repository: Repository, task: TaskView, work: Work, tip: str) -> list[str]:
+def _dropped_commits(
+    store: Tessera, repository: Repository, task: TaskView, work: Work, tip: str
+) -> list[str]:
     """Return the commits of other tasks in `work` that have landed, and have since left the target."""
     return [
         part.commit
@@ -33,7 +35,9 @@ def commits_in(store: Tessera, repository: Repository, task: TaskView, work: Wor
     ]
 
 
-def unknown_in(store: Tessera, repository: Repository, task: TaskView, work: Work, tip: str) -> list[str]:
+def possibly_dropped_branches(
+    store: Tessera, repository: Repository, task: TaskView, work: Work, tip: str
+) -> list[str]:
     """Return the branches in `work` that may have been dropped: retention has removed how they ended.
 
     A branch is omitted if `tip` still has its version of each file, as after a reworded commit.
@@ -77,7 +81,7 @@ def _sources(
                         yield dependency, parts
 
 
-def is_elsewhere(repository: Repository, landed: Landed) -> bool:
+def has_landed_elsewhere(repository: Repository, landed: Landed) -> bool:
     """Return True if work has landed in a branch other than the target, which still has it."""
     if landed.into == repository.target:
         return False
@@ -90,7 +94,7 @@ def is_elsewhere(repository: Repository, landed: Landed) -> bool:
 def _is_gone(repository: Repository, landed: Landed, tip: str) -> bool:
     """Return True if a landed commit is neither in `tip` nor in another branch in which it landed."""
     git = repository.clone.git
-    if is_elsewhere(repository, landed) or git.is_ancestor(landed.landed, tip):
+    if has_landed_elsewhere(repository, landed) or git.is_ancestor(landed.landed, tip):
         return False
     # It may have landed just after `tip` was read.
     return not git.is_ancestor(landed.landed, repository.starting_point())

@@ -33,7 +33,7 @@ def excluded_commits(
         git, work.commit, [base for base in work.bases if _has_left_target(repository, base, tip)]
     )
     former += [commit for commit in work.includes if commit in replaced]
-    former += dropped.commits_in(store, repository, task, work, tip)
+    former += dropped._dropped_commits(store, repository, task, work, tip)
     excluded = [commit for commit in former if git.is_ancestor(commit, work.commit)]
     if work.includes or work.other_bases:
         excluded += provenance.automatic_merges(git, work.commit, tip, excluded)

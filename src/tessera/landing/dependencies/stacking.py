@@ -9,7 +9,7 @@ from tessera.repository.git.target_branch import TargetBranch
 from tessera.worker import Context
 
 
-def catch_up(context: Context, repository: Repository) -> None:
+def catch_up_with_base(context: Context, repository: Repository) -> None:
     """Move a target without own commits to its base's tip, if the task has waited for others."""
     change = call_in(context.lease.brief).change
     if not (change and change.base and context.store.task(context.lease.task_id).depends_on):

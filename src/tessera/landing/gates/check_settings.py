@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from tessera.landing.gates.check_commands import without_comments
+from tessera.landing.gates.check_definition import without_comments
 from tessera.landing.gates.findings import Change, Finding, Rule
 from tessera.landing.gates.languages import LANGUAGES, PROGRAM, TEST_FILES
 
@@ -78,7 +78,7 @@ def checking_part(path: str, text: str) -> list[str]:
     return re.findall(r"(?ms)^#\[cfg\(test\)\]\s*mod \w+ \{.*?^\}", text) if path.endswith(".rs") else []
 
 
-def changed(changes: Sequence[Change], *, ci: bool, has_failed: bool) -> Iterator[Finding]:
+def findings_in(changes: Sequence[Change], *, ci: bool, has_failed: bool) -> Iterator[Finding]:
     """Yield findings about `swarm.toml`, files that linters now skip and, if `ci` is True, workflows.
 
     If the check `has_failed`, every new suppression comment and every line of a workflow count too.

@@ -15,7 +15,14 @@ from tessera.landing.gates.edits import Edit, words
 from tessera.landing.gates.findings import Finding, Rule
 from tessera.landing.gates.inspection import Inspection
 from tessera.landing.gates.languages import DATA_FILES
-from tessera.landing.gates.lost_tests import GENERATED, Declaration, Declarations, active, is_single, new_in
+from tessera.landing.gates.lost_tests import (
+    GENERATED,
+    Declaration,
+    Declarations,
+    _active,
+    _is_single,
+    _new_in,
+)
 from tessera.repository.checks.results import CheckResult, Status, Test
 from tessera.repository.config import Part
 
@@ -86,15 +93,15 @@ class Experiments:
 
     def _broken(self, old_tests: CheckResult) -> list[Test]:
         """Return the old tests that fail on the new code, and that the change therefore needs to edit."""
-        failed = new_in(_failed(self._result), _failed(old_tests))
+        failed = _new_in(_failed(self._result), _failed(old_tests))
         if not failed:
             return []
         known = self._target.named(Status.FAILED)
         # If a file does not load on the target either, the change repairs it.
-        whole = [test for test in failed if not is_single(test) and test.name not in known]
+        whole = [test for test in failed if not _is_single(test) and test.name not in known]
         files = {test.file for test in whole}
-        unloaded = (t for t in new_in(old_tests.tests, active(self._target)) if t.file in files)
-        found = [*filter(is_single, failed), *unloaded] or whole
+        unloaded = (t for t in _new_in(old_tests.tests, _active(self._target)) if t.file in files)
+        found = [*filter(_is_single, failed), *unloaded] or whole
         return [test for test in found if test.name not in (*self._target.flaky, *self._result.flaky)]
 
     def _failed_parts(self, old_tests: CheckResult) -> list[Part]:
@@ -126,7 +133,7 @@ class Experiments:
         known = set(self._target.named(Status.FAILED))
         names = {test.name for test in self._result.tests}
         statuses = {test.name: test.status for test in (*new_tests.tests, *_failed(new_tests))}
-        gained = new_in(self._target.tests, self._result.tests)
+        gained = _new_in(self._target.tests, self._result.tests)
         groups: dict[Declaration, list[Test]] = {}
         for test in broken:
             groups.setdefault(self._declarations.of(test), []).append(test)
@@ -233,7 +240,7 @@ class Experiments:
             chosen = {edit: edit.new for edit in self._edits}
         for declaration in {self._declarations.of(test) for test in broken}:
             if any(edit.is_removal for edit in self._edits_of(declaration)):  # it may have moved
-                gained = new_in(self._target.tests, self._result.tests)
+                gained = _new_in(self._target.tests, self._result.tests)
                 files = {test.file for test in self._successors(declaration, gained)}
                 chosen |= {edit: edit.new for edit in self._edits if edit.path in files}
         return self._run(self._tree(self._tip, chosen), self._all_names())

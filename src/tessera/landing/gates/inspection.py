@@ -8,7 +8,7 @@ from functools import cache, partial
 from typing import Final
 
 from tessera.core.credentials.redaction import Redactor
-from tessera.landing.gates import check_commands, check_settings, removed_tests, unwanted_files
+from tessera.landing.gates import check_definition, check_settings, removed_tests, unwanted_files
 from tessera.landing.gates.edits import Edit, applied, split
 from tessera.landing.gates.findings import Change, Finding, Rule
 from tessera.landing.gates.languages import DOCUMENTS, LANGUAGES, PROGRAM, TEST_FILES
@@ -64,13 +64,13 @@ class Inspection:
         only_in_ci -= self._changed_parts(self._check, tip, merged)
         settings = [edit for edit in self.edits(tip, merged) if edit.is_relevant and edit.is_setting]
         found = {
-            *check_settings.changed(changes, ci=self._ci, has_failed=False),
+            *check_settings.findings_in(changes, ci=self._ci, has_failed=False),
             *(Finding(Rule.CHECK, *part) for part in only_in_ci if part[0] in edited),
             *(edit.finding(Rule.CHECK) for edit in settings if edit.ignores_failure or not self._check),
             *unwanted_files.clutter(added, self._tree(tip)),
             *(Finding(Rule.IGNORED, path) for path in self._in_place_of_directories(tip, merged)),
         }
-        strict = partial(check_settings.changed, ci=self._ci, has_failed=True)
+        strict = partial(check_settings.findings_in, ci=self._ci, has_failed=True)
         late = (self._since_failure(strict, commit, tip, merged) for commit in self._failed)
         return found.union(self.secrets(tip, merged), *late)
 
@@ -215,13 +215,15 @@ class Inspection:
                 fork = start
         return fork or tip
 
-    def _changed_parts(self, command: str, tip: str, merged: str) -> set[check_commands.Part]:
+    def _changed_parts(self, command: str, tip: str, merged: str) -> set[check_definition.Part]:
         return self._reached(command, tip, {}) ^ self._reached(command, merged, {})
 
-    def _reached(self, command: str, commit: str, texts: Mapping[str, str]) -> set[check_commands.Part]:
+    def _reached(self, command: str, commit: str, texts: Mapping[str, str]) -> set[check_definition.Part]:
         """Return what `command` runs in `commit`, if some files have other `texts`."""
         paths = {*self._tree(commit), *texts} if texts else self._tree(commit)
-        return check_commands.reached(command, paths, lambda path: texts.get(path, self.text(commit, path)))
+        return check_definition.reached_by(
+            command, paths, lambda path: texts.get(path, self.text(commit, path))
+        )
 
     def changes(self, before: str, after: str) -> list[Change]:
         """Return the files that differ between two commits."""

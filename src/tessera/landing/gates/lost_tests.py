@@ -54,7 +54,7 @@ class Declarations:
 
         `old_tests` is the result of the target's tests on the new code. It is `merged` if no test changes.
         """
-        before, unedited, after = (self.count(active(each)) for each in (target, old_tests, merged))
+        before, unedited, after = (self.count(_active(each)) for each in (target, old_tests, merged))
         skipped = self._newly_skipped(target, merged)
         yield from (Finding(Rule.SKIPPED, *each) for each in skipped)
         # The new code may generate fewer cases from the same declaration.
@@ -74,17 +74,17 @@ class Declarations:
                 renamed -= missing[each]
             elif not self._has_started(each, target, gained):
                 yield Finding(Rule.REMOVED, *each)
-        for test in new_in(merged.tests, target.tests):
+        for test in _new_in(merged.tests, target.tests):
             each = self.of(test)
             if test.status is Status.FAILED and after[each] < before[each] and "[" in test.name:
                 yield Finding(Rule.REMOVED, *each)
 
     def _newly_skipped(self, target: CheckResult, merged: CheckResult) -> set[Declaration]:
         old, new = ([t for t in each.tests if t.status is Status.SKIPPED] for each in (target, merged))
-        stopped = new_in(active(merged), active(target))
+        stopped = _new_in(_active(merged), _active(target))
         names = {test.name for test in stopped}
-        fewer = self.count(active(target)) - self.count(active(merged))
-        same_name = {self.of(test) for test in new_in(old, new) if test.name in names}
+        fewer = self.count(_active(target)) - self.count(_active(merged))
+        same_name = {self.of(test) for test in _new_in(old, new) if test.name in names}
         return same_name | (fewer.keys() & (self.count(new) - self.count(old)).keys())
 
     def _has_started(self, each: Declaration, target: CheckResult, gained: Counter[Declaration]) -> bool:
@@ -93,17 +93,17 @@ class Declarations:
         return not has_passed and any(other.file == each.file for other in gained)
 
 
-def active(result: CheckResult) -> list[Test]:
+def _active(result: CheckResult) -> list[Test]:
     """Return the tests that have run, without the failures of files and hooks."""
-    return [test for test in result.tests if test.status is not Status.SKIPPED and is_single(test)]
+    return [test for test in result.tests if test.status is not Status.SKIPPED and _is_single(test)]
 
 
-def is_single(test: Test) -> bool:
+def _is_single(test: Test) -> bool:
     """Return True unless a result is about a whole file, or a hook."""
     return test.name != test.file and not re.search(_HOOK, test.name.rpartition("::")[2])
 
 
-def new_in(old: Iterable[Test], new: Iterable[Test]) -> list[Test]:
+def _new_in(old: Iterable[Test], new: Iterable[Test]) -> list[Test]:
     """Return the tests of `new` for which `old` has none with the same name. Duplicates count."""
     remaining = Counter(test.name for test in old)
     found = []

@@ -9,8 +9,8 @@ import msgspec
 from tessera.landing.gates.findings import Finding
 from tessera.worker import Context
 
-KEY: Final = "gates"
-TRAILER: Final = "Behavior-Change"
+VERDICT_KEY: Final = "gates"
+BEHAVIOR_TRAILER: Final = "Behavior-Change"
 
 
 class Verdict(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -23,11 +23,11 @@ class Verdict(msgspec.Struct, frozen=True, omit_defaults=True):
     fails_old_tests: bool = False  # the new code does
 
 
-def saved_in(saved: Any) -> Verdict:
+def verdict_in(saved: Any) -> Verdict:
     """Return the verdict in a landing's checkpoint, or an empty one."""
-    return msgspec.convert(saved.get(KEY, {}) if isinstance(saved, dict) else {}, Verdict)
+    return msgspec.convert(saved.get(VERDICT_KEY, {}) if isinstance(saved, dict) else {}, Verdict)
 
 
-def read(context: Context) -> Verdict:
+def read_verdict(context: Context) -> Verdict:
     """Return the running landing's verdict, or an empty one."""
-    return saved_in(context.store.handover(context.lease.task_id).checkpoint)
+    return verdict_in(context.store.handover(context.lease.task_id).checkpoint)

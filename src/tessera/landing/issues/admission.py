@@ -95,13 +95,13 @@ class Admission:
             elif link.is_open:
                 foreign.append(f"{link.repository}#{link.number}")
         for other in set(named) - local - {number}:
-            issue = self.listed.get(other) or read(self.forge, other)
+            issue = self.listed.get(other) or read_issue(self.forge, other)
             if issue and issue.is_open:
                 local.add(other)
         return sorted(local), foreign
 
 
-def read(forge: Forge, number: int) -> Issue | None:
+def read_issue(forge: Forge, number: int) -> Issue | None:
     """Return an issue, or None if it does not exist."""
     try:
         return forge.issue(number)

@@ -19,10 +19,12 @@ from tessera.repository.forges.model import Comment, Forge
 from tessera.repository.forges.quotations import without_untrusted
 
 
-def ids(forge: Forge, store: Tessera, comments: Sequence[Comment], family: Iterable[Dependency]) -> set[int]:
+def answer_ids(
+    forge: Forge, store: Tessera, comments: Sequence[Comment], family: Iterable[Dependency]
+) -> set[int]:
     """Return the ids of the comments that were, or may yet be, taken as answers by a task in `family`."""
     found = texts.answer_ids(forge, comments)
-    if not texts.own_comments(forge, comments, topics.KEY):
+    if not texts.own_comments(forge, comments, topics.TOPIC_KEY):
         return found
     for chain in filter(None, (tasks.chain_of(store, each.task_id) for each in family)):
         advice = _advice_to(store, chain.tasks)
@@ -42,7 +44,7 @@ def ids(forge: Forge, store: Tessera, comments: Sequence[Comment], family: Itera
 
 def _replies(forge: Forge, comments: Sequence[Comment], key: str) -> Iterator[tuple[Comment, str]]:
     """Yield each comment after the topic `key`, with the text that the topic receives."""
-    for posted in texts.own_comments(forge, comments, topics.KEY, key)[:1]:
+    for posted in texts.own_comments(forge, comments, topics.TOPIC_KEY, key)[:1]:
         for reply in comments[comments.index(posted) + 1 :]:
             yield reply, without_untrusted(reply, comments, forge.is_trusted)
 

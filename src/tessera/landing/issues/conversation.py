@@ -84,12 +84,12 @@ class Conversation:
         now_us = instant_us(counts.as_of)
         for queue in filter(counts.queues.__contains__, self._queues):
             for asked in blockers.all_open_questions(store, queue):
-                topic = topics.of_question(store, asked)
+                topic = topics._question_topic(store, asked)
                 # Many problems, such as a failed fetch, pass by themselves.
                 if topic and not (topic.is_problem and now_us < instant_us(asked.asked_at) + settled_us):
                     yield topic
             yield from (
-                topics.of_failure(store, task)
+                topics._failure_topic(store, task)
                 for task in find_all(store, queue, state="dead", unresolved=True)
             )
 
@@ -107,9 +107,9 @@ class Conversation:
     def _converse(self, number: int, topic: topics.Topic) -> None:
         forge = self._forge
         comments = forge.comments(number)
-        posted = texts.own_comments(forge, comments, topics.KEY, topic.key)
+        posted = texts.own_comments(forge, comments, topics.TOPIC_KEY, topic.key)
         if not posted:
-            texts.comment_once(forge, number, topics.KEY, topic.key, topic.text)
+            texts.comment_once(forge, number, topics.TOPIC_KEY, topic.key, topic.text)
             return
         used = texts.answer_ids(forge, comments)
         for reply in comments[comments.index(posted[0]) + 1 :]:

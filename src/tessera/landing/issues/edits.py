@@ -13,7 +13,9 @@ from tessera.library import Tessera
 from tessera.repository.forges.model import Comment, Forge, Issue
 
 
-def apply(forge: Forge, store: Tessera, issue: Issue, comments: Sequence[Comment], task: UserTask) -> bool:
+def update_task_text(
+    forge: Forge, store: Tessera, issue: Issue, comments: Sequence[Comment], task: UserTask
+) -> bool:
     """Give `task` the current text of `issue` if possible. Otherwise `relay` sends the changes as messages.
 
     Return False if the issue names a new dependency, which the store cannot add to a task.

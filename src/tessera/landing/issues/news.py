@@ -25,7 +25,7 @@ class Item(NamedTuple):
     text: str
 
 
-def since(
+def _changes_since(
     forge: Forge,
     issue: Issue,
     comments: Sequence[Comment],

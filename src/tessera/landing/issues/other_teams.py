@@ -20,7 +20,7 @@ from tessera.landing.pull_requests import texts
 from tessera.library import Tessera
 from tessera.repository.forges.model import Comment, Forge, PullRequest
 
-_KEY: Final = "elsewhere"
+_OTHER_TEAM_KEY: Final = "elsewhere"
 
 
 @dataclass
@@ -41,9 +41,9 @@ class OtherTeams:
                 " there passes comments on to an agent. Otherwise merge that pull request yourself, or close"
                 " it to have the issue done again."
             )
-            if pull.number not in texts.ids_in(self.forge, comments, _KEY):
+            if pull.number not in texts.ids_in(self.forge, comments, _OTHER_TEAM_KEY):
                 text = f"No second task is started for this issue. {why}"
-                texts.comment_once(self.forge, number, _KEY, pull.url, text, pull.number)
+                texts.comment_once(self.forge, number, _OTHER_TEAM_KEY, pull.url, text, pull.number)
             return why
         return self._close_if_merged(number, comments)
 
@@ -89,7 +89,7 @@ class OtherTeams:
 
     def _close_if_merged(self, number: int, comments: Sequence[Comment]) -> str | None:
         """Close the issue if the pull request for which it waited was merged without closing it."""
-        for pull in map(self.forge.pull_request, texts.ids_in(self.forge, comments, _KEY)):
+        for pull in map(self.forge.pull_request, texts.ids_in(self.forge, comments, _OTHER_TEAM_KEY)):
             if pull.merged_at and self._completes(pull, number):
                 reopened_at = self.forge.reopened_at(number)
                 if reopened_at is None or instant_us(reopened_at) < instant_us(pull.merged_at):

@@ -34,8 +34,8 @@ def relay(
     notes = issue_messages.received(store, task)
     stored = {note.subject for note in notes}
     latest = _latest_versions(notes)
-    items = list(news.since(forge, issue, comments, str(task.brief.get("do")), latest, listed))
-    taken = set(map(str, answers.ids(forge, store, comments, members))) if items else set()
+    items = list(news._changes_since(forge, issue, comments, str(task.brief.get("do")), latest, listed))
+    taken = set(map(str, answers.answer_ids(forge, store, comments, members))) if items else set()
     for item in (each for each in items if each.name not in taken):
         # The number distinguishes an edit that restores an earlier version.
         number, version = latest.get(item.name, (0, ""))

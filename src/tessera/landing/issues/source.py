@@ -20,7 +20,7 @@ from tessera.core.times.timestamps import instant_us
 from tessera.landing.dependencies import blocked
 from tessera.landing.dependencies.task_status import UNFINISHED, UserTask
 from tessera.landing.issues import edits, relay, status_comment, topics, unread
-from tessera.landing.issues.admission import Admission, read
+from tessera.landing.issues.admission import Admission, read_issue
 from tessera.landing.issues.conversation import READS
 from tessera.landing.issues.other_teams import OtherTeams
 from tessera.landing.issues.tasks import IssueTasks, id_of, latest_id
@@ -109,7 +109,7 @@ class IssueSource:
                 if task and (number in self.listed or self._tasks.is_overruled(task)):
                     self._update(number, task)
                 elif number not in self.listed and self._is_leaving(
-                    number, issue := read(self._forge, number)
+                    number, issue := read_issue(self._forge, number)
                 ):
                     leaving[number] = issue
         # A mistake is undone issue by issue, or during a poll, so the question stays for those that remain.
@@ -240,9 +240,13 @@ class IssueSource:
         store = self._store
         comments = forge.comments(issue.number)
         if task.status in UNFINISHED:
-            self._memory[issue.number].is_edit_ignored = not edits.apply(forge, store, issue, comments, task)
+            self._memory[issue.number].is_edit_ignored = not edits.update_task_text(
+                forge, store, issue, comments, task
+            )
         relay.relay(forge, store, issue, comments, latest_id(task), self._settings.trusted)
-        if task.status in UNFINISHED or texts.own_comments(forge, comments, topics.KEY, task.last.task_id):
+        if task.status in UNFINISHED or texts.own_comments(
+            forge, comments, topics.TOPIC_KEY, task.last.task_id
+        ):
             return  # the conversation about a failure responds itself
         if status_comment.final_landing(store, task):
             why = "the work has landed. If they ask for a change, open a new issue."
@@ -275,7 +279,7 @@ class IssueSource:
         ]
         if any(each and each.number in self.listed for each in origins):
             return
-        issues = [each and read(self._forge, each.number) for each in origins]
+        issues = [each and read_issue(self._forge, each.number) for each in origins]
         if all(issue and not issue.is_open for issue in issues):
             self._store.answer(blockage.question.question_id, blocked.RUN)
         else:

@@ -25,7 +25,7 @@ from tessera.library import Tessera
 from tessera.models import FoundTask, Question
 from tessera.repository import blockers
 
-KEY: Final = "topic"  # the tag of a topic's comment
+TOPIC_KEY: Final = "topic"  # the tag of a topic's comment
 QUESTION_CHARS_MAX: Final = 4_000
 _APPROVAL: Final = "This task needs an approval that can only be given in Tessera: `tessera status` shows it."
 _RETRY: Final = f"`{PREFIX} {RETRY}` to try again, with advice for the agent after it if you have any"
@@ -50,7 +50,7 @@ class Topic:
     is_problem: bool = False
 
 
-def of_question(store: Tessera, asked: Question) -> Topic | None:
+def _question_topic(store: Tessera, asked: Question) -> Topic | None:
     """Return the topic of an open question, or None if the forge should not show it."""
     schema = asked.answer_schema or {}
     kind = blockers.kind_of(asked)
@@ -89,7 +89,7 @@ def of_question(store: Tessera, asked: Question) -> Topic | None:
     return topic(f"This task needs an answer:\n\n{question}\n\n{hint}", hint, respond)
 
 
-def of_failure(store: Tessera, task: FoundTask) -> Topic:
+def _failure_topic(store: Tessera, task: FoundTask) -> Topic:
     """Return the topic of a dead task or merge task."""
     what = "The agent's work could not land" if task.kind == landing_tasks.KIND else "The task has failed"
     hint = f"Reply {_RETRY}."

@@ -53,7 +53,7 @@ class UnreadComments:
     def answers_in(self, candidate: Candidate, comments: Sequence[Comment]) -> set[int]:
         """Return the ids of the comments that have reached the task as answers."""
         store = candidate.context.store
-        return answers.ids(self.forge, store, comments, relay.family(store, candidate.task.task_id))
+        return answers.answer_ids(self.forge, store, comments, relay.family(store, candidate.task.task_id))
 
     def hold(self, candidate: Candidate) -> NeedsChanges | Postponed | None:
         """Return the outcome that gives the unread comments to an agent, or None if there are none."""

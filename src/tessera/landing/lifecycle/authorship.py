@@ -11,11 +11,10 @@ from typing import Any, Final, NamedTuple
 from tessera.changes.calls import CALL_KIND, CORRECTION, JSON_BLOCK, call_in
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX
-from tessera.landing.lifecycle import commit_message, tasks
+from tessera.landing.lifecycle import agent_checkpoint, commit_message, tasks
 from tessera.landing.lifecycle.work import Cause, Returned, split_brief, stored_output
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
-from tessera.team.agents import checkpoint
 from tessera.worker import Context
 
 RESOLVES_CONFLICTS: Final = "resolve conflicts"  # the purpose of a pull request's round
@@ -37,7 +36,7 @@ class Contribution(NamedTuple):
         return f"{self.agent} ({self.model})" if self.model else self.agent or ""
 
 
-def message(context: Context, saved: checkpoint.Checkpoint, title: str, answer: str) -> str:
+def message_for(context: Context, saved: agent_checkpoint.Checkpoint, title: str, answer: str) -> str:
     """Compose the commit message for the leased task's work, including the earlier work that it continues."""
     task = context.store.task(context.lease.task_id)
     parts = contributions(context.store, task, {"answer": answer, "includes": saved.includes})
@@ -52,7 +51,7 @@ def message(context: Context, saved: checkpoint.Checkpoint, title: str, answer: 
     return commit_message.compose(title, [part.summary for part in parts], trailers)
 
 
-def earlier_message(context: Context, saved: checkpoint.Checkpoint) -> str:
+def earlier_message(context: Context, saved: agent_checkpoint.Checkpoint) -> str:
     """Return the commit message of the work that the leased task continues, or "" if none is known."""
     store = context.store
     output = {"includes": saved.includes}
@@ -104,7 +103,7 @@ def _contribution(store: Tessera, task: TaskView, output: dict[str, Any]) -> Con
         summary = "" if is_correction else JSON_BLOCK.sub("", summary)
     if returned and returned.cause in _WITHOUT_AGENT:
         return Contribution(None, None, "" if returned.cause == Cause.RESUMED else summary)
-    saved = checkpoint.read(store.handover(task.task_id).checkpoint)
+    saved = agent_checkpoint.read(store.handover(task.task_id).checkpoint)
     return Contribution(
         *(_agent_of(store, task, saved) if saved else _named_in(output)),
         "" if returned and ((saved and saved.is_reply) or _resolves_conflicts(returned)) else summary,
@@ -120,7 +119,9 @@ def _resolves_conflicts(returned: Returned) -> bool:
     return returned.cause == Cause.CONFLICT or returned.why.startswith(("Conflicts in ", "Conflicts with "))
 
 
-def _agent_of(store: Tessera, task: TaskView, saved: checkpoint.Checkpoint) -> tuple[str | None, str | None]:
+def _agent_of(
+    store: Tessera, task: TaskView, saved: agent_checkpoint.Checkpoint
+) -> tuple[str | None, str | None]:
     """Return a task's agent program and model. A model that was not configured comes from reported usage."""
     jobs = [] if saved.model else store.jobs(task.task_id, limit=PAGE_MAX).jobs
     return saved.program, jobs[-1].model if jobs and jobs[-1].model != saved.program else saved.model

@@ -11,10 +11,9 @@ from typing import Final
 
 from tessera.core.limits import PAGE_MAX
 from tessera.core.operations.paging import all_pages
-from tessera.landing.lifecycle import tasks
+from tessera.landing.lifecycle import agent_checkpoint, tasks
 from tessera.library import Tessera
 from tessera.queue.models import Note, TaskView
-from tessera.team.agents import checkpoint
 from tessera.worker import Failed
 
 SUBJECT_PREFIX: Final = "issue:"
@@ -65,6 +64,6 @@ def _first_readers(store: Tessera, task: TaskView) -> list[tuple[Note, str | Non
         return []
     readers: dict[str, str] = {}
     for each in reversed(tasks.lineage_of(store, task)):
-        if each.state == "done" and (saved := checkpoint.read(store.handover(each.task_id).checkpoint)):
+        if each.state == "done" and (saved := agent_checkpoint.read(store.handover(each.task_id).checkpoint)):
             readers |= dict.fromkeys(saved.heard, each.task_id)
     return [(note, readers.get(note.note_id)) for note in notes]

@@ -32,7 +32,7 @@ _NEEDED: Final = (
 )  # other tasks build on unlanded work
 
 
-def offer(repository: Repository, task_id: str, commit: str, *, push: bool) -> None:
+def offer_commit(repository: Repository, task_id: str, commit: str, *, push: bool) -> None:
     """Record that `commit` belongs to a task, and `push` it if needed now. Raise `GitError` if that fails."""
     if repository.remote is None:
         return
@@ -66,34 +66,34 @@ def has_other_machines(store: Tessera, repository: Repository, queues: Sequence[
         return True
 
 
-def reconcile(store: Tessera, repository: Repository, queues: Sequence[str]) -> None:
+def reconcile_commits(store: Tessera, repository: Repository, queues: Sequence[str]) -> None:
     """Delete the refs of ended tasks, and push the commits of unfinished ones if another clone has joined."""
     if repository.remote is None:
         return
-    shared = _entries(repository, _SHARED)
-    ended = [path for path, task_id in shared.items() if _state(store, task_id) not in _NEEDED]
+    shared = _commit_files(repository, _SHARED)
+    ended = [path for path, task_id in shared.items() if _state_of(store, task_id) not in _NEEDED]
     if repository.remote.delete_work([path.name for path in ended]):
         for path in ended:  # a failed task may be retried
             with suppress(FileNotFoundError):
                 path.rename(repository.clone.state / _PRIVATE / path.name)
-    private = _entries(repository, _PRIVATE)
+    private = _commit_files(repository, _PRIVATE)
     is_needed = bool(private) and has_other_machines(store, repository, queues)
     for path, task_id in private.items():
-        state = _state(store, task_id)
+        state = _state_of(store, task_id)
         if state in _NEEDED and is_needed:
-            offer(repository, task_id, path.name, push=True)
+            offer_commit(repository, task_id, path.name, push=True)
         elif state not in (*_NEEDED, resolution.State.FAILED):
             path.unlink(missing_ok=True)
 
 
-def _state(store: Tessera, task_id: str) -> resolution.State | None:
+def _state_of(store: Tessera, task_id: str) -> resolution.State | None:
     found = resolution.resolve(store, task_id)
     if found and found.task and found.task.kind == CALL_KIND and call_branches.is_abandoned(store, task_id):
         return None
     return found.state if found and not isinstance(found.outcome, Accepted) else None
 
 
-def _entries(repository: Repository, directory: str) -> dict[Path, str]:
+def _commit_files(repository: Repository, directory: str) -> dict[Path, str]:
     found = {}
     for path in (repository.clone.state / directory).glob("[0-9a-f]*"):
         with suppress(FileNotFoundError):

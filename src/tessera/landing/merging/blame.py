@@ -21,7 +21,7 @@ RETRY: Final = "retry"
 _CHOICES: Final = f"answer `{RETRY}` to check again. Any other answer goes to an agent, with the task."
 
 
-def decide(
+def blame(
     candidate: Candidate, failure: CheckFailure, target: str, target_failure: CheckFailure | None
 ) -> Blocked | NeedsChanges:
     """Return whether a branch that has failed the check goes back to its agent, or waits for the user.
@@ -33,7 +33,12 @@ def decide(
     said = "".join(f"\n\nThe user was shown this, and has answered: {each}" for each in words)
     if target_failure is None:
         returned = split_brief(candidate.task.brief)[1]
-        if not words and failure.has_timed_out and returned and failure_line.is_about(returned.why, failure):
+        if (
+            not words
+            and failure.has_timed_out
+            and returned
+            and failure_line._is_same_failure(returned.why, failure)
+        ):
             advice = (
                 f"An agent could not fix that. Raise `timeout_seconds` under [landing] in {config.FILE}, or"
             )
@@ -42,7 +47,7 @@ def decide(
     if words or not (
         Cause.MERGE_QUEUE in candidate.causes or failure.is_like(target_failure) or target_failure.cannot_run
     ):
-        other = failure_line.of(target_failure.describe(target))
+        other = failure_line.failure_line(target_failure.describe(target))
         return NeedsChanges(f"{why}\n\n{NOT_YOUR_FAILURE} {other}{said}", has_failed=True)
     try:
         target_failure.blocked.ask_if_needed(target_failure.headline, target_failure.output, is_stuck=True)
@@ -60,7 +65,7 @@ def retried_at(context: Context) -> str | None:
     return max((asked.answered_at or "" for asked in _answers(context) if _is_retry(asked)), default=None)
 
 
-def flaky(commit: str, result: CheckResult) -> str:
+def flaky_warning(commit: str, result: CheckResult) -> str:
     """Return a warning that `commit` has passed the check after a failure."""
     cause = ", ".join(result.flaky)
     return (

@@ -97,7 +97,7 @@ class BranchCheck:
     def _is_repeated(self, failure: CheckFailure) -> bool:
         """Return True if a single branch was sent back for the same failure, which is therefore not flaky."""
         returned = split_brief(self.group[0].task.brief)[1] if len(self.group) == 1 else None
-        return returned is not None and failure_line.is_about(returned.why, failure)
+        return returned is not None and failure_line._is_same_failure(returned.why, failure)
 
     @cached_property
     def _since_us(self) -> int:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from tessera.landing.dependencies.earlier_work import missing, starting_point
 from tessera.landing.lifecycle.work import work_in
-from tessera.landing.merging.earlier_work import missing, starting_point
 from tessera.repository import blockers, config
 from tessera.repository.blockers import Blocked, Kind
 from tessera.repository.checks.checker import Checker, label_for

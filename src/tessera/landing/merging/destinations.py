@@ -110,7 +110,7 @@ class FilesDestination(Destination):
 
     def refresh(self) -> None:
         """Take a new snapshot of the user's files."""
-        tracking.follow(self._repository)
+        tracking.update_target(self._repository)
 
     def require_clear(self, before: str, after: str, removed: Collection[str]) -> None:
         """Raise `Stopped` if the merge must be redone, or `Blocked` if a file is in the way for good."""

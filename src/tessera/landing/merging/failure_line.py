@@ -30,7 +30,7 @@ _FAILURES: Final = (  # the most specific first
 )
 
 
-def of(why: str) -> str:
+def failure_line(why: str) -> str:
     """Return the first line of `why`. If that introduces a command's output, add the failure in it."""
     headline, _, output = why.partition("\n")
     return (
@@ -40,9 +40,9 @@ def of(why: str) -> str:
     )
 
 
-def is_about(why: str, failure: CheckFailure) -> bool:
+def _is_same_failure(why: str, failure: CheckFailure) -> bool:
     """Return True if a branch that was sent back for `why` seems to have had the same `failure`."""
-    return cause_of(of(why)) == cause_of(of(failure.describe(MERGED)))
+    return cause_of(failure_line(why)) == cause_of(failure_line(failure.describe(MERGED)))
 
 
 def _failure_in(output: str) -> str:

@@ -65,7 +65,7 @@ def hold_for_tests(
     if not repository.landing.gates:
         return None
     gates = judging.inspection_of(repository, candidate)
-    verdict = verdicts.read(candidate.context)
+    verdict = verdicts.read_verdict(candidate.context)
     found = gates.disabled_tests(tip, merged, {test.file for test in result.tests})
     found |= {
         each for each in gates.possible_findings(tip, merged) if fingerprint([each]) in verdict.findings
@@ -100,7 +100,7 @@ def _hold(repository: Repository, candidate: Candidate, found: set[Finding], lin
     redactor = recording.of(candidate.context).redactor
     lines = visible(lines.expandtabs(4))
     cause = candidate.causes[-1:]
-    earlier = (stored_output(candidate.context.store, task.task_id) for task, _ in judging.rounds(candidate))
+    earlier = (stored_output(candidate.context.store, task.task_id) for task, _ in judging._rounds(candidate))
     outputs = [*filter(work_in, earlier), candidate.output]
     reasons = list(filter(None, map(_justification, outputs)))
     is_deliberate = reasons or {*cause} & {Cause.TAKE_OVER, Cause.HAND_BACK}
@@ -145,7 +145,7 @@ def _approved(repository: Repository, candidate: Candidate) -> tuple[set[str], s
     store = candidate.context.store
     fingerprints = set()
     commits = set()
-    for task, landing in judging.rounds(candidate):
+    for task, landing in judging._rounds(candidate):
         for asked in _gate_answers(store.handover(landing).questions, landing):
             if asked.answer == ALLOW and asked.subject and asked.subject.get("target") == repository.target:
                 fingerprints.add(asked.subject["findings"])

@@ -9,7 +9,7 @@ from tessera.landing.merging.candidate import Candidate
 from tessera.repository import blockers
 
 
-def withdraw_reviews(landed: Candidate) -> None:
+def _withdraw_included_reviews(landed: Candidate) -> None:
     """Close the pending reviews that a merge has made pointless.
 
     `landed` is the branch that was just merged. It can include commits from other tasks, which would

@@ -42,7 +42,7 @@ def is_harmless(check: BranchCheck, merged: str, result: CheckResult) -> bool:
     """Return True if a batch passes the target's tests, and all of them still run."""
     repository = check.repository
     gates = Inspection(repository.clone.git, recording.current().redactor, repository.landing.tests)
-    return Experiments(gates, check.base, merged, result, partial(_run, check)).is_harmless()
+    return Experiments(gates, check.base, merged, result, partial(_check_tree, check)).is_harmless()
 
 
 def judge(check: BranchCheck, merged: str, result: CheckResult) -> verdicts.Verdict:
@@ -61,15 +61,15 @@ def judge(check: BranchCheck, merged: str, result: CheckResult) -> verdicts.Verd
     inputs = hashlib.sha256(ascii(facts).encode()).hexdigest()
     if earlier := next((each for each in _verdicts(candidate) if each.inputs == inputs), None):
         return earlier
-    judgement = Experiments(gates, check.base, merged, result, partial(_run, check)).judge()
+    judgement = Experiments(gates, check.base, merged, result, partial(_check_tree, check)).judge()
     return _verdict(candidate, judgement, inputs) if edits or judgement.lost else verdicts.Verdict()
 
 
-def save(candidate: Candidate, verdict: verdicts.Verdict) -> bool:
+def save_verdict(candidate: Candidate, verdict: verdicts.Verdict) -> bool:
     """Save a branch's verdict. Return True if its commit needs a new message."""
-    saved = verdicts.read(candidate.context)
+    saved = verdicts.read_verdict(candidate.context)
     if verdict != saved:
-        checkpoint.save(candidate.context, verdicts.KEY, verdict)
+        checkpoint.save(candidate.context, verdicts.VERDICT_KEY, verdict)
     return verdict.behavior != saved.behavior
 
 
@@ -86,7 +86,9 @@ def _verdict(candidate: Candidate, judgement: Judgement, inputs: str) -> verdict
     )
 
 
-def _run(check: BranchCheck, tree: str, excused: Collection[str] = (), *, again: bool = False) -> CheckResult:
+def _check_tree(
+    check: BranchCheck, tree: str, excused: Collection[str] = (), *, again: bool = False
+) -> CheckResult:
     """Return the check's result for a mixture of old and new files, or for the target's tree."""
     git = check.repository.clone.git
     contexts = [each.context for each in check.group]
@@ -113,7 +115,7 @@ def _run(check: BranchCheck, tree: str, excused: Collection[str] = (), *, again:
 
 def _verdicts(candidate: Candidate) -> list[verdicts.Verdict]:
     store = candidate.context.store
-    return [verdicts.saved_in(store.handover(landing).checkpoint) for _, landing in rounds(candidate)]
+    return [verdicts.verdict_in(store.handover(landing).checkpoint) for _, landing in _rounds(candidate)]
 
 
 def inspection_of(repository: Repository, candidate: Candidate) -> Inspection:
@@ -131,7 +133,7 @@ def inspection_of(repository: Repository, candidate: Candidate) -> Inspection:
     )
 
 
-def rounds(candidate: Candidate) -> Iterator[tuple[TaskView, str]]:
+def _rounds(candidate: Candidate) -> Iterator[tuple[TaskView, str]]:
     """Yield the task of each round of a branch with the id of its landing, oldest first."""
     store = candidate.context.store
     for task in tasks.lineage_of(store, candidate.task):

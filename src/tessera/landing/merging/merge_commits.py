@@ -164,7 +164,9 @@ class History:
             added = [
                 (key, value)
                 for key, value in trailers
-                if (is_last if key in (provenance.SOURCE_TRAILER, verdicts.TRAILER) else not has_task)
+                if (
+                    is_last if key in (provenance.SOURCE_TRAILER, verdicts.BEHAVIOR_TRAILER) else not has_task
+                )
             ]
             author = {"GIT_AUTHOR_NAME": name, "GIT_AUTHOR_EMAIL": email, "GIT_AUTHOR_DATE": date}
             tip = self.commit(
@@ -196,7 +198,7 @@ def message_of(candidate: Candidate) -> str:
     """
     answer = str(candidate.output.get("answer") or "")
     message = candidate.work.message or compose(candidate.title, [answer], [("Task", candidate.task.task_id)])
-    if tests := verdicts.read(candidate.context).behavior:
-        message = with_trailers(message, [(verdicts.TRAILER, tests)])
+    if tests := verdicts.read_verdict(candidate.context).behavior:
+        message = with_trailers(message, [(verdicts.BEHAVIOR_TRAILER, tests)])
     title = candidate.context.lease.brief.get("title")
     return without_ci_markers(with_subject(message, title) if title else message)

@@ -27,13 +27,13 @@ from tessera.landing.gates import verdicts
 from tessera.landing.lifecycle import tasks
 from tessera.landing.lifecycle.outcomes import NeedsChanges, Outcome, Postponed, Redundant
 from tessera.landing.merging import advances, blame, gating, judging, migrations, protection, rival_attempts
+from tessera.landing.merging.approvals import hold_for_approval, hold_git_programs
 from tessera.landing.merging.branch_check import BranchCheck
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.destinations import Base, Destination
 from tessera.landing.merging.merge_commits import History
 from tessera.landing.merging.pipeline import Hold, Stage
 from tessera.landing.merging.schedule import Action, Schedule
-from tessera.landing.merging.stages import hold_for_approval, hold_git_programs
 from tessera.landing.merging.target_watch import TargetWatch
 from tessera.landing.merging.ticks import Ticks
 from tessera.landing.merging.turns import Turns
@@ -363,7 +363,7 @@ class MergeQueue:
                 self._suspects.update(group)
                 return False
             verdict = judging.judge(check, batch.tip, result) if len(group) == 1 else verdicts.Verdict()
-        outdated = [each.work.commit for each in group if judging.save(each, verdict)]
+        outdated = [each.work.commit for each in group if judging.save_verdict(each, verdict)]
         self._merged = {key: commit for key, commit in self._merged.items() if key[1] not in outdated}
         return not outdated
 
@@ -393,7 +393,7 @@ class MergeQueue:
                 return False
         batch.result = check.result
         if check.result.flaky:
-            self._say(blame.flaky(batch.tip, check.result))
+            self._say(blame.flaky_warning(batch.tip, check.result))
         return True
 
     def _is_protected(self, batch: _Batch) -> bool:
@@ -496,7 +496,7 @@ class MergeQueue:
             self._ticks.give_up(candidate)
         else:
             failure = schedule.failures[frozenset([branch])]
-            result = blame.decide(candidate, failure, self._repository.target, schedule.target_failure)
+            result = blame.blame(candidate, failure, self._repository.target, schedule.target_failure)
             self._decide([candidate], result)
         self._schedule = schedule.left(branch, is_blocked=isinstance(result, Blocked))
 

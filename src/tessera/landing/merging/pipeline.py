@@ -17,6 +17,7 @@ from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX
 from tessera.core.states import state_word
 from tessera.core.text.money import amount_text, total_text
+from tessera.landing.dependencies.earlier_work import starting_point
 from tessera.landing.lifecycle import checkpoint, delivery, listing, resolution, tasks
 from tessera.landing.lifecycle.commit_message import summary_of
 from tessera.landing.lifecycle.outcomes import (
@@ -38,7 +39,6 @@ from tessera.landing.lifecycle.work import (
 )
 from tessera.landing.merging import advances, failure_line, included, replies, rival_attempts, worth_reading
 from tessera.landing.merging.candidate import Candidate
-from tessera.landing.merging.earlier_work import starting_point
 from tessera.queue.models import Lease
 from tessera.repository import blockers
 from tessera.repository.blockers import Blocked
@@ -136,7 +136,7 @@ class Pipeline:
                 return self._conclude(candidate, self._accept(candidate))
             if postponed := self._hold(candidate, ()):
                 return self._conclude(candidate, postponed)
-            candidate = replies.recognize(self._repository, candidate)
+            candidate = replies.with_reply(self._repository, candidate)
             for stage in self._stages:
                 outcome = stage(candidate)
                 if outcome is not None:
@@ -188,7 +188,7 @@ class Pipeline:
             return Release(outcome.seconds)
         if isinstance(outcome, Landed):
             if not candidate.is_unchanged:
-                outcome = worth_reading.added_to(outcome, self._repository, candidate)
+                outcome = worth_reading._with_worth_reading(outcome, self._repository, candidate)
             self._attest(candidate, outcome)
         blockers.resolve(candidate.context)
         match outcome:
@@ -210,7 +210,7 @@ class Pipeline:
                 Attempts(candidate.context.store, candidate.task).drop_rivals()
                 self._clean_up(candidate, outcome, task_ids)
                 if candidate.work.includes and not outcome.left_out:
-                    included.withdraw_reviews(candidate)
+                    included._withdraw_included_reviews(candidate)
                 if not self._quiet:
                     self._say(_landed_line(candidate, outcome, task_ids))
         return msgspec.to_builtins(outcome)
@@ -224,7 +224,7 @@ class Pipeline:
         is_spent = cause is Cause.MERGE_QUEUE and causes.count(cause) >= SENT_BACK_MAX
         if is_spent and context.store.task(context.lease.task_id).requeued_from is None:
             if len(why) > failure_line.LINE_CHARS_MAX:  # displays keep only the start and the end
-                why = "\n".join([failure_line.of(why), *why.splitlines()[1:]])
+                why = "\n".join([failure_line.failure_line(why), *why.splitlines()[1:]])
             raise Failed(
                 f"the work was sent back to an agent {len(causes)} times and still cannot land: {why}"
             )
@@ -250,7 +250,7 @@ class Pipeline:
         else:
             round_id = tasks.send_back(context.store, candidate.task, returned, candidate.title, locks)
             tasks.pass_on_cancellation(context, round_id)
-        self._say(f"sent back to an agent: {candidate.title}: {failure_line.of(why)}")
+        self._say(f"sent back to an agent: {candidate.title}: {failure_line.failure_line(why)}")
         return output
 
     def _clean_up(self, candidate: Candidate, landed: Landed | None, task_ids: Iterable[str]) -> None:
@@ -312,4 +312,4 @@ def _landed_line(candidate: Candidate, landed: Landed, task_ids: Iterable[str]) 
     advance = advances.read(candidate.context)
     gaps = "".join(f"\n  {gap}" for gap in advance.tested.gaps) if advance else ""
     line = f"landed: {title} ({files:,} file{'' if files == 1 else 's'}{cost})"
-    return line + worth_reading.log_suffix(landed) + gaps
+    return line + worth_reading._worth_reading_text(landed) + gaps

@@ -13,7 +13,7 @@ from tessera.changes.stored import Tested
 from tessera.core.errors import TesseraError
 from tessera.core.text.safe_text import shortened
 from tessera.landing.lifecycle.outcomes import Outcome
-from tessera.landing.merging import projects, stages
+from tessera.landing.merging import approvals, check_gaps
 from tessera.landing.merging.candidate import Candidate
 from tessera.repository import blockers, config
 from tessera.repository.checks import known_failures
@@ -46,7 +46,7 @@ def hold_for_known_failures(
     if steps:
         lines.insert(2, f"The runner stops at them, so no later step of this runs: {_shown(steps)}")
     facts = {"branch": candidate.work.branch, "target": target, "failing": "\n".join(missing)}
-    held = stages.ask(candidate, "\n".join(lines), facts)
+    held = approvals.ask(candidate, "\n".join(lines), facts)
     if held is None:
         known_failures.agree(state, missing)
         _pass_on_agreement(candidate)
@@ -55,7 +55,7 @@ def hold_for_known_failures(
 
 def _stopped_steps(repository: Repository, commit: str, result: CheckResult) -> list[str]:
     """Return the commands, with their scripts, whose runner could not get past a known failure."""
-    files = projects.Files(repository.clone.git, commit)
+    files = check_gaps.Files(repository.clone.git, commit)
     texts = (text for each in result.parts if each.code for text in files.commands_of(each.part))
     return [f"`{' '.join(text.split())}`" for text in texts]
 
@@ -79,8 +79,8 @@ def hold_for_unchecked_projects(
 ) -> Outcome | None:
     """Return None unless `before..after` changes a project that has tests, none of which has passed."""
     git = repository.clone.git
-    found = projects.unchecked(
-        projects.Files(git, after), git.changed_files(before, after), repository.landing, result
+    found = check_gaps.unchecked_projects(
+        check_gaps.Files(git, after), git.changed_files(before, after), repository.landing, result
     )
     if not found:
         return None
@@ -94,7 +94,7 @@ def hold_for_unchecked_projects(
         f"To run them for later changes, add their command to `check` in {config.FILE}{example}."
     )
     facts = {"branch": candidate.work.branch, "target": repository.target, "unchecked": names}
-    return stages.ask(candidate, question, facts)
+    return approvals.ask(candidate, question, facts)
 
 
 def report(repository: Repository, before: str, after: str, result: CheckResult) -> Tested:
@@ -115,8 +115,10 @@ def _gaps(repository: Repository, before: str, after: str, result: CheckResult) 
         yield f"Skipped {listed(skipped, NAMES_REPORTED_MAX)}"
     if result.flaky:
         yield f"Flaky, because the same files failed and then passed: {', '.join(result.flaky)}"
-    files = projects.Files(git, after)
-    if found := projects.unchecked(files, git.changed_files(before, after), repository.landing, result):
+    files = check_gaps.Files(git, after)
+    if found := check_gaps.unchecked_projects(
+        files, git.changed_files(before, after), repository.landing, result
+    ):
         yield f"Unchecked, because none of its tests ran: {_shown(each.label for each in found)}"
 
 

@@ -20,15 +20,15 @@ from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
 from tessera.repository.permissions.rules import ALLOW
 
-_KEY: Final = "reply"  # in the landing's checkpoint
+_REPLY_KEY: Final = "reply"  # in the landing's checkpoint
 
 
-def recognize(repository: Repository, candidate: Candidate) -> Candidate:
+def with_reply(repository: Repository, candidate: Candidate) -> Candidate:
     """Return `candidate`, with its `reply` and its earlier commit message if its agent has only replied."""
     returned = split_brief(candidate.task.brief)[1]
     if candidate.is_unchanged or not returned or returned.cause not in (Cause.COMMENTS, Cause.PULL_REQUEST):
         return candidate
-    reply = lenient.convert(candidate.context.handover.checkpoint, Reply, key=_KEY)
+    reply = lenient.convert(candidate.context.handover.checkpoint, Reply, key=_REPLY_KEY)
     if reply is None and _adds_nothing(repository, candidate.work, returned.commit):
         with suppress(NotFound):  # retention has removed the earlier round
             reply = _inherit(candidate)
@@ -64,7 +64,7 @@ def _inherit(candidate: Candidate) -> Reply:
     handover = store.handover(landing.task_id)
     saved = handover.checkpoint
     earlier = work_in(stored_output(store, task.task_id)) or work
-    reply = lenient.convert(saved, Reply, key=_KEY) or Reply(earlier.message)
+    reply = lenient.convert(saved, Reply, key=_REPLY_KEY) or Reply(earlier.message)
     for asked in handover.questions:
         if (asked.task_id, asked.purpose, asked.answer) == (landing.task_id, "landing", ALLOW):
             reply = replace(reply, allowed=(*reply.allowed, risks_in(asked.subject or {})))
@@ -74,6 +74,6 @@ def _inherit(candidate: Candidate) -> Reply:
         checkpoint.save(context, CHECKPOINT_KEY, replace(review, commit=work.commit, branch=work.branch))
         if review.approvers:
             reply = replace(reply, approved=reply.approved or review.commit)
-    checkpoint.save(context, verdicts.KEY, verdicts.saved_in(saved))
-    checkpoint.save(context, _KEY, reply)
+    checkpoint.save(context, verdicts.VERDICT_KEY, verdicts.verdict_in(saved))
+    checkpoint.save(context, _REPLY_KEY, reply)
     return reply

@@ -15,7 +15,7 @@ from tessera.repository.git.repository import Repository
 from tessera.repository.transcript import recording
 
 SILENT_SECONDS_MAX: Final = 240.0
-POLL_SECONDS: Final = 1.0
+SILENCE_POLL_SECONDS: Final = 1.0
 
 
 @contextmanager
@@ -30,7 +30,7 @@ def flagged_if_silent(repository: Repository, group: Sequence[Candidate]) -> Ite
         volume = recorder.volume
         since_us = runtime.elapsed_us()
         flag = None
-        while not finished.wait(POLL_SECONDS):
+        while not finished.wait(SILENCE_POLL_SECONDS):
             if volume != (volume := recorder.volume):
                 since_us = runtime.elapsed_us()
             seconds = (runtime.elapsed_us() - since_us) / SECOND_US
@@ -40,7 +40,7 @@ def flagged_if_silent(repository: Repository, group: Sequence[Candidate]) -> Ite
                     flag = None
                 elif not flag and seconds >= SILENT_SECONDS_MAX:
                     subject = {"kind": blockers.Kind.IDLE.value, "seconds": f"{seconds:.0f}"}
-                    text = _notice(repository, group[0], seconds)
+                    text = _silence_notice(repository, group[0], seconds)
                     flag = context.ask(text, purpose="problem", subject=subject).question_id
         if flag:
             with suppress(TesseraError):
@@ -55,7 +55,7 @@ def flagged_if_silent(repository: Repository, group: Sequence[Candidate]) -> Ite
         thread.join()
 
 
-def _notice(repository: Repository, candidate: Candidate, seconds: float) -> str:
+def _silence_notice(repository: Repository, candidate: Candidate, seconds: float) -> str:
     landing = repository.landing
     return (
         f"{candidate.title}: its check has printed nothing for {seconds / 60:.0f} minutes, and other changes"

@@ -19,7 +19,7 @@ from tessera.repository.git.repository import Repository
 from tessera.repository.git.source_code import Edit, classify
 
 
-def hold(repository: Repository, candidate: Candidate) -> NeedsApproval | Refused | None:
+def hold_for_acceptance(repository: Repository, candidate: Candidate) -> NeedsApproval | Refused | None:
     """Return None if a branch may continue to land, because it delivers something or was accepted."""
     if candidate.reply:  # the same work has passed here before
         return None

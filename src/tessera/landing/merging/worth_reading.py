@@ -25,16 +25,16 @@ EXCERPTS_LOGGED_MAX: Final = 3
 MANIFESTS_MAX: Final = 10
 
 
-def added_to(landed: Landed, repository: Repository, candidate: Candidate) -> Landed:
+def _with_worth_reading(landed: Landed, repository: Repository, candidate: Candidate) -> Landed:
     """Return `landed` with its `worth_reading` and `dependency_files` filled in."""
     git = repository.clone.git
     redactor = recording.of(candidate.context).redactor
     try:
-        before, after = _span(landed, repository, candidate)
+        before, after = _landed_span(landed, repository, candidate)
         files = manifests.with_changed_dependencies(git, before, after)[:MANIFESTS_MAX]
         names = (visible(os.fsencode(name).decode(errors="replace")) for name in files)
         landed = msgspec.structs.replace(landed, dependency_files=tuple(names))
-        verdict = verdicts.read(candidate.context)
+        verdict = verdicts.read_verdict(candidate.context)
         if not verdict.lost and not any(map(check_settings.may_check, git.changed_files(before, after))):
             return landed
         gates = Inspection(git, redactor, repository.landing.tests)
@@ -44,7 +44,7 @@ def added_to(landed: Landed, repository: Repository, candidate: Candidate) -> La
     return msgspec.structs.replace(landed, worth_reading=found)
 
 
-def log_suffix(landed: Landed) -> str:
+def _worth_reading_text(landed: Landed) -> str:
     """Return the text that follows a `landed:` line. It is empty if nothing needs attention."""
     lines = [", worth reading:"] if landed.worth_reading else []
     for index, excerpt in enumerate(landed.worth_reading):
@@ -57,7 +57,7 @@ def log_suffix(landed: Landed) -> str:
     return "\n".join(lines)
 
 
-def _span(landed: Landed, repository: Repository, candidate: Candidate) -> tuple[str, str]:
+def _landed_span(landed: Landed, repository: Repository, candidate: Candidate) -> tuple[str, str]:
     """Return two commits whose difference is the change that has landed."""
     advance = advances.read(candidate.context)
     work = candidate.work

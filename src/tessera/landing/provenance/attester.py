@@ -20,7 +20,7 @@ from tessera.core.system.atomic_write import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.core.times.timestamps import rfc3339_uncached
 from tessera.landing.merging.candidate import Candidate
-from tessera.landing.provenance import archive, dsse, facts, keys
+from tessera.landing.provenance import archive, facts, keys, signing
 from tessera.repository.blockers import Blocked, Kind
 from tessera.repository.config import FILE
 from tessera.repository.git.command import GitError, GitKilled
@@ -61,7 +61,7 @@ class Attester:
             return
         now = rfc3339_uncached(self._runtime.now_us())
         try:
-            statement = facts.collect(self._repository, candidate, landed, now)
+            statement = facts._statement_for(self._repository, candidate, landed, now)
             if statement is None:
                 return
             self._outbox.mkdir(exist_ok=True)
@@ -113,9 +113,9 @@ class Attester:
         files = sorted(self._outbox.glob("*.json"))
         if not files:
             return
-        secret = keys.secret()
-        signed = {file: dsse.sign(file.read_bytes(), secret) for file in files}
-        copies = {file.stem + archive.PORTABLE: dsse.without_key_id(signed[file]) for file in files}
+        secret = keys.private_key()
+        signed = {file: signing.sign(file.read_bytes(), secret) for file in files}
+        copies = {file.stem + archive.PORTABLE: signing.without_key_id(signed[file]) for file in files}
         archive.add(self._git, {file.name: signed[file] for file in files} | copies)
         for file in files:
             file.unlink(missing_ok=True)

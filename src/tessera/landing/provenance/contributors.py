@@ -34,7 +34,7 @@ class _Commit(NamedTuple):
         return self.author, self.authored_at, self.message
 
 
-def fetch_head(repository: Repository, head: str) -> None:
+def _fetch_head(repository: Repository, head: str) -> None:
     """Try to get a pull request's last commit, which may have been pushed just before a squash merge."""
     if repository.remote and head.isalnum() and not repository.clone.import_commit(head):
         with suppress(GitError):
@@ -42,7 +42,7 @@ def fetch_head(repository: Repository, head: str) -> None:
             repository.clone.import_commit(head)
 
 
-def of(repository: Repository, candidate: Candidate, landed: Landed, base: str) -> tuple[str, ...]:
+def _contributors(repository: Repository, candidate: Candidate, landed: Landed, base: str) -> tuple[str, ...]:
     """Return the people who wrote commits of a merged pull request, or who rewrote an agent's commits.
 
     `base` is the target branch's commit before the merge. The heads that earlier rounds started from count

@@ -18,7 +18,9 @@ from tessera.repository.git.repository import Repository
 from tessera.repository.transcript import recording
 
 
-def collect(repository: Repository, candidate: Candidate, landed: Landed, now: str) -> Statement | None:
+def _statement_for(
+    repository: Repository, candidate: Candidate, landed: Landed, now: str
+) -> Statement | None:
     """Build the provenance statement for the merge of `candidate`.
 
     Return None if the task changed nothing and no commit was made.
@@ -33,7 +35,7 @@ def collect(repository: Repository, candidate: Candidate, landed: Landed, now: s
     method: Method = "found"
     base = None
     if landed.head:
-        contributors.fetch_head(repository, landed.head)
+        contributors._fetch_head(repository, landed.head)
         method = "pull-request"
         base = _base_of_pull_request(git, commit, landed.head)
     elif (advance := advances.read(candidate.context)) and advance.commit == commit:
@@ -61,7 +63,9 @@ def collect(repository: Repository, candidate: Candidate, landed: Landed, now: s
         model=author.model,
         continued_by=continued_by,
         repaired_by=repaired_by,
-        contributors=contributors.of(repository, candidate, landed, base) if landed.head and base else (),
+        contributors=contributors._contributors(repository, candidate, landed, base)
+        if landed.head and base
+        else (),
         check=check,
         ci=tuple(run for run in runs if not run.tree),
         pull_request=landed.pull_request,

@@ -14,7 +14,7 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.system.atomic_write import atomic_write, write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.core.text.text_decoding import decoded_with_replacements
-from tessera.landing.provenance import dsse
+from tessera.landing.provenance import signing
 from tessera.repository.git.clone import content_of
 from tessera.repository.git.command import Git
 from tessera.repository.git.state_directory import signing_directory
@@ -25,7 +25,7 @@ _PRIVATE: Final = "private-key"
 _PUBLIC: Final = "public-keys"  # of the current key and of all earlier ones
 
 
-def secret(*, rotate: bool = False) -> bytes:
+def private_key(*, rotate: bool = False) -> bytes:
     """Return this machine's private signing key. Create a new key if none exists or `rotate` is set.
 
     Raise `InvalidRequest` if the key is damaged or cannot be read or written.
@@ -40,7 +40,7 @@ def secret(*, rotate: bool = False) -> bytes:
                     os.fchmod(file.fileno(), 0o600)
                     file.write(f"{new_secret().hex()}\n".encode())
             value = bytes.fromhex(private.read_text())
-            key = dsse.public_key(value).encode()
+            key = signing.public_key(value).encode()
             known = content_of(public).splitlines()
             if key not in known:
                 write_atomically(public, b"\n".join([*known, key, b""]))
@@ -53,7 +53,7 @@ def secret(*, rotate: bool = False) -> bytes:
     return value
 
 
-def trusted(git: Git, given: Sequence[str]) -> dict[str, str]:
+def trusted_keys(git: Git, given: Sequence[str]) -> dict[str, str]:
     """Map each trusted public key to the reason why it is trusted.
 
     `given` holds the values of `--trust`: public keys, or files with one key per line. If it is not empty,
@@ -71,13 +71,13 @@ def trusted(git: Git, given: Sequence[str]) -> dict[str, str]:
 
 
 def _given(git: Git, entry: str) -> dict[str, str]:
-    if dsse.PUBLIC_KEY.fullmatch(entry):
+    if signing.PUBLIC_KEY.fullmatch(entry):
         return {entry: "given with --trust"}
     try:
         found = _first_words(decoded_with_replacements(Path(entry).read_bytes()))
     except OSError:
         found = []
-    if not found or not all(map(dsse.PUBLIC_KEY.fullmatch, found)):
+    if not found or not all(map(signing.PUBLIC_KEY.fullmatch, found)):
         raise InvalidRequest(
             "--trust needs a public key, or a file with one key per line."
             " To print a machine's public key, run `tessera signing-key` there"

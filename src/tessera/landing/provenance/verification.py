@@ -12,7 +12,7 @@ import msgspec
 
 from tessera.core.documents import lenient
 from tessera.core.errors import InvalidRequest, NotFound
-from tessera.landing.provenance import archive, dsse, keys, statement
+from tessera.landing.provenance import archive, keys, signing, statement
 from tessera.landing.provenance.objects import Objects, Tampered
 from tessera.landing.provenance.statement import Receipt, Statement
 from tessera.library import Tessera
@@ -75,7 +75,7 @@ def verify(
     git = Git(None, directory, environment() | _UNALTERED, settings=("core.commitGraph=false",))
     try:
         commits = _commits(git, revision)
-        trusted = keys.trusted(git, given_keys)
+        trusted = keys.trusted_keys(git, given_keys)
         index = archive.index(git)
         with closing(Objects(git)) as objects:
             verifier = _Verifier(objects, index, trusted, store)
@@ -155,7 +155,7 @@ class _Verifier:
         for commit in others:
             for blobs in self._index[commit].values():
                 with suppress(Tampered, ValueError, msgspec.DecodeError):
-                    payload = dsse.unverified_payload(self._objects.read(blobs[0], "blob"))
+                    payload = signing.unverified_payload(self._objects.read(blobs[0], "blob"))
                     if not parts.isdisjoint(msgspec.json.decode(payload, type=Statement).predicate.commits):
                         yield commit
 
@@ -169,7 +169,7 @@ class _Verifier:
 
     def _open(self, blob: str, commit: str, tree: str) -> Signed:
         try:
-            payload, key = dsse.open_envelope(self._objects.read(blob, "blob"))
+            payload, key = signing.open_envelope(self._objects.read(blob, "blob"))
         except ValueError as error:
             raise _Invalid(error) from None
         self.signers.add(key)

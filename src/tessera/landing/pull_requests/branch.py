@@ -110,7 +110,11 @@ class Branches:
         is_needless_merge = self._git.is_ancestor(work.commit, added) and self._git.is_ancestor(
             tip, work.commit
         )
-        return work.commit if is_needless_merge and not verdicts.read(candidate.context).behavior else added
+        return (
+            work.commit
+            if is_needless_merge and not verdicts.read_verdict(candidate.context).behavior
+            else added
+        )
 
     def next_commit(
         self, candidate: Candidate, tip: str, head: str, known: str | None, message: str
@@ -208,7 +212,7 @@ class Branches:
             repository, self._checker, [candidate], tip, lambda: context.lost or context.stopping
         )
         result = self._checker.run(commit, check.should_stop)
-        return judging.save(candidate, judging.judge(check, commit, result))
+        return judging.save_verdict(candidate, judging.judge(check, commit, result))
 
     def hold_for_tests(self, candidate: Candidate, tip: str, commit: str, head: str | None) -> Outcome | None:
         """Return None unless `commit`, which has been judged, weakens tests in another way than `head`."""
@@ -231,12 +235,12 @@ class Branches:
             broken = check.target_failure(failure)
             failure = failure if broken else check.failure(commit)  # it may be flaky
         if failure:
-            decision = blame.decide(candidate, failure, repository.target, broken)
+            decision = blame.blame(candidate, failure, repository.target, broken)
             if isinstance(decision, Blocked):
                 raise decision
             return decision.why
         if check.result.flaky:
-            self._say(blame.flaky(commit, check.result))
+            self._say(blame.flaky_warning(commit, check.result))
         held = protection.hold_for_known_failures(repository, candidate, commit, check.result)
         if not (held or repository.is_judged_on_forge):
             held = protection.hold_for_unchecked_projects(repository, candidate, tip, commit, check.result)
@@ -250,7 +254,7 @@ class Branches:
         push = work.commit != work.base and not sharing.is_private(self._repository, work.commit)
         self._repository.clone.export_commit(commit)
         try:
-            sharing.offer(self._repository, candidate.task.task_id, commit, push=push)
+            sharing.offer_commit(self._repository, candidate.task.task_id, commit, push=push)
         except GitError as error:
             raise Blocked(Kind.REMOTE, f"cannot push to {self._remote.label}: {error}") from error
 

@@ -18,7 +18,7 @@ REQUESTS_CHARS_MAX: Final = 60_000  # in one round; the remaining comments wait 
 HUNK_LINES_MAX: Final = 8
 LOG_CHARS_MAX: Final = 6_000
 LOGS_MAX: Final = 8
-PURPOSE: Final = "address review comments"  # of a round, as in a commit's subject
+ADDRESSES_COMMENTS: Final = "address review comments"  # of a round, as in a commit's subject
 HOW_TO_REPLY: Final = (
     f"{MAY_NEED_NO_CHANGE} That message is posted where the comment was written. If you change nothing, your"
     " work may be merged as it is. So if a comment asks to wait, or for a change that you do not make, ask a"
@@ -38,7 +38,7 @@ class Feedback:
     withheld: list[Comment] = field(default_factory=list)  # requests that reply to an untrusted comment
 
 
-def unhandled(
+def unhandled_feedback(
     forge: Forge, activity: Activity, handled: Collection[str], listed: Collection[str]
 ) -> Feedback:
     """Return the new and the edited comments of trusted accounts.
@@ -89,18 +89,22 @@ def unhandled(
     return found
 
 
-def verdicts(forge: Forge, reviews: Sequence[Review]) -> list[Review]:
+def _latest_verdicts(forge: Forge, reviews: Sequence[Review]) -> list[Review]:
     """Return each trusted account's latest approval or request for changes, even if it was dismissed."""
     latest = {review.author: review for review in reviews if review.verdict != "commented"}
     return [review for review in latest.values() if forge.is_trusted(review.author)]
 
 
-def approvals(forge: Forge, reviews: Sequence[Review], head: str) -> list[Review]:
+def approving_reviews(forge: Forge, reviews: Sequence[Review], head: str) -> list[Review]:
     """Return the reviews by trusted accounts that approve the commit `head`.
 
     Only each account's latest verdict counts.
     """
-    return [each for each in verdicts(forge, reviews) if each.verdict == "approved" and each.commit == head]
+    return [
+        each
+        for each in _latest_verdicts(forge, reviews)
+        if each.verdict == "approved" and each.commit == head
+    ]
 
 
 def describe_messages(notes: Sequence[Note]) -> str:
@@ -115,7 +119,7 @@ def describe_messages(notes: Sequence[Note]) -> str:
 
 def objectors(forge: Forge, reviews: Sequence[Review]) -> list[str]:
     """Return the trusted accounts whose latest verdict requests changes."""
-    return [each.author for each in verdicts(forge, reviews) if each.verdict == "changes_requested"]
+    return [each.author for each in _latest_verdicts(forge, reviews) if each.verdict == "changes_requested"]
 
 
 def describe_failures(forge: Forge, failed: Sequence[Check]) -> str:

@@ -9,6 +9,7 @@ from typing import Final
 from tessera.changes.names import original_id
 from tessera.changes.stored import Checked, Landed, Refused
 from tessera.core.limits import SECOND_US
+from tessera.landing.lifecycle.agent_checkpoint import ALREADY_LANDED
 from tessera.landing.lifecycle.commit_message import with_trailers
 from tessera.landing.lifecycle.outcomes import Outcome, Postponed
 from tessera.landing.lifecycle.pull_request_state import Awaited
@@ -29,7 +30,6 @@ from tessera.repository.forges.model import (
     Rules,
 )
 from tessera.repository.git import provenance
-from tessera.team.agents.checkpoint import ALREADY_LANDED
 
 WAKE_SECONDS: Final = 0.2
 REFUSAL_BACKOFF: Final = 4  # each try may run the check
@@ -193,7 +193,7 @@ def conclude(visit: Visit, pull_request: PullRequest) -> Landed | Refused:
         )
     reviews = forge.reviews(pull_request.number)
     _report_unread(visit, pull_request, reviews)
-    approvals = feedback.approvals(forge, reviews, head)
+    approvals = feedback.approving_reviews(forge, reviews, head)
     checked = [Checked(check.name, head, check.state) for check in forge.checks(head)]
     is_complete = (
         visit.earlier is None
@@ -228,7 +228,7 @@ def _report_unread(visit: Visit, pull_request: PullRequest, reviews: list[Review
     seen = Activity(pull_request, [], forge.comments(pull_request.number), reviews, Rules(), None)
     found = visit.feedback_in(seen)
     was_skipped = (
-        visit.state.record.purpose == feedback.PURPOSE
+        visit.state.record.purpose == feedback.ADDRESSES_COMMENTS
         and visit.candidate.output.get("answer") == ALREADY_LANDED
     )
     if found.requests or found.dismissed or was_skipped:

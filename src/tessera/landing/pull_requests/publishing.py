@@ -16,9 +16,9 @@ from tessera.landing.lifecycle import authorship, delivery, tasks
 from tessera.landing.lifecycle.commit_message import compose, summary_of, trailers_of
 from tessera.landing.lifecycle.origin import issue_of, origin_in
 from tessera.landing.lifecycle.outcomes import NeedsChanges, Outcome, Postponed, Redundant
+from tessera.landing.merging.approvals import hold_for_approval, hold_git_programs
 from tessera.landing.merging.gating import hold_at_gates
 from tessera.landing.merging.merge_commits import message_of
-from tessera.landing.merging.stages import hold_for_approval, hold_git_programs
 from tessera.landing.pull_requests import feedback, texts
 from tessera.landing.pull_requests.activity import Activity
 from tessera.landing.pull_requests.addressing import ACCEPT, PREFIX
@@ -159,7 +159,7 @@ def report_round(visit: Visit, seen: Activity) -> None:
         return
     reply = texts.inert(summary_of(str(visit.candidate.output.get("answer") or "")))
     if not state.is_unchanged:
-        reply = f"Pushed {state.record.head} to {record.purpose or feedback.PURPOSE}.\n\n{reply}"
+        reply = f"Pushed {state.record.head} to {record.purpose or feedback.ADDRESSES_COMMENTS}.\n\n{reply}"
     if visit.services.rules.merge and state.is_unchanged and record.has_requests:
         reply += f"\n\n_Nothing has changed. {_HOW_TO_MERGE}_"
     elif visit.services.rules.merge and is_unapproved:
@@ -169,11 +169,11 @@ def report_round(visit: Visit, seen: Activity) -> None:
         visit.forge, number, "reply", task_id, reply.strip() or "The agent has changed nothing."
     )
     if state.is_unchanged:
-        approved = feedback.approvals(visit.forge, seen.reviews, seen.pull_request.head)
+        approved = feedback.approving_reviews(visit.forge, seen.reviews, seen.pull_request.head)
         state.handle(*(f"r{review.id}" for review in approved))  # only a later approval is a reaction
     if record.has_requests and (objectors := feedback.objectors(visit.forge, seen.reviews)):
         visit.forge.request_reviews(number, objectors)
-    had_comments = record.has_requests or record.purpose == feedback.PURPOSE
+    had_comments = record.has_requests or record.purpose == feedback.ADDRESSES_COMMENTS
     state.update(purpose="", replies=record.replies + (state.is_unchanged and had_comments))
 
 

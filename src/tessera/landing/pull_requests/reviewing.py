@@ -19,7 +19,7 @@ from tessera.landing.pull_requests.visit import Visit
 from tessera.repository.forges.model import PullRequest
 
 
-def hold(visit: Visit, review: Stage, pull_request: PullRequest | None) -> Outcome | None:
+def _hold_for_review(visit: Visit, review: Stage, pull_request: PullRequest | None) -> Outcome | None:
     """Hold back a pull request until it has the approvals that `[review]` requires.
 
     Return None if it has them all. Otherwise return `Postponed` or `NeedsApproval` while a review is pending,

@@ -44,7 +44,7 @@ class Round:
         self._jobs = target_ci.jobs_of(visit, activity)
         self._feedback = visit.feedback_in(activity)
         self._messages = visit.read_issue()
-        approvals = feedback.approvals(visit.forge, activity.reviews, activity.pull_request.head)
+        approvals = feedback.approving_reviews(visit.forge, activity.reviews, activity.pull_request.head)
         self.approvals = {f"r{review.id}" for review in approvals}
         self._question = next(
             (
@@ -131,7 +131,7 @@ class Round:
         self._state.update(
             has_requests=bool(self._objections) or self._has_only_replied,
             follows_approval=bool(self._feedback.approving),
-            purpose=_PURPOSES[kinds[0]] if kinds and not self._comment_count else feedback.PURPOSE,
+            purpose=_PURPOSES[kinds[0]] if kinds and not self._comment_count else feedback.ADDRESSES_COMMENTS,
         )
         record = visit.record_for_agent(*(kind + self._suffix for kind in kinds), *requests, *self._retries)
         need = "changes" if problems else "a response"

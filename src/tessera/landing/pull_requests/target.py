@@ -109,12 +109,14 @@ class PullRequestTarget:
             return self._perform(visit, seen, action)
         if delivery.is_empty(visit.candidate.output) and not visit.state.is_pushed:
             return publishing.withdraw(visit)
-        if not visit.state.is_pushed and (held := substance.hold(self._services.repository, visit.candidate)):
+        if not visit.state.is_pushed and (
+            held := substance.hold_for_acceptance(self._services.repository, visit.candidate)
+        ):
             return publishing.close(visit, held) if isinstance(held, Refused) else held
         is_unpublished = seen.pull_request is None and visit.state.record.head is None
         if is_unpublished and (unread := self._services.issue_comments.hold_early(visit.candidate)):
             return unread
-        if outcome := reviewing.hold(visit, self._review, seen.pull_request):
+        if outcome := reviewing._hold_for_review(visit, self._review, seen.pull_request):
             return outcome
         if approvals.of(visit.candidate):  # the review may have taken long
             seen = _observe(visit)

@@ -152,7 +152,7 @@ class Visit:
         """Return the trusted comments on the pull request that have not reached the task."""
         answers = self.services.issue_comments.answers_in(self.candidate, seen.comments)
         handled = self.handled | {f"c{each}" for each in answers}
-        return feedback.unhandled(self.forge, seen, handled, self.services.settings.trusted)
+        return feedback.unhandled_feedback(self.forge, seen, handled, self.services.settings.trusted)
 
     def read_issue(self) -> list[Note]:
         """Read the task's issue, and return the messages that no agent has read and no person has waived."""

@@ -12,16 +12,19 @@ QUOTED_LINES: Final = 3  # the commented line and those before it
 QUOTED_CHARS_MAX: Final = 300  # of one line
 
 
-def text_of(verdict: Verdict, reviewer: str, diff: Diff) -> str:
+def feedback_text(verdict: Verdict, reviewer: str, diff: Diff) -> str:
     """Return a verdict's comments, each with its file, its line and the code that it refers to."""
     headline = f"{reviewer} {verdict.verb}{'' if verdict.decision == REQUEST_CHANGES else ' it'}"
     if not verdict.has_reasons:
         return f"{headline} without a comment."
-    paragraphs = [verdict.comment.strip(), *(_quoted(comment, diff) for comment in verdict.comments)]
+    paragraphs = [
+        verdict.comment.strip(),
+        *(_comment_with_code(comment, diff) for comment in verdict.comments),
+    ]
     return f"{headline}.\n\n" + "\n\n".join(filter(None, paragraphs))
 
 
-def _quoted(comment: Comment, diff: Diff) -> str:
+def _comment_with_code(comment: Comment, diff: Diff) -> str:
     file = diff.file(comment.file)
     quote = list[str]()
     for line in file.lines() if file else ():

@@ -51,7 +51,7 @@ def answer_to(store: Tessera, landing_id: str, review: Review) -> tuple[Verdict,
     return None
 
 
-def baseline(repository: Repository, worktree: Worktree, candidate: Candidate, onto: str) -> Baseline | None:
+def _baseline(repository: Repository, worktree: Worktree, candidate: Candidate, onto: str) -> Baseline | None:
     """Apply the commit that a person last decided on to `onto`. Return None if there is none to use.
 
     A diff from the result contains none of the target's changes, however the branch was rewritten. Files that
@@ -95,11 +95,13 @@ def baseline(repository: Repository, worktree: Worktree, candidate: Candidate, o
             worktree.git.run("clean", "-fdxq")
 
 
-def completed(review: Review, candidate: Candidate, whole: diffs.Diff, changes: diffs.Diff | None) -> Review:
+def _with_context(
+    review: Review, candidate: Candidate, whole: diffs.Diff, changes: diffs.Diff | None
+) -> Review:
     """Return `review` with the task's description, the earlier comments and both diffs, cut to fit."""
     brief = split_brief(candidate.task.brief)[0]
     description = _cut(whole_request(brief) if brief else "", DESCRIPTION_BYTES_MAX)
-    comments = _comments(candidate)
+    comments = _earlier_comments(candidate)
     room = CONTENT_CHARS_MAX - len(msgspec.json.encode([description, comments]))
     packed = diffs.pack(whole, room)
     revision = review.revision
@@ -125,7 +127,7 @@ def _last_decided(candidate: Candidate) -> tuple[Review, str] | None:
     return None
 
 
-def _comments(candidate: Candidate) -> tuple[str, ...]:
+def _earlier_comments(candidate: Candidate) -> tuple[str, ...]:
     """Return why each earlier round was sent back, oldest first. The newest are kept if space runs out."""
     briefs = (
         split_brief(task.brief)[1] for task in tasks.lineage_of(candidate.context.store, candidate.task)

@@ -65,7 +65,7 @@ def merged(
             worktree = cleanup.enter_context(new)
         except (GitError, OSError) as error:
             raise Blocked(Kind.SETUP, repository.explain_worktree_error(error)) from error
-        baseline = history.baseline(repository, worktree, candidate, onto)
+        baseline = history._baseline(repository, worktree, candidate, onto)
         tip = History(repository, say, may_sign=False).add(lambda: worktree, onto, candidate)
         if isinstance(tip, NeedsChanges):
             yield tip
@@ -113,7 +113,7 @@ def merged(
             author=_author(candidate),
             attempt=_attempt(candidate),
         )
-        yield Preview(worktree, tip, diff, history.completed(review, candidate, diff, changes))
+        yield Preview(worktree, tip, diff, history._with_context(review, candidate, diff, changes))
 
 
 def _author(candidate: Candidate) -> str:

@@ -248,7 +248,7 @@ class ReviewStage:
         approvers = [f"{review.reviewer}, reviewer agent"] if verdict and verdict.decision == APPROVE else []
         if verdict and not approvers and not review.was_asked:
             if rounds < self._settings.rounds:
-                why = feedback.text_of(verdict, f"The reviewer {review.reviewer}", review.diff)
+                why = feedback.feedback_text(verdict, f"The reviewer {review.reviewer}", review.diff)
                 return NeedsChanges(why, Cause.REVIEWER)
             escalation = f"The reviewer still requests changes after {rounds} round{'s' * (rounds != 1)}."
             review = replace(review, escalation=escalation)
@@ -289,14 +289,16 @@ class ReviewStage:
         if answer is None or answer[0].decision == APPROVE:
             return None
         verdict, person = answer
-        why = feedback.text_of(verdict, person, review.diff)
+        why = feedback.feedback_text(verdict, person, review.diff)
         if verdict.decision == REJECT:
             self._say(f"rejected by {shortened(person, 100)}: {candidate.title}")
             return Refused(review.branch, why)
         if (
             review.verdict and review.verdict.decision != APPROVE
         ):  # the author has not seen these comments yet
-            why += "\n\n" + feedback.text_of(review.verdict, f"The reviewer {review.reviewer}", review.diff)
+            why += "\n\n" + feedback.feedback_text(
+                review.verdict, f"The reviewer {review.reviewer}", review.diff
+            )
         return NeedsChanges(why, Cause.PERSON)
 
     def _approve(self, candidate: Candidate, review: Review, approvers: list[str]) -> None:

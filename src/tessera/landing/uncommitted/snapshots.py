@@ -31,7 +31,7 @@ _ONE_FLUSH: Final = "core.fsyncMethod=batch"  # instead of one for each file
 _DATE: Final = "2000-01-01T00:00:00Z"  # so that the same files give the same commit
 
 
-def take(
+def take_snapshot(
     repository: Repository,
     directory: Path,
     redactor: Redactor,
@@ -49,11 +49,11 @@ def take(
     clone = repository.clone
     head = checkout.git.text("rev-parse", "HEAD")
     clone.import_commit(head)
-    entries = uncommitted(checkout)
+    entries = changed_files(checkout)
     # Whatever is now at a deleted path may be ignored, or behind a link. If it counts, it has its own entry.
     deleted = {path for status, path in entries if _DELETED.match(status)}
     statuses = {path: status for status, path in entries if not _DELETED.match(status)}
-    judge = _Judge(repository, checkout.root, head, redactor)
+    judge = _FileFilter(repository, checkout.root, head, redactor)
     omitted = {path: reason for path in statuses if (reason := judge.objection(path, statuses[path]))}
     is_own = own_settings is None or content_of(checkout.root / FILE) == own_settings.encode()
     if statuses.get(FILE) == "??" and is_own:
@@ -70,7 +70,7 @@ def take(
     return Call(is_read_only=True, after={"base": head, "commit": commit}, snapshot=snapshot)
 
 
-def uncommitted(checkout: Checkout, untracked: str = "all") -> list[tuple[str, str]]:
+def changed_files(checkout: Checkout, untracked: str = "all") -> list[tuple[str, str]]:
     """Return git's two letters of status, and the path, for each uncommitted or new file.
 
     If `untracked` is "normal", a new directory has one entry.
@@ -86,7 +86,7 @@ def abridged(names: list[str]) -> tuple[str, ...]:
     return (*names[:NAMES_SHOWN_MAX], f"{more:,} more") if more > 0 else tuple(names)
 
 
-class _Judge:
+class _FileFilter:
     """Decides which files to leave out. It reads them itself, so that git never stores a secret."""
 
     def __init__(self, repository: Repository, root: Path, head: str, redactor: Redactor) -> None:

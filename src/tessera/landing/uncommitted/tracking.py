@@ -22,13 +22,13 @@ from tessera.repository.transcript import recording
 TRIES_MAX: Final = 5
 
 
-def follow(repository: Repository) -> None:
+def update_target(repository: Repository) -> None:
     """Make the target the user's files as they are now. Raise `Blocked` if its branch is not checked out."""
     checkout = repository.checkout
     git = repository.clone.git
     files = UncommittedFiles(checkout, repository.clone, repository.branch, repository.runtime)
     with checkout_recovery.exclusive(checkout, repository.runtime):
-        head, snapshot = _snapshot(repository, files)
+        head, snapshot = _stable_snapshot(repository, files)
         known = filter(None, [git.resolve(files.ref), *files.applied(), head])
         parents = git.text("merge-base", "--independent", *known).split()
         tip = parents[0]
@@ -40,13 +40,13 @@ def follow(repository: Repository) -> None:
         git.run("update-ref", files.ref, tip)
 
 
-def _snapshot(repository: Repository, files: UncommittedFiles) -> tuple[str, str]:
+def _stable_snapshot(repository: Repository, files: UncommittedFiles) -> tuple[str, str]:
     """Return the user's commit, and a snapshot during which they have neither committed nor switched."""
     problem = "you keep committing or switching branches"
     for _ in range(TRIES_MAX):
         root = files.root()
         try:
-            taken = snapshots.take(repository, root, recording.current().redactor).after
+            taken = snapshots.take_snapshot(repository, root, recording.current().redactor).after
         except GitError as error:  # a file may have been written meanwhile
             problem = str(error)
             continue

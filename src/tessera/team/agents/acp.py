@@ -17,6 +17,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.system.temporary_directories import TemporaryDirectory
 from tessera.core.times import awake_time
 from tessera.core.times.timestamps import instant_us
+from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
 from tessera.landing.lifecycle.tasks import is_held
 from tessera.models import Budget, Lease
 from tessera.repository import blockers
@@ -29,7 +30,6 @@ from tessera.team.agents.acp_client.acp_process import AcpProcess, CannotStart
 from tessera.team.agents.acp_client.conversation import Conversation, Turn
 from tessera.team.agents.acp_client.turn_usage import TurnUsage
 from tessera.team.agents.agent_tools.tools import ToolSocket
-from tessera.team.agents.checkpoint import Checkpoint
 from tessera.team.agents.costs.shares import USED_UP, Share
 from tessera.team.agents.costs.spending import request_for_more
 from tessera.team.agents.handler import Settings, TaskHandler, progress_line

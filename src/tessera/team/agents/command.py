@@ -16,6 +16,7 @@ from tessera.changes.calls import CALL_KIND
 from tessera.core.failures.account_errors import AccountError, ProgramError
 from tessera.core.system.child_process import ChildProcess, Stream
 from tessera.core.system.temporary_directories import TemporaryDirectory
+from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
 from tessera.queue.limits.models import Budget
 from tessera.repository import blockers
 from tessera.repository.git.worktree import Worktree
@@ -23,7 +24,6 @@ from tessera.repository.sandbox.policy import Access
 from tessera.repository.transcript import recording
 from tessera.repository.workspace.workspaces import SCRATCH_PREFIX
 from tessera.team.agents.agent_tools.tools import ToolSocket
-from tessera.team.agents.checkpoint import Checkpoint
 from tessera.team.agents.costs.command_costs import run_within
 from tessera.team.agents.costs.shares import Share
 from tessera.team.agents.handler import Settings, TaskHandler

@@ -17,14 +17,13 @@ from tessera.core.limits import DAY_SECONDS, SECOND_US
 from tessera.core.purposes import FOR_SENDER
 from tessera.core.times.timestamps import instant_us
 from tessera.landing.dependencies import blocked
-from tessera.landing.lifecycle import delivery, resolution
+from tessera.landing.lifecycle import agent_checkpoint, delivery, resolution
 from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.landing.lifecycle.listing import read_title
 from tessera.landing.lifecycle.resolution import Dependency, State
 from tessera.landing.lifecycle.work import stored_output, title_of, work_in
 from tessera.library import Tessera
 from tessera.queue.models import Lease
-from tessera.team.agents import checkpoint
 from tessera.worker import Context, Park, Release
 from tessera.worker.attempt import Handler
 
@@ -248,7 +247,7 @@ class Gate:
 
 def _is_paid(context: Context) -> bool:
     """Return True if the task's agent has finished, so that only its result remains to be submitted."""
-    saved = checkpoint.read(context.handover.checkpoint)
+    saved = agent_checkpoint.read(context.handover.checkpoint)
     return bool(saved and saved.failures == context.lease.failures and (saved.finished or saved.answer))
 
 

@@ -10,10 +10,10 @@ from msgspec.structs import replace
 from tessera.changes.calls import call_in
 from tessera.core.errors import NotFound
 from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
 from tessera.landing.lifecycle.work import Cause, split_brief
 from tessera.repository.config import FILE, Agents
 from tessera.team.agents.agent_limits.claim_gate import AgentLimits
-from tessera.team.agents.checkpoint import Checkpoint
 from tessera.team.agents.launching.choices import Choice, choices_of, pick
 from tessera.worker import Context, Failed
 

@@ -22,8 +22,9 @@ from tessera.core.failures.account_errors import ProgramError
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import reserved_address, team_of
-from tessera.landing.lifecycle import resolution
+from tessera.landing.lifecycle import agent_checkpoint, resolution
 from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
 from tessera.landing.lifecycle.work import Cause, split_brief, title_of
 from tessera.models import Budget, Lease
 from tessera.repository import blockers
@@ -43,10 +44,8 @@ from tessera.repository.transcript import recording
 from tessera.repository.transcript.text_buffer import MARGIN_CHARS
 from tessera.repository.worker_spec import WorkerSpec
 from tessera.repository.workspace.workspaces import Workspaces
-from tessera.team.agents import checkpoint
 from tessera.team.agents.agent_limits.claim_gate import AgentLimits
 from tessera.team.agents.agent_tools import tools_scope
-from tessera.team.agents.checkpoint import Checkpoint
 from tessera.team.agents.committing import results
 from tessera.team.agents.costs.shares import Share
 from tessera.team.agents.costs.spending import budget_of, request_for_more
@@ -194,7 +193,7 @@ class TaskHandler(ABC):
             )
         if returned and returned.cause == Cause.RESUMED:
             return await asyncio.to_thread(results.resubmit, context, returned)
-        previous = await asyncio.to_thread(lambda: checkpoint.read(context.handover.checkpoint))
+        previous = await asyncio.to_thread(lambda: agent_checkpoint.read(context.handover.checkpoint))
         awaited_answer = previous is not None and previous.parks < lease.parks and previous.asked is None
         news = [] if previous is None else previous.take_answers(lease, context.handover.questions)
         if previous is not None and await asyncio.to_thread(self._attempts.is_finished, previous, lease):

@@ -16,10 +16,10 @@ from tessera.changes.calls import call_in
 from tessera.changes.related_tasks import steps_of
 from tessera.core.errors import RateLimited, Unavailable
 from tessera.landing.lifecycle import issue_messages
+from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
 from tessera.landing.lifecycle.prompt_text import MAY_NEED_NO_CHANGE
 from tessera.landing.lifecycle.tasks import attempts_of
 from tessera.queue.models import Note
-from tessera.team.agents.checkpoint import Checkpoint
 from tessera.team.agents.prompts import task_prompt
 from tessera.worker import Context
 

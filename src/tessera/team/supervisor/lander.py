@@ -18,11 +18,11 @@ from tessera.core.runtime import Runtime
 from tessera.landing.lifecycle import sharing, tasks, workflow_budget
 from tessera.landing.lifecycle.outcomes import Outcome
 from tessera.landing.merging import called_checks, destinations, substance
+from tessera.landing.merging.approvals import FetchWork
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.merge_queue import MergeQueue
 from tessera.landing.merging.pipeline import Hold, MergeTarget, Pipeline, Stage
 from tessera.landing.merging.repair_order import Repairs
-from tessera.landing.merging.stages import FetchWork
 from tessera.landing.merging.turns import POLL_SECONDS, Turns
 from tessera.landing.provenance.attester import Attester
 from tessera.landing.review import unchecked
@@ -141,7 +141,7 @@ def create_worker(
         if runtime.elapsed_us() >= reconcile_at_us:
             reconcile_at_us = runtime.elapsed_us() + RECONCILE_US
             with suppress(GitError, GitKilled, OSError, TesseraError):  # landings report such problems
-                await asyncio.to_thread(sharing.reconcile, store, repository, spec.queues)
+                await asyncio.to_thread(sharing.reconcile_commits, store, repository, spec.queues)
         if attester.is_due:
             await asyncio.to_thread(attester.retry)
         for lane in lanes.copy().values():
@@ -198,7 +198,11 @@ def _lane(
             unread = comments.hold(candidate) if comments else None
             return unread or (review(candidate) if candidate.awaits_approval() else None)
 
-        stages += [partial(substance.hold, repository), *([comments.hold_early] if comments else []), review]
+        stages += [
+            partial(substance.hold_for_acceptance, repository),
+            *([comments.hold_early] if comments else []),
+            review,
+        ]
         target = MergeQueue(repository, checker, destination, turns, hold, say, runtime, last_stage)
     pipeline = Pipeline(repository, stages, target, say, attester.record, hold, quiet=quiet)
     return _Lane(pipeline, checker, repairs)

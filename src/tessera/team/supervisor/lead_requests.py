@@ -103,7 +103,9 @@ def _snapshot(
 ) -> Call:
     repository = Repository(Path(consent.root), runtime, team_config.landing, forge=team_config.forge)
     secrets = known_secrets.of_worker(specs.lander_spec(team_config, records.repository.root), runtime)
-    return snapshots.take(repository, Path.cwd(), redaction.Redactor(secrets), consent.created, ignored)
+    return snapshots.take_snapshot(
+        repository, Path.cwd(), redaction.Redactor(secrets), consent.created, ignored
+    )
 
 
 def _require_permission(records: Records, root: Path) -> None:

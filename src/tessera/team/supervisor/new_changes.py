@@ -84,7 +84,7 @@ def _target(checkout: Checkout, current: str, landing: Landing, text: str, place
 
 
 def _edited(checkout: Checkout, untracked: str) -> list[str]:
-    entries = snapshots.uncommitted(checkout, untracked)
+    entries = snapshots.changed_files(checkout, untracked)
     return list(dict.fromkeys(snapshots.printable(each[1]) for each in entries if each != ("??", FILE)))
 
 

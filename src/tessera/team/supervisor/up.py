@@ -195,7 +195,7 @@ class RunningTeam:
         self._warn_of_other_clones()
         self._sync_checkout()
         with suppress(GitError, OSError):
-            sharing.reconcile(self._store, self._repository, self._settings.queues)
+            sharing.reconcile_commits(self._store, self._repository, self._settings.queues)
         return self._summarize(reporter, run) and not self._has_lost_forge
 
     def _define_queues(self) -> None:

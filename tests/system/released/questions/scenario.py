@@ -6,7 +6,7 @@ from typing import Any
 from unittest import mock
 
 from tessera import Tessera
-from tessera.landing.merging import stages
+from tessera.landing.merging import approvals
 from tessera.repository.permissions.rules import Request
 
 ANSWERS = {
@@ -29,11 +29,11 @@ def landing_outcomes(store: Tessera, task_id: str, file: str = "swarm.toml") -> 
     candidate.work = mock.Mock(branch="tessera/a/1", commit="c" * 40, bases=["other"])
     candidate.context.lease.task_id, candidate.context.handover = task_id, store.handover(task_id)
     with (
-        mock.patch.object(stages, "_cancelled_work", return_value=["b", "c"]),
-        mock.patch.object(stages, "_changed_settings", return_value=[file]),
-        mock.patch.object(stages, "dropped", included_in=lambda *_: ["d"], unknown_in=lambda *_: ["d"]),
+        mock.patch.object(approvals, "_cancelled_work", return_value=["b", "c"]),
+        mock.patch.object(approvals, "_changed_settings", return_value=[file]),
+        mock.patch.object(approvals, "dropped", included_in=lambda *_: ["d"], unknown_in=lambda *_: ["d"]),
     ):
         return [
-            stages.hold_for_approval(repository, candidate, "base"),
-            stages.hold_git_programs(repository, candidate, "tip", "merged"),
+            approvals.hold_for_approval(repository, candidate, "base"),
+            approvals.hold_git_programs(repository, candidate, "tip", "merged"),
         ]

@@ -9,6 +9,7 @@ from typing import Final
 
 from tessera.core.text.safe_text import visible
 from tessera.landing.lifecycle import authorship
+from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
 from tessera.landing.lifecycle.commit_message import (
     INTERIM_SUBJECTS,
     subjects_in,
@@ -22,7 +23,6 @@ from tessera.repository.git.clone import content_of
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.git.worktrees import TaskBranch
-from tessera.team.agents.checkpoint import Checkpoint
 from tessera.team.agents.committing import path_locks, squashing
 from tessera.team.agents.committing.commit_hooks import CommitHooks, Rejected, RunCommand
 from tessera.worker import Context, Failed

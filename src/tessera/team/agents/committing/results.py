@@ -15,6 +15,7 @@ from tessera.core.limits import CHECKPOINT_BYTES_MAX
 from tessera.landing.gates.inspection import Inspection
 from tessera.landing.lifecycle import authorship, delivery, sharing
 from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Finished
 from tessera.landing.lifecycle.origin import origin_in
 from tessera.landing.lifecycle.work import (
     Returned,
@@ -37,7 +38,6 @@ from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.transcript import recording
-from tessera.team.agents.checkpoint import Checkpoint, Finished
 from tessera.team.agents.committing import finishing, ignored_files, path_locks
 from tessera.team.agents.committing.commit_hooks import Rejected, RunCommand
 from tessera.worker import Context
@@ -80,7 +80,7 @@ def finish(
         with suppress(GitError, OSError):  # committing reports that
             saved.is_reply = side_work.is_unchanged(worktree, place.branch) and not worktree.has_changes()
             saved.save(context)
-    message = authorship.message(context, saved, title, answer)
+    message = authorship.message_for(context, saved, title, answer)
     warn = partial(_warn, context, saved, title, say)
     ignored = None
     try:
@@ -225,7 +225,7 @@ def _share(
                 )
             return
         try:
-            sharing.offer(repository, lease.task_id, commit, push=push)
+            sharing.offer_commit(repository, lease.task_id, commit, push=push)
         except GitError as error:
             say(
                 f"warning: only this machine can land '{title}', because the push of its work failed: {error}"

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
 from tessera.landing.lifecycle.commit_message import INTERIM_SUBJECTS
 from tessera.repository.git.checkout import TASK_BRANCHES
 from tessera.repository.git.provenance import automatic_merge_message
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree
-from tessera.team.agents.checkpoint import Checkpoint
 
 
 def drop_unchecked_history(

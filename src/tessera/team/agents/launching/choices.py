@@ -15,7 +15,7 @@ from tessera.core.failures.account_errors import AccountError
 from tessera.repository.config import Agents
 
 if TYPE_CHECKING:
-    from tessera.team.agents.checkpoint import Checkpoint
+    from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
 
 _MODEL_CHARS_MAX: Final = 90  # fits in the name of a resource, with any account
 _ASSIGNMENT: Final = re.compile(r"\w+=")

@@ -14,12 +14,12 @@ from typing import Final
 from tessera.core.errors import InvalidRequest
 from tessera.core.failures.account_errors import ProgramError
 from tessera.core.limits import SECOND_US
+from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
 from tessera.library import Tessera
 from tessera.queue.limits.models import Budget
 from tessera.repository.git.command import GitError
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.permissions.rules import Request
-from tessera.team.agents.checkpoint import Checkpoint
 from tessera.team.agents.costs.shares import Share
 from tessera.team.agents.costs.spending import request_for_more
 from tessera.team.agents.handler import Settings, TaskHandler

@@ -9,9 +9,9 @@ from typing import Any, Final
 
 from tessera.core.errors import TesseraError
 from tessera.core.failures.account_errors import ProgramError, Signal, diagnose
+from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
 from tessera.landing.lifecycle.tasks import is_held
 from tessera.repository.transcript import recording
-from tessera.team.agents.checkpoint import Checkpoint
 from tessera.team.agents.handler import Settings, progress_line
 from tessera.team.agents.live.events import Event
 from tessera.team.agents.live.session import LiveSession

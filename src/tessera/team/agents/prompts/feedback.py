@@ -12,15 +12,14 @@ from pathlib import Path
 from tessera.changes.calls import CALL_KIND, call_in
 from tessera.changes.usage import used_by
 from tessera.core.errors import NotFound
-from tessera.landing.lifecycle import call_branches
+from tessera.landing.lifecycle import agent_checkpoint, call_branches
 from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.landing.lifecycle.work import Cause, split_brief
 from tessera.repository.git.repository import Repository
-from tessera.team.agents import checkpoint
 from tessera.worker import Context
 
 
-def author_of(context: Context, repository: Repository) -> checkpoint.Checkpoint | None:
+def author_of(context: Context, repository: Repository) -> agent_checkpoint.Checkpoint | None:
     """Return the saved state of the attempt that wrote the code which this task must revise.
 
     The agent can then read the review comments in its original conversation. Return None, to start a new
@@ -46,7 +45,7 @@ def author_of(context: Context, repository: Repository) -> checkpoint.Checkpoint
             repository, earlier.task_id, lease.task_id
         ):
             return None
-        author = checkpoint.read(store.handover(earlier.task_id).checkpoint)
+        author = agent_checkpoint.read(store.handover(earlier.task_id).checkpoint)
         if author is not None and author.session:
             path = Path(author.worktree.path)
             return author if path.parent in [area / "worktrees" for area in repository.clone.areas] else None

@@ -14,11 +14,11 @@ from tessera.changes.calls import CALL_KIND, call_in
 from tessera.core.credentials.redaction import redact
 from tessera.core.errors import NotFound
 from tessera.core.locations.repository_store import repository_of
-from tessera.landing.dependencies import stacking
+from tessera.landing.dependencies import earlier_work, stacking
 from tessera.landing.lifecycle import call_branches, issue_messages
+from tessera.landing.lifecycle.agent_checkpoint import ALREADY_LANDED, Checkpoint
 from tessera.landing.lifecycle.prompt_text import quoted
 from tessera.landing.lifecycle.work import Cause, Work, split_brief
-from tessera.landing.merging import earlier_work
 from tessera.queue.models import Lease, TaskView
 from tessera.repository import blockers
 from tessera.repository.blockers import Blocked, Kind
@@ -33,7 +33,6 @@ from tessera.repository.git.worktrees import name_of
 from tessera.repository.workspace import installation
 from tessera.repository.workspace.installation_pool import Reuse
 from tessera.repository.workspace.workspaces import SetupFailed, Workspaces
-from tessera.team.agents.checkpoint import ALREADY_LANDED, Checkpoint
 from tessera.team.agents.committing import ignored_files
 from tessera.team.agents.launching.choices import Choice
 from tessera.team.agents.mailbox import Mailbox
@@ -119,7 +118,7 @@ class Attempts:
         repository = self.repository.toward(call.change)
         at = Path(author.worktree.path) if author else None
         reviewed = earlier_work.reviewed_commit(context, repository)
-        stacking.catch_up(context, repository)
+        stacking.catch_up_with_base(context, repository)
         base = reviewed or earlier_work.starting_point(repository)
         works, notes = ([], []) if reviewed else earlier_work.needed_by(context, repository, base)
         last = _task_of_last_attempt(context, previous)

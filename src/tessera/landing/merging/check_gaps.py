@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterable
 from functools import cached_property
 from typing import Final, NamedTuple
 
-from tessera.landing.gates import check_commands
+from tessera.landing.gates import check_definition
 from tessera.landing.gates.languages import TEST_FILES
 from tessera.repository.checks.results import CheckResult, Status
 from tessera.repository.config import Landing, Part
@@ -107,11 +107,13 @@ class Files:
 
         return [
             part.text,
-            *(text for _, _, text in sorted(check_commands.reached(part.text, self.paths, read))),
+            *(text for _, _, text in sorted(check_definition.reached_by(part.text, self.paths, read))),
         ]
 
 
-def unchecked(files: Files, changed: Iterable[str], landing: Landing, result: CheckResult) -> list[Project]:
+def unchecked_projects(
+    files: Files, changed: Iterable[str], landing: Landing, result: CheckResult
+) -> list[Project]:
     """Return the projects that `changed` files belong to, and that have tests, of which none has passed."""
     owners = {frozenset(files.owners(path)) for path in changed if not re.search(_PROSE, path)}
     passed = {test.file for test in result.tests if test.status is Status.PASSED}

@@ -46,7 +46,7 @@ def starting_point(repository: Repository) -> str:
     """Fetch, and return the commit from which a new task starts. Raise `Blocked` if the fetch fails."""
     try:
         if repository.is_uncommitted:
-            tracking.follow(repository)
+            tracking.update_target(repository)
         return repository.starting_point()
     except GitError as error:
         raise Blocked(Kind.REMOTE, f"cannot fetch {repository.target}: {error}") from error
@@ -142,7 +142,7 @@ def _was_dropped(repository: Repository, work: Work, landed: Landed) -> bool:
     """
     # Without a remote, a commit that this clone lacks has landed in another clone.
     is_visible = repository.remote is not None if landed.pushed_to else repository.obtain(work.commit)
-    if not is_visible or dropped.is_elsewhere(repository, landed):
+    if not is_visible or dropped.has_landed_elsewhere(repository, landed):
         return False
     tip = starting_point(repository) if landed.pushed_to else repository.local_target()
     return not repository.clone.git.is_ancestor(landed.landed, tip)

@@ -9,13 +9,13 @@ from typing import Final
 from tessera.changes.stored import Refused
 from tessera.core.purposes import Subject
 from tessera.landing.dependencies import dropped, missing_work
+from tessera.landing.dependencies.earlier_work import missing
 from tessera.landing.lifecycle import tasks
 from tessera.landing.lifecycle.outcomes import NeedsApproval, Outcome
 from tessera.landing.lifecycle.work import stored_output, work_in
 from tessera.landing.merging import replies
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.destinations import Destination
-from tessera.landing.merging.earlier_work import missing
 from tessera.landing.merging.pipeline import QUESTION_CHARS_MAX
 from tessera.repository import config
 from tessera.repository.blockers import Blocked, Kind
@@ -91,7 +91,7 @@ def hold_for_approval(repository: Repository, candidate: Candidate, base: str) -
         "commits": git.text(*log) if foreign else "",
         "cancelled": ", ".join(_cancelled_work(git, candidate, base)),
         "removed": ", ".join(
-            dropped.unknown_in(candidate.context.store, repository, candidate.task, work, base)
+            dropped.possibly_dropped_branches(candidate.context.store, repository, candidate.task, work, base)
         ),
         "settings": ", ".join(settings),
     }

@@ -33,7 +33,7 @@ _TOOL: Final = r"(?i)test|check|lint|verif|valid|\b(?:ci|qa|run|scripts?|tools?)
 Part = tuple[str, str, str]  # a path, the name of a target, variable or script in it, and its text
 
 
-def reached(command: str, paths: Collection[str], read: Callable[[str], str]) -> set[Part]:
+def reached_by(command: str, paths: Collection[str], read: Callable[[str], str]) -> set[Part]:
     """Return the recipes and scripts that `command` runs, directly or not, among the files at `paths`."""
     parts: set[Part] = set()
     pending = [(".", command)]
