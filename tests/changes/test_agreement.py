@@ -19,7 +19,7 @@ from tessera.cli.monitoring import top_screen
 from tessera.cli.monitoring.dashboard import Dashboard, read_dashboard
 from tessera.landing.dependencies.task_status import is_success
 from tessera.landing.lifecycle import resolution
-from tessera.landing.merging import blame
+from tessera.landing.merging import branch_check
 from tessera.repository import blockers
 from tessera.team.supervisor import reported
 from tests.changes.board_queries import read
@@ -161,6 +161,6 @@ def test_only_a_persons_answer_counts_as_a_retry(store: Tessera) -> None:
     problem = {"purpose": "problem", "subject": {"kind": "target-fails"}}
     store.ask(TASK, 1, "No disk", **problem)
     blockers.resolve(context())
-    assert not blame.retried_at(context())
+    assert not branch_check.retried_at(context())
     store.answer(store.ask(TASK, 1, "No memory", **problem).question_id, "Retry.")
-    assert blame.retried_at(context())
+    assert branch_check.retried_at(context())

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from functools import partial
 
-from tessera.landing.gates import check_settings, edits
+from tessera.landing.gates import check_definition, edits
 from tessera.landing.gates.findings import Change
 
 TOKEN = "ghp_" + "aB3dE6gH9" * 4
@@ -30,6 +30,6 @@ def edit(path: str, text: str) -> list[Change]:
 
 def relevant(path: str, text: str) -> list[edits.Edit]:
     (change,) = edit(path, text)
-    found = list(edits.split(change, partial(check_settings.checking_part, path)))
+    found = list(edits.split(change, partial(check_definition.checking_part, path)))
     assert edits.applied(change.before, {each: each.new for each in found}) == change.after
     return [each for each in found if each.is_relevant]

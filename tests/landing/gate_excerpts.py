@@ -5,8 +5,8 @@ from __future__ import annotations
 from tessera.changes.stored import Excerpt
 from tessera.core.credentials.redaction import Redactor
 from tessera.landing.gates import excerpts
+from tessera.landing.gates.findings import Verdict
 from tessera.landing.gates.inspection import Inspection
-from tessera.landing.gates.verdicts import Verdict
 from tessera.repository.git.command import Git
 from tests.landing.gate_edits import sides
 from tests.support.team.project import Project

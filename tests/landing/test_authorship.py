@@ -4,7 +4,7 @@ import pytest
 
 from tessera.changes import steering
 from tessera.changes.names import RETURNED
-from tessera.landing.lifecycle import authorship
+from tessera.landing.lifecycle import commit_message
 from tessera.landing.lifecycle.commit_message import without_ci_markers
 from tessera.landing.provenance.verification import verify
 from tests.repository.forges.fixtures import make_team  # noqa: F401 - a fixture
@@ -62,9 +62,9 @@ def test_a_repairer_does_not_replace_an_author_whose_task_was_removed(project):
     returned = {"branch": "b", "commit": "abcd", "task": "removed", "times": 1, "summary": "Added."}
     task = project.store.task(project.store.enqueue(queue="fixes", kind="code", brief={RETURNED: returned}))
 
-    parts = authorship.contributions(project.store, task, {"message": "Add\n\nAgent: claude\n"})
+    parts = commit_message.contributions(project.store, task, {"message": "Add\n\nAgent: claude\n"})
 
-    assert authorship.roles(parts)[0] == authorship.Contribution("claude", None, "Added.")
+    assert commit_message.roles(parts)[0] == commit_message.Contribution("claude", None, "Added.")
 
 
 @pytest.mark.parametrize("strategy", [None, "squash", "rebase"])

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tessera.landing.gates.findings import Rule
-from tessera.landing.merging import target_watch
+from tessera.landing.merging import destinations
 from tessera.repository.config import Workspace
 from tests.landing.gate_questions import MATCHES
 from tests.support.team.landings import (
@@ -30,7 +30,7 @@ pytestmark = pytest.mark.costly
 @pytest.fixture(autouse=True)
 def short_waits(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("LOCAL_POLL_SECONDS", "REMOTE_POLL_SECONDS", "QUIET_SECONDS_MAX"):
-        monkeypatch.setattr(target_watch, name, 0.1)
+        monkeypatch.setattr(destinations, name, 0.1)
 
 
 def wait_for(file: Path) -> str:

@@ -9,7 +9,7 @@ from functools import partial
 import pytest
 
 from tessera.core.credentials.redaction import Redactor
-from tessera.landing.gates import check_definition, check_settings, edits, removed_tests, unwanted_files
+from tessera.landing.gates import check_definition, edits, removed_tests, unwanted_files
 from tessera.landing.gates.findings import Change, Finding, Rule, describe
 from tests.landing.gate_edits import GO, JAVA, JS, KEY, PY, RUBY, RUST, TOKEN, edit, relevant, sides
 
@@ -21,7 +21,7 @@ def rules(path: str, text: str) -> set[Rule]:
     changes = edit(path, text)
     found = (
         *removed_tests.removed_or_skipped(changes),
-        *check_settings.findings_in(changes, ci=True, has_failed=False),
+        *check_definition.findings_in(changes, ci=True, has_failed=False),
         *unwanted_files.secrets(changes, Redactor(["known-Value-71"])),
     )
     return {finding.rule for finding in found}
@@ -172,7 +172,7 @@ def test_one_edit_is_left_to_a_run(path: str, text: str) -> None:
 )
 def test_an_edit_is_held_only_after_a_failure(path: str, text: str) -> None:
     assert not rules(path, text)
-    assert list(check_settings.findings_in(edit(path, text), ci=True, has_failed=True))
+    assert list(check_definition.findings_in(edit(path, text), ci=True, has_failed=True))
 
 
 @pytest.mark.parametrize(
@@ -236,7 +236,7 @@ def test_a_new_rust_test_module_is_separate_from_the_code_before_it(old: str) ->
     module = f"\n#[cfg(test)]\nmod tests {{\n{textwrap.indent(RUST, '    ')}}}\n"
     change = Change("src/a.rs", old, f"{old}pub fn add() {{}}\n{module}")
 
-    found = edits.split(change, partial(check_settings.checking_part, change.path))
+    found = edits.split(change, partial(check_definition.checking_part, change.path))
 
     assert [(each.new, each.is_product) for each in found] == [("pub fn add() {}\n", True), (module, False)]
     assert edits.applied(old, {each: each.new for each in found}) == change.after

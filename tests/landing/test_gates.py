@@ -161,7 +161,7 @@ def test_a_secret_reaches_no_remote(
     project: Project, workers: Workers, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, strategy: str
 ) -> None:
     remote = SharedRemote(project, tmp_path)
-    monkeypatch.setattr("tessera.landing.lifecycle.sharing.has_other_machines", lambda *_: True)
+    monkeypatch.setattr("tessera.landing.lifecycle.other_clones.has_other_machines", lambda *_: True)
     hide = "" if strategy == "squash" else "git add a; git commit --no-verify -qm Add; echo clean > a"
     workers.task("a", f"echo {TOKEN} > a; {hide}", "echo clean > a")
 

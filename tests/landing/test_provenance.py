@@ -24,7 +24,8 @@ from tessera.core.runtime import real_runtime
 from tessera.landing.lifecycle.work import work_in
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.destinations import Destination
-from tessera.landing.provenance import archive, attester, keys, signing
+from tessera.landing.provenance import archive, attester, signing
+from tessera.landing.provenance import signing as keys
 from tessera.landing.provenance.verification import verify
 from tessera.repository.config import Landing
 from tessera.repository.git.command import GitKilled

@@ -8,7 +8,8 @@ import pytest
 from markdown_it import MarkdownIt
 from msgspec.structs import replace
 
-from tessera.landing.pull_requests import addressing, feedback, texts
+from tessera.landing.pull_requests import activity as feedback
+from tessera.landing.pull_requests import addressing, texts
 from tessera.landing.pull_requests.activity import Activity
 from tessera.landing.pull_requests.ci import FAILED, Jobs
 from tessera.landing.pull_requests.reconcile import CI_WAIT_US, Do, Progress, Situation, next_action

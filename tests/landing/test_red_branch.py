@@ -2,7 +2,7 @@
 
 import pytest
 
-from tessera.landing.merging import silence
+from tessera.landing.merging import branch_check
 from tessera.repository import blockers
 from tests.landing.gate_questions import answer
 from tests.support.team.landings import LANDINGS, RecordedCheck, files, finish, land, lander, outcome, problem
@@ -156,8 +156,8 @@ def test_a_flaky_test_is_named(project, tmp_path, command):
 
 
 def test_a_silent_check_is_flagged_until_it_continues(project, tmp_path, monkeypatch):
-    monkeypatch.setattr(silence, "SILENT_SECONDS_MAX", 0.2)
-    monkeypatch.setattr(silence, "SILENCE_POLL_SECONDS", 0.1)
+    monkeypatch.setattr(branch_check, "SILENT_SECONDS_MAX", 0.2)
+    monkeypatch.setattr(branch_check, "SILENCE_POLL_SECONDS", 0.1)
     finish(project, {"a": {"a": "text"}})
 
     with lander(project, check=f"until test -e {tmp_path}/go; do sleep 0.1; done"):

@@ -10,8 +10,8 @@ import pytest
 
 from tessera.changes.reviews import diffs
 from tessera.changes.reviews.verdicts import Review, Revision
-from tessera.landing.review import history
-from tessera.landing.review.history import CONTENT_CHARS_MAX
+from tessera.landing.review import preview
+from tessera.landing.review.preview import CONTENT_CHARS_MAX
 from tessera.team.agents.reviewing import prompt
 
 pytestmark = pytest.mark.costly
@@ -40,10 +40,10 @@ def test_the_context_of_a_later_review_shares_the_room_of_the_diff(monkeypatch: 
         SimpleNamespace(brief={"do": "\0" * 9_000, "not_landed": returned | {"times": times}})
         for times in range(50)
     ]
-    monkeypatch.setattr(history.tasks, "lineage_of", lambda *_: rounds)
+    monkeypatch.setattr(preview.tasks, "lineage_of", lambda *_: rounds)
     candidate = SimpleNamespace(task=rounds[-1], context=SimpleNamespace(store=None))
 
-    review = history._with_context(Review(*[""] * 7, (), revision=Revision("", "")), candidate, diff, diff)
+    review = preview._with_context(Review(*[""] * 7, (), revision=Revision("", "")), candidate, diff, diff)
 
     assert len(msgspec.json.encode(review)) < CONTENT_CHARS_MAX + 300
     assert review.earlier_comments[0] == "[Earlier comments are omitted.]"

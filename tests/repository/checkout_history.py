@@ -21,7 +21,7 @@ import tessera
 from tessera.core.locations import checkout_update
 from tessera.core.runtime import real_runtime
 from tessera.core.system.file_lock import locked
-from tessera.landing.merging import target_watch, turns
+from tessera.landing.merging import destinations, turns
 from tessera.repository import blockers
 from tessera.repository.config import Landing, Sandbox
 from tessera.repository.git import checkout_locks
@@ -42,7 +42,7 @@ def run_lander(path, env, seed, is_updating):
     rng = random.Random(seed)
     blockers.RETRY_SECONDS = turns.POLL_SECONDS = 0.05
     blockers.Blocked.__init__.__defaults__ = (0.05,)
-    target_watch.QUIET_SECONDS_MAX = 0
+    destinations.QUIET_SECONDS_MAX = 0
     checkout_locks.BUSY_SECONDS = 0.5
     checkout_locks.LATECOMER_SECONDS = 60  # a busy machine may pause any process
     fast_forward = TargetBranch.fast_forward

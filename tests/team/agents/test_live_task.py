@@ -6,14 +6,13 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
+from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Report
 from tessera.queue.models import Lease
 from tessera.repository.git.worktrees import TaskBranch
 from tessera.team.agents.live.activity import Activity
 from tessera.team.agents.live.events import Event
 from tessera.team.agents.live.task import STABLE_POLLS, LiveTask
 from tessera.team.agents.turns.ending import Ending
-from tessera.team.agents.turns.reports import Report
 from tessera.worker import Context, Worker
 from tests.support.team.project import Project
 

@@ -43,9 +43,9 @@ def signing_key(emit: options.Body, rotate: bool, pem: bool) -> None:
     Example:
       tessera signing-key >> team-keys.txt
     """
-    from tessera.landing.provenance import keys, signing
+    from tessera.landing.provenance import signing
 
-    key = signing.public_key(keys.private_key(rotate=rotate))
+    key = signing.public_key(signing.private_key(rotate=rotate))
     options.report(
         emit,
         {"public_key": key, "pem": signing.pem(key), "directory": str(signing_directory())},

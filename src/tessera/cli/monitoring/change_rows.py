@@ -20,7 +20,7 @@ from tessera.core.times.timestamps import rfc3339
 from tessera.landing.dependencies import task_status
 from tessera.landing.dependencies.blocked import Blockage, Monitor, summarize
 from tessera.landing.dependencies.task_status import UserTask
-from tessera.landing.lifecycle.listing import read_title
+from tessera.landing.lifecycle.tasks import read_title
 from tessera.library import Tessera
 from tessera.monitoring.attention import Finding, Problem, age, short
 from tessera.repository.git.checkout import CONTROL_DIRECTORY

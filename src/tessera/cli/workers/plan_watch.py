@@ -14,7 +14,7 @@ from tessera.cli.workers.key_offer import KeyOffer
 from tessera.cli.workers.plan_files import PlanFile
 from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.text.safe_text import visible
-from tessera.landing.lifecycle.listing import tasks_in
+from tessera.landing.lifecycle.tasks import tasks_in
 from tessera.library import Tessera
 from tessera.plans import importer, preview
 from tessera.repository.config import TeamConfig

@@ -16,7 +16,7 @@ from tessera.cli.workers.plan_files import PlanFile
 from tessera.cli.workers.plan_watch import KEY, PlanWatch
 from tessera.core.errors import RateLimited, Unavailable
 from tessera.core.text.safe_text import visible
-from tessera.landing.lifecycle.listing import tasks_in
+from tessera.landing.lifecycle.tasks import tasks_in
 from tessera.library import Tessera
 from tessera.plans import identity, importer
 from tessera.repository.config import TeamConfig

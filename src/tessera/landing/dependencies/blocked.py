@@ -20,7 +20,7 @@ from tessera.core.needs import RECHECK
 from tessera.core.needs import RUN as RUN
 from tessera.core.runtime import Runtime
 from tessera.landing.lifecycle import resolution
-from tessera.landing.lifecycle.listing import read_title, tasks_in
+from tessera.landing.lifecycle.tasks import read_title, tasks_in
 from tessera.library import Tessera
 from tessera.queue.models import Question, QueueCounts
 from tessera.repository import blockers

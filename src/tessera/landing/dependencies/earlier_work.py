@@ -18,15 +18,16 @@ from tessera.changes.rounds import UNKNOWN_COMMIT
 from tessera.changes.stored import Landed
 from tessera.core.errors import InvalidState
 from tessera.core.text.safe_text import visible
-from tessera.landing.dependencies import dropped, missing_work, own_change
+from tessera.landing.dependencies import missing_work, own_change
 from tessera.landing.lifecycle import resolution
 from tessera.landing.lifecycle.work import Work, output_of, split_brief, work_in
-from tessera.landing.uncommitted import tracking
+from tessera.landing.uncommitted import snapshots
 from tessera.repository.blockers import Blocked, Kind
 from tessera.repository.git import markerless_conflicts, provenance
 from tessera.repository.git.checkout import HEADS
 from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
+from tessera.repository.git.target_branch import TargetBranch
 from tessera.repository.git.worktree import Worktree
 from tessera.worker import Context, Failed
 
@@ -46,7 +47,7 @@ def starting_point(repository: Repository) -> str:
     """Fetch, and return the commit from which a new task starts. Raise `Blocked` if the fetch fails."""
     try:
         if repository.is_uncommitted:
-            tracking.update_target(repository)
+            snapshots.update_target(repository)
         return repository.starting_point()
     except GitError as error:
         raise Blocked(Kind.REMOTE, f"cannot fetch {repository.target}: {error}") from error
@@ -142,7 +143,7 @@ def _was_dropped(repository: Repository, work: Work, landed: Landed) -> bool:
     """
     # Without a remote, a commit that this clone lacks has landed in another clone.
     is_visible = repository.remote is not None if landed.pushed_to else repository.obtain(work.commit)
-    if not is_visible or dropped.has_landed_elsewhere(repository, landed):
+    if not is_visible or own_change.has_landed_elsewhere(repository, landed):
         return False
     tip = starting_point(repository) if landed.pushed_to else repository.local_target()
     return not repository.clone.git.is_ancestor(landed.landed, tip)
@@ -244,3 +245,17 @@ def _commit_merge(repository: Repository, worktree: Worktree, what: str, *, is_m
     if is_merge_base:  # git cannot reproduce this merge, so later merges need it as their base
         message = provenance.automatic_merge_message(message, worktree.git.text("write-tree"))
     worktree.commit(message, sign=repository.signs)
+
+
+def catch_up_with_base(context: Context, repository: Repository) -> None:
+    """Move a target without own commits to its base's tip, if the task has waited for others."""
+    change = call_in(context.lease.brief).change
+    if not (change and change.base and context.store.task(context.lease.task_id).depends_on):
+        return
+    checkout = repository.checkout
+    tip = repository.local_target()
+    base = checkout.git.resolve(HEADS + change.base)
+    if base and base != tip and checkout.git.is_ancestor(tip, base) and repository.clone.import_commit(base):
+        TargetBranch(checkout, repository.clone, repository.branch, repository.runtime).fast_forward(
+            tip, base
+        )

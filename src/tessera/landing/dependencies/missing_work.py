@@ -15,7 +15,7 @@ from tessera.changes.rounds import landed_rounds
 from tessera.changes.stored import Landed
 from tessera.core.needs import RUN
 from tessera.landing.lifecycle import tasks as landing_tasks
-from tessera.landing.lifecycle.listing import read_title
+from tessera.landing.lifecycle.tasks import read_title
 from tessera.queue.models import TaskView
 from tessera.repository.blockers import Blocked, Kind, kind_of
 from tessera.repository.git.repository import Repository

@@ -17,7 +17,7 @@ from tessera.core.documents import lenient
 from tessera.landing.dependencies import blocked
 from tessera.landing.lifecycle import pull_request_state as pull_requests
 from tessera.landing.lifecycle import tasks as landing_tasks
-from tessera.landing.lifecycle.listing import find_all, tasks_in
+from tessera.landing.lifecycle.tasks import find_all, tasks_in
 from tessera.landing.lifecycle.work import stored_output
 from tessera.library import Tessera
 from tessera.monitoring.triage.models import FoundTask

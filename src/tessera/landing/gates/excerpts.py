@@ -11,10 +11,9 @@ from tessera.core.credentials.redaction import Redactor
 from tessera.core.text.safe_text import visible
 from tessera.landing.gates import removed_tests
 from tessera.landing.gates.edits import Edit, words
-from tessera.landing.gates.findings import Change, Rule
+from tessera.landing.gates.findings import Change, Rule, Verdict
 from tessera.landing.gates.inspection import Inspection
 from tessera.landing.gates.languages import DATA_FILES, LANGUAGES, SKIP, SNAPSHOTS, TEST_FILES
-from tessera.landing.gates.verdicts import Verdict
 
 EXCERPTS_MAX: Final = 20
 LINES_MAX: Final = 20  # of an excerpt

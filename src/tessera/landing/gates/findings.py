@@ -1,4 +1,4 @@
-"""The gates' input and output: changed files, and findings about them."""
+"""The gates' input and output: changed files, findings about them, and the verdict that a landing saves."""
 
 from __future__ import annotations
 
@@ -6,10 +6,16 @@ import hashlib
 from collections.abc import Collection
 from difflib import unified_diff
 from enum import StrEnum
-from typing import NamedTuple
+from typing import Any, Final, NamedTuple
+
+import msgspec
 
 from tessera.core.credentials.redaction import Redactor
 from tessera.core.text.safe_text import visible
+from tessera.worker import Context
+
+VERDICT_KEY: Final = "gates"
+BEHAVIOR_TRAILER: Final = "Behavior-Change"
 
 
 class Change(NamedTuple):
@@ -71,3 +77,23 @@ def describe(findings: Collection[Finding], chars: int, redactor: Redactor) -> s
         room = chars // len(rules)
         lines.append(line if len(line) <= room else f"{line[:room]}… ({len(found)} in all)")
     return "\n".join(lines).encode(errors="replace").decode()
+
+
+class Verdict(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What the gates' runs of the check have shown about a branch."""
+
+    inputs: str = ""  # a digest of the branch's files, its edits and the check
+    findings: tuple[str, ...] = ()  # the fingerprints of those about edits
+    lost: tuple[Finding, ...] = ()  # about tests that no longer run
+    behavior: str = ""  # the tests that expect new behavior
+    fails_old_tests: bool = False  # the new code does
+
+
+def verdict_in(saved: Any) -> Verdict:
+    """Return the verdict in a landing's checkpoint, or an empty one."""
+    return msgspec.convert(saved.get(VERDICT_KEY, {}) if isinstance(saved, dict) else {}, Verdict)
+
+
+def read_verdict(context: Context) -> Verdict:
+    """Return the running landing's verdict, or an empty one."""
+    return verdict_in(context.store.handover(context.lease.task_id).checkpoint)

@@ -8,7 +8,7 @@ from functools import cache, partial
 from typing import Final
 
 from tessera.core.credentials.redaction import Redactor
-from tessera.landing.gates import check_definition, check_settings, removed_tests, unwanted_files
+from tessera.landing.gates import check_definition, removed_tests, unwanted_files
 from tessera.landing.gates.edits import Edit, applied, split
 from tessera.landing.gates.findings import Change, Finding, Rule
 from tessera.landing.gates.languages import DOCUMENTS, LANGUAGES, PROGRAM, TEST_FILES
@@ -59,18 +59,18 @@ class Inspection:
         edited = {change.path for change in changes}
         added = {path for path, (old, _) in self._differences(tip, merged).items() if not old}
         paths = self._tree(tip) if self._ci else ()
-        workflows = sorted(path for path in paths if re.fullmatch(check_settings.WORKFLOWS, path))
+        workflows = sorted(path for path in paths if re.fullmatch(check_definition.WORKFLOWS, path))
         only_in_ci = self._changed_parts("\n".join(self.text(tip, path) for path in workflows), tip, merged)
         only_in_ci -= self._changed_parts(self._check, tip, merged)
         settings = [edit for edit in self.edits(tip, merged) if edit.is_relevant and edit.is_setting]
         found = {
-            *check_settings.findings_in(changes, ci=self._ci, has_failed=False),
+            *check_definition.findings_in(changes, ci=self._ci, has_failed=False),
             *(Finding(Rule.CHECK, *part) for part in only_in_ci if part[0] in edited),
             *(edit.finding(Rule.CHECK) for edit in settings if edit.ignores_failure or not self._check),
             *unwanted_files.clutter(added, self._tree(tip)),
             *(Finding(Rule.IGNORED, path) for path in self._in_place_of_directories(tip, merged)),
         }
-        strict = partial(check_settings.findings_in, ci=self._ci, has_failed=True)
+        strict = partial(check_definition.findings_in, ci=self._ci, has_failed=True)
         late = (self._since_failure(strict, commit, tip, merged) for commit in self._failed)
         return found.union(self.secrets(tip, merged), *late)
 
@@ -89,7 +89,7 @@ class Inspection:
 
         def checking_part(path: str, text: str) -> object:
             reached = self._reached(self._check, merged, {path: text}) if path in scripts else None
-            return check_settings.checking_part(path, text), reached
+            return check_definition.checking_part(path, text), reached
 
         return [
             edit

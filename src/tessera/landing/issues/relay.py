@@ -1,22 +1,34 @@
-"""Store what trusted accounts write on an issue as messages to its task and the unfinished subtasks.
+"""Pass what trusted accounts write on an issue to its task and the unfinished subtasks.
+
+An acknowledgement on the forge is not enough to tell: it follows the answer, and a crash can prevent it.
 
 Why: docs/decisions/coding-agents.md#a-comment-is-a-message
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
-from typing import Final
+import re
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import suppress
+from typing import Final, NamedTuple
 
-from tessera.core.limits import NOTE_BYTES_MAX
-from tessera.landing.issues import answers, news, text, topics
+from tessera.core.errors import Forbidden, NotFound, ScopeDenied
+from tessera.core.limits import NOTE_BYTES_MAX, PAGE_MAX
+from tessera.landing.dependencies.task_status import UserTask
+from tessera.landing.issues import conversation, text
 from tessera.landing.lifecycle import issue_messages, resolution, tasks
-from tessera.landing.lifecycle.work import fitted
+from tessera.landing.lifecycle.resolution import Dependency
+from tessera.landing.lifecycle.work import fitted, split_brief
+from tessera.landing.pull_requests import addressing, texts
 from tessera.library import Tessera
-from tessera.queue.models import Note, TaskView
+from tessera.queue.models import Note, Question, TaskView
 from tessera.repository.forges.model import Comment, Forge, Issue
+from tessera.repository.forges.quotations import LEFT_OUT, without_untrusted
 
 UNFINISHED: Final = (resolution.State.UNFINISHED, resolution.State.LANDING)
+DESCRIPTION: Final = "description"
+_QUOTATION: Final = re.compile(rf"^ {{0,3}}>.*|{re.escape(LEFT_OUT.strip())}", re.MULTILINE)
 
 
 def relay(
@@ -34,8 +46,8 @@ def relay(
     notes = issue_messages.received(store, task)
     stored = {note.subject for note in notes}
     latest = _latest_versions(notes)
-    items = list(news._changes_since(forge, issue, comments, str(task.brief.get("do")), latest, listed))
-    taken = set(map(str, answers.answer_ids(forge, store, comments, members))) if items else set()
+    items = list(_changes_since(forge, issue, comments, str(task.brief.get("do")), latest, listed))
+    taken = set(map(str, answer_ids(forge, store, comments, members))) if items else set()
     for item in (each for each in items if each.name not in taken):
         # The number distinguishes an edit that restores an earlier version.
         number, version = latest.get(item.name, (0, ""))
@@ -43,7 +55,7 @@ def relay(
         for position, part in enumerate(_split(text.cleaned(item.text))):
             subject = f"{issue_messages.SUBJECT_PREFIX}{item.name}:{number}:{item.version}:{position}"
             if subject not in stored:
-                author = topics.on_the_forge(item.author)
+                author = conversation.on_the_forge(item.author)
                 notes.append(store.note(part, task.task_id, worker=author, kind="message", subject=subject))
     for member in members[1:]:
         if notes and member.task and member.state in UNFINISHED:
@@ -82,3 +94,156 @@ def _copy(store: Tessera, notes: Sequence[Note], subtask: TaskView) -> None:
     for note in notes:
         if note.subject not in stored:
             store.note(note.text, subtask.task_id, worker=note.worker, kind="message", subject=note.subject)
+
+
+def update_task_text(
+    forge: Forge, store: Tessera, issue: Issue, comments: Sequence[Comment], task: UserTask
+) -> bool:
+    """Give `task` the current text of `issue` if possible. Otherwise `relay` sends the changes as messages.
+
+    Return False if the issue names a new dependency, which the store cannot add to a task.
+    """
+    described = text.read(forge, issue, comments)
+    last = task.last
+    with suppress(NotFound, Forbidden, ScopeDenied):
+        stored = store.task(task.task_ids[-1])
+        if described is None or described.text == (before := str(stored.brief.get("do"))):
+            return True
+        if not {*described.depends_on} <= {*text.dependencies_in(before)}:
+            return False
+        is_later_round = len(task.task_ids) > 1 or last.task_id != task.task_ids[0]
+        has_run = last.failures or stored.parks or stored.children
+        if is_later_round or has_run or store.handover(last.task_id).checkpoint is not None:
+            return True
+        if not issue_messages.received(store, stored):  # the new text would repeat them
+            edit = {**stored.brief, "do": described.text}
+            store.edit_tasks([last.task_id], brief=edit, title=described.title or None)
+    return True
+
+
+class Item(NamedTuple):
+    """The current state of a comment or the description, worded for an agent."""
+
+    name: str  # a comment's id, or `DESCRIPTION`
+    version: str  # changes with each edit
+    author: str
+    text: str
+
+
+def _changes_since(
+    forge: Forge,
+    issue: Issue,
+    comments: Sequence[Comment],
+    known: str,
+    sent: Collection[str],
+    listed: Collection[str],
+) -> Iterator[Item]:
+    """Yield what differs from the task's text `known`, and the current state of the items named in `sent`.
+
+    A bot is heard only if it is in `listed`.
+    """
+    description = Comment(0, issue.author, f"{issue.title}\n\n{issue.body}", "")
+    later = comments
+    if forge.is_trusted(issue.author):
+        is_same = _spaced(known).startswith(f"{_spaced(description.body)} {text.COMMENT.strip()} ")
+        if DESCRIPTION in sent or not (is_same or _spaced(known) == _spaced(description.body)):
+            edit = f"The task's description was edited. It now reads:\n\n{description.body}"
+            yield Item(DESCRIPTION, texts.digest(description.body), issue.author, edit)
+    else:
+        later = _after_adoption(forge, comments, text.description_in(known))
+    quotable = [description, *comments]
+    missing = Counter(_parts(known))
+    missing -= Counter(_parts(description.body))
+    for comment in later:
+        name = str(comment.id)
+        parts = Counter(_parts(f"{text.COMMENT}{comment.author}:\n{comment.body}"))
+        if name not in sent and parts <= missing:
+            missing -= parts
+        elif _is_wanted(forge, comment, listed) or (name in sent and forge.is_trusted(comment.author)):
+            body = addressing.without_prefix(without_untrusted(comment, quotable, forge.is_trusted))
+            # Bots keep updating their summaries, so their edits do not count.
+            version = texts.digest("" if addressing.is_bot(comment.author) else comment.body)
+            yield Item(
+                name,
+                version,
+                comment.author,
+                f"Comment {name} on the issue (this replaces any earlier version):\n\n{body}",
+            )
+    for name in sorted({*filter(str.isdecimal, sent)} - {str(each.id) for each in comments}):
+        yield Item(
+            name, "deleted", "Tessera", f"Comment {name} on the issue was deleted. It no longer applies."
+        )
+    for part in () if known.endswith(text.TRUNCATED) else missing:
+        if not addressing.is_bot(part.partition(":")[0]):
+            notice = (
+                f"This comment in the task's text was edited or deleted, and no longer applies:\n\n{part}"
+            )
+            yield Item(f"text-{texts.digest(part)}", "deleted", "Tessera", notice)
+
+
+def _is_wanted(forge: Forge, comment: Comment, listed: Collection[str]) -> bool:
+    return not text.is_for_tessera(comment) and addressing.reaches_agent(forge, comment, listed)
+
+
+def _after_adoption(forge: Forge, comments: Sequence[Comment], description: str) -> Sequence[Comment]:
+    """Return the comments after the one that gave a task its `description`, or all if that has changed."""
+    for position, comment in enumerate(comments):
+        is_same = _spaced(comment.body) == _spaced(f"{text.ADOPT} {description}")
+        if is_same and forge.is_trusted(comment.author):
+            return comments[position + 1 :]
+    return comments
+
+
+def _parts(task_text: str) -> list[str]:
+    """Return the comments in a task's text, without their quotations, which may have been left out."""
+    parts = text.cleaned(task_text).split(text.COMMENT)[1:]
+    return [_spaced(_QUOTATION.sub("", part)) for part in parts]
+
+
+def _spaced(words: str) -> str:
+    return " ".join(text.cleaned(words).split())
+
+
+def answer_ids(
+    forge: Forge, store: Tessera, comments: Sequence[Comment], family: Iterable[Dependency]
+) -> set[int]:
+    """Return the ids of the comments that were, or may yet be, taken as answers by a task in `family`."""
+    found = texts.answer_ids(forge, comments)
+    if not texts.own_comments(forge, comments, conversation.TOPIC_KEY):
+        return found
+    for chain in filter(None, (tasks.chain_of(store, each.task_id) for each in family)):
+        advice = _advice_to(store, chain.tasks)
+        for task in (*chain.tasks, *chain.landings):
+            is_last = task.task_id == chain.last.task_id
+            retriable = list(_replies(forge, comments, task.task_id))  # to its failure
+            for asked in store.questions(task.task_id, limit=PAGE_MAX).questions:
+                replies = list(_replies(forge, comments, asked.question_id))
+                found |= {each.id for each, body in replies if _answers(asked, each.author, body, is_last)}
+                retriable += replies if asked.purpose == "acceptance" else []
+            for comment, body in retriable:
+                given = conversation.advice_in(body)
+                if given and (given in advice or (is_last and task.state in ("dead", "waiting"))):
+                    found.add(comment.id)
+    return found
+
+
+def _replies(forge: Forge, comments: Sequence[Comment], key: str) -> Iterator[tuple[Comment, str]]:
+    """Yield each comment after the topic `key`, with the text that the topic receives."""
+    for posted in texts.own_comments(forge, comments, conversation.TOPIC_KEY, key)[:1]:
+        for reply in comments[comments.index(posted) + 1 :]:
+            yield reply, without_untrusted(reply, comments, forge.is_trusted)
+
+
+def _answers(asked: Question, author: str, body: str, is_awaited: bool) -> bool:
+    meanings = conversation.answers_to(asked, body)
+    if asked.answered_at:
+        return asked.answered_by == conversation.on_the_forge(author) and asked.answer in meanings
+    return is_awaited and bool(meanings)
+
+
+def _advice_to(store: Tessera, rounds: Sequence[TaskView]) -> set[str]:
+    """Return the texts with which a task was retried."""
+    messages = issue_messages.all_messages(store, (each.task_id for each in rounds))
+    returned = split_brief(rounds[-1].brief)[1]
+    requests = returned.requests if returned else ()
+    return {*(note.text for note in messages), *(each.partition("\n\n")[2] for each in requests)}

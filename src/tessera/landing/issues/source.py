@@ -19,10 +19,9 @@ from tessera.core.text.safe_text import shortened
 from tessera.core.times.timestamps import instant_us
 from tessera.landing.dependencies import blocked
 from tessera.landing.dependencies.task_status import UNFINISHED, UserTask
-from tessera.landing.issues import edits, relay, status_comment, topics, unread
-from tessera.landing.issues.admission import Admission, read_issue
+from tessera.landing.issues import conversation, relay, status_comment, unread
+from tessera.landing.issues.admission import Admission, OtherTeams, read_issue
 from tessera.landing.issues.conversation import READS
-from tessera.landing.issues.other_teams import OtherTeams
 from tessera.landing.issues.tasks import IssueTasks, id_of, latest_id
 from tessera.landing.lifecycle import resolution
 from tessera.landing.lifecycle import tasks as landing_tasks
@@ -240,12 +239,12 @@ class IssueSource:
         store = self._store
         comments = forge.comments(issue.number)
         if task.status in UNFINISHED:
-            self._memory[issue.number].is_edit_ignored = not edits.update_task_text(
+            self._memory[issue.number].is_edit_ignored = not relay.update_task_text(
                 forge, store, issue, comments, task
             )
         relay.relay(forge, store, issue, comments, latest_id(task), self._settings.trusted)
         if task.status in UNFINISHED or texts.own_comments(
-            forge, comments, topics.TOPIC_KEY, task.last.task_id
+            forge, comments, conversation.TOPIC_KEY, task.last.task_id
         ):
             return  # the conversation about a failure responds itself
         if status_comment.final_landing(store, task):

@@ -8,14 +8,14 @@ from dataclasses import dataclass
 from typing import Final
 
 from tessera.core.errors import Forbidden, ScopeDenied
-from tessera.landing.issues import answers, relay, topics
+from tessera.landing.issues import conversation, relay
 from tessera.landing.lifecycle import checkpoint, issue_messages, origin
 from tessera.landing.lifecycle.commit_message import summary_of
 from tessera.landing.lifecycle.outcomes import NeedsChanges, Postponed
 from tessera.landing.lifecycle.work import Cause
 from tessera.landing.merging import advances
 from tessera.landing.merging.candidate import Candidate
-from tessera.landing.pull_requests import feedback, texts
+from tessera.landing.pull_requests import activity, texts
 from tessera.library import Tessera
 from tessera.queue.models import Note, TaskView
 from tessera.repository import blockers, config
@@ -53,7 +53,7 @@ class UnreadComments:
     def answers_in(self, candidate: Candidate, comments: Sequence[Comment]) -> set[int]:
         """Return the ids of the comments that have reached the task as answers."""
         store = candidate.context.store
-        return answers.answer_ids(self.forge, store, comments, relay.family(store, candidate.task.task_id))
+        return relay.answer_ids(self.forge, store, comments, relay.family(store, candidate.task.task_id))
 
     def hold(self, candidate: Candidate) -> NeedsChanges | Postponed | None:
         """Return the outcome that gives the unread comments to an agent, or None if there are none."""
@@ -71,7 +71,7 @@ class UnreadComments:
         is_spent = candidate.causes.count(Cause.COMMENTS) >= issue_messages.RUNS_MAX
         if is_spent and context.store.task(context.lease.task_id).requeued_from is None:
             raise issue_messages.endless_dialogue()
-        why = ["The issue has new comments.", feedback.describe_messages(notes), feedback.HOW_TO_REPLY]
+        why = ["The issue has new comments.", activity.describe_messages(notes), activity.HOW_TO_REPLY]
         return NeedsChanges("\n\n".join(why), Cause.COMMENTS)
 
     def hold_early(self, candidate: Candidate) -> NeedsChanges | Postponed | None:
@@ -100,7 +100,7 @@ class UnreadComments:
         answer = summary_of(str(candidate.output.get("answer") or ""))
         result = ", and has changed nothing" if candidate.reply else ""
         text = f"The agent has read the new text on this issue{result}."
-        text += f"\n\n{texts.quotation(answer, topics.QUESTION_CHARS_MAX)}"
+        text += f"\n\n{texts.quotation(answer, conversation.QUESTION_CHARS_MAX)}"
         texts.comment_if_allowed(self.forge, number, "reply", notes[-1].note_id, text.strip())
 
 

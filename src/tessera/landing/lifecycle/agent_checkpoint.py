@@ -1,23 +1,38 @@
-"""The saved state from which an agent resumes an interrupted task, such as its worktree and session."""
+"""The saved state of an agent's attempt at a task: its worktree, its session and the outcome it reported."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Literal
 
 import msgspec
+from msgspec import Struct
 
 from tessera.mcp.answer_authors import attributed
 from tessera.repository.git.worktrees import TaskBranch
 from tessera.repository.permissions.rules import ALLOW, ALWAYS, Request
-from tessera.team.agents.turns.reports import ACCEPT, Outcome, Report
 
 if TYPE_CHECKING:
     from tessera.queue.models import Lease, Question
     from tessera.worker import Context
 
-
+Outcome = Literal["done", "no_change", "need_input", "gave_up"]
+ACCEPT: Final = "accept"  # a person's answer that replaces a missing report
 ALREADY_LANDED: Final = "This work has landed as part of another task."  # an `answer` that no agent wrote
+
+
+class Report(Struct, frozen=True):
+    """The outcome of a task according to its agent."""
+
+    outcome: Outcome
+    message: str = ""
+    changes: str = ""  # the digest of the worktree's changes at the time of the report
+    justification: str | None = None  # for changes that the gates would hold back
+
+    @property
+    def is_success(self) -> bool:
+        """True if the agent considers the task finished."""
+        return self.outcome in ("done", "no_change")
 
 
 class Finished(msgspec.Struct, frozen=True):

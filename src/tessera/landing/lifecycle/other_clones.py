@@ -1,24 +1,44 @@
-"""Detect other clones of the repository that work on the same queues.
+"""Detect other clones of the repository that work on the same queues, and share commits with them.
 
 Without `push` under `[landing]` in `swarm.toml`, each clone merges its tasks into its own local branch. The
 work then ends up split between the clones.
+
+Each finished commit has a file in the state directory that names its task. The file's directory says whether
+the commit is on the remote. A clone cleans up only after itself, because other teams may use the remote.
 """
 
 from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from tessera.changes.calls import CALL_KIND
 from tessera.changes.names import STARTED_WORKER
-from tessera.core.limits import WORKER_CHARS_MAX
+from tessera.changes.stored import Accepted
+from tessera.core.errors import Forbidden, NotFound, ScopeDenied
+from tessera.core.limits import SECOND_US, WORKER_CHARS_MAX
+from tessera.core.system.atomic_write import write_atomically
 from tessera.core.system.host_name import host_name
+from tessera.core.times.timestamps import instant_us, rfc3339
+from tessera.landing.lifecycle import call_branches, resolution, tasks
 from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.library import Tessera
+from tessera.repository import blockers
 from tessera.repository.config import FILE
+from tessera.repository.git.repository import Repository
 
 _HASH_CHARS: Final = 8  # at the end of a worker name that was too long
+ACTIVE_US: Final = 3_600 * SECOND_US  # how long a clone counts as a part of the team after its last task
+_PRIVATE: Final = "private-work"
+_SHARED: Final = "shared-work"
+_NEEDED: Final = (
+    resolution.State.LANDING,
+    resolution.State.UNFINISHED,
+    resolution.State.DONE,
+)  # other tasks build on unlanded work
 
 
 def worker_name(name: str, root: Path) -> str:
@@ -80,3 +100,72 @@ def foreign(workers: Iterable[str], root: Path) -> set[str]:
     """Return the clones other than `root` in which `workers` run, as `HOST:PATH`."""
     others = (worker for worker in workers if not is_own(worker, root))
     return {found[2] for found in map(STARTED_WORKER.fullmatch, others) if found}
+
+
+def offer_commit(repository: Repository, task_id: str, commit: str, *, push: bool) -> None:
+    """Record that `commit` belongs to a task, and `push` it if needed now. Raise `GitError` if that fails."""
+    if repository.remote is None:
+        return
+    # Both files exist during a push, so that after a crash the commit is pushed again or deleted.
+    for directory in (_PRIVATE, _SHARED) if push else (_PRIVATE,):
+        (repository.clone.state / directory).mkdir(exist_ok=True)
+        write_atomically(repository.clone.state / directory / commit, task_id.encode())
+    if push:
+        repository.remote.push_work(commit)
+        (repository.clone.state / _PRIVATE / commit).unlink(missing_ok=True)
+
+
+def is_private(repository: Repository, commit: str) -> bool:
+    """Return True if this clone made `commit`, and has not shared it."""
+    return (repository.clone.state / _PRIVATE / commit).exists()
+
+
+def has_other_machines(store: Tessera, repository: Repository, queues: Sequence[str]) -> bool:
+    """Return True if another clone works on `queues`, has done so recently, or is blocked on one of them."""
+    root = repository.root
+    both = [*queues, *map(tasks.queue_for, queues)]
+    try:
+        since = rfc3339(instant_us(store.counts().as_of) - ACTIVE_US)
+        asking = (each.asked_by or "" for queue in both for each in blockers.open_questions(store, queue))
+        return bool(
+            holding_leases(store, queues, root)
+            or active_since(store, both, root, since)
+            or foreign(asking, root)
+        )
+    except (Forbidden, NotFound, ScopeDenied):  # a key this narrow is for one machine among several
+        return True
+
+
+def reconcile_commits(store: Tessera, repository: Repository, queues: Sequence[str]) -> None:
+    """Delete the refs of ended tasks, and push the commits of unfinished ones if another clone has joined."""
+    if repository.remote is None:
+        return
+    shared = _commit_files(repository, _SHARED)
+    ended = [path for path, task_id in shared.items() if _state_of(store, task_id) not in _NEEDED]
+    if repository.remote.delete_work([path.name for path in ended]):
+        for path in ended:  # a failed task may be retried
+            with suppress(FileNotFoundError):
+                path.rename(repository.clone.state / _PRIVATE / path.name)
+    private = _commit_files(repository, _PRIVATE)
+    is_needed = bool(private) and has_other_machines(store, repository, queues)
+    for path, task_id in private.items():
+        state = _state_of(store, task_id)
+        if state in _NEEDED and is_needed:
+            offer_commit(repository, task_id, path.name, push=True)
+        elif state not in (*_NEEDED, resolution.State.FAILED):
+            path.unlink(missing_ok=True)
+
+
+def _state_of(store: Tessera, task_id: str) -> resolution.State | None:
+    found = resolution.resolve(store, task_id)
+    if found and found.task and found.task.kind == CALL_KIND and call_branches.is_abandoned(store, task_id):
+        return None
+    return found.state if found and not isinstance(found.outcome, Accepted) else None
+
+
+def _commit_files(repository: Repository, directory: str) -> dict[Path, str]:
+    found = {}
+    for path in (repository.clone.state / directory).glob("[0-9a-f]*"):
+        with suppress(FileNotFoundError):
+            found[path] = path.read_text()
+    return found

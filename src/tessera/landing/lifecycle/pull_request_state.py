@@ -16,7 +16,7 @@ from tessera.changes.stored import Publication, Record, waiting_text
 from tessera.core.documents import lenient
 from tessera.core.errors import NotFound
 from tessera.landing.lifecycle import checkpoint, resolution, tasks
-from tessera.landing.lifecycle.listing import tasks_in
+from tessera.landing.lifecycle.tasks import tasks_in
 from tessera.landing.lifecycle.work import split_brief
 from tessera.library import Tessera
 from tessera.queue.models import TaskView

@@ -1,4 +1,4 @@
-"""Create and look up the merge tasks and follow-up tasks that belong to a user's task.
+"""Create and look up a team's tasks, including the merge tasks and follow-up tasks of a user's task.
 
 The branch of task `ID` is merged by a separate task, `land:ID`. The queue retries that task if the merge is
 interrupted. If the branch needs fixes, an agent gets a follow-up task: `again1:ID`, then `again2:ID`, and so
@@ -7,7 +7,7 @@ on. These ids are deterministic, so enqueueing again after a crash creates no du
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
@@ -20,13 +20,15 @@ from tessera.changes.related_tasks import Lookups
 from tessera.changes.reviews.verdicts import review_in
 from tessera.changes.rounds import addressing, output_of
 from tessera.changes.stored import Refused
-from tessera.core.errors import Forbidden, InvalidState, ScopeDenied
-from tessera.core.limits import PRIORITY_MAX, TITLE_CHARS_MAX
-from tessera.core.names import LAPSED
-from tessera.landing.lifecycle import outcomes
-from tessera.landing.lifecycle.work import Cause, Returned, split_brief, stored_output
+from tessera.core.errors import Forbidden, InvalidState, ScopeDenied, TesseraError
+from tessera.core.limits import PAGE_MAX, PRIORITY_MAX, TITLE_CHARS_MAX
+from tessera.core.names import CALL_KIND, LAPSED
+from tessera.core.operations.paging import all_items
+from tessera.core.text.safe_text import shortened
+from tessera.landing.lifecycle.work import Cause, Returned, split_brief, stored_output, title_of
 from tessera.library import Tessera
-from tessera.queue.models import TaskView
+from tessera.models import FoundTask
+from tessera.queue.models import Lease, TaskView
 
 if TYPE_CHECKING:
     from tessera.worker import Context
@@ -36,6 +38,8 @@ TITLE_PREFIX: Final = "Land: "
 UNCHANGED: Final = "unchanged"  # a key in the brief of a landing that has no work
 QUEUE_SUFFIX: Final = names.LANDING_QUEUE_SUFFIX
 original_id = names.original_id
+TITLE_CHARS: Final = 100
+ID_CHARS: Final = 10
 
 
 def queue_for(queue: str) -> str:
@@ -187,3 +191,31 @@ def is_held(context: Context) -> bool:
     if task.state == "leased" and task.attempts == context.lease.attempts:
         return True
     return task.last_error == LAPSED and context.held_lease.reclaim(context.store)
+
+
+def tasks_in(store: Tessera, queue: str, state: str) -> Iterator[TaskView]:
+    """Yield all tasks in `queue` that have the given `state`, oldest first."""
+    return all_items(store.tasks, queue, state, limit=PAGE_MAX)
+
+
+def find_all(store: Tessera, queue: str, **filters: Any) -> Iterator[FoundTask]:
+    """Yield all tasks of a queue that match the filters of `find_tasks`, oldest first."""
+    return all_items(store.find_tasks, queue=queue, sort="oldest", limit=PAGE_MAX, **filters)
+
+
+def with_id(title: str, task: TaskView | Lease) -> str:
+    """Add the start of the task's id to the title of a workflow's call, since many calls share a title."""
+    short_id = original_id(task.task_id)[:ID_CHARS]
+    return f"{title} [{short_id}]" if task.kind == CALL_KIND else title
+
+
+def read_title(store: Tessera, task_id: str) -> str:
+    """Return a task's short title, or its id if it has none.
+
+    For a merge task, return the title of the task whose branch it merges.
+    """
+    with suppress(TesseraError):
+        for task in store.find_tasks(id_prefix=task_id, limit=1).tasks:
+            title = task.title.removeprefix(TITLE_PREFIX if task.kind == KIND else "")
+            return shortened(title_of(title, store.task(task_id).brief) or task_id, TITLE_CHARS)
+    return task_id

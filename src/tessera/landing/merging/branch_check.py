@@ -1,28 +1,62 @@
-"""Judge a commit by its check, in comparison with the target branch, and with as few runs as possible.
+"""Run the check on a branch, and decide whether a failure is its fault or that of the target branch.
+
+Test runners print banners and passing tests, whose names may mention errors, and indent their failures.
+`error_summary` cannot learn these formats, because the ids of stored failures' causes depend on its choice.
 
 Why: docs/decisions/coding-agents.md#a-red-branch-is-normal
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+import re
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Final
 
+from tessera.core.canonical_json import json_text
+from tessera.core.credentials.redaction import redact
+from tessera.core.errors import TesseraError
+from tessera.core.failures.causes import cause_of, error_summary
 from tessera.core.limits import SECOND_US
+from tessera.core.text.safe_text import shortened
+from tessera.core.text.terminal_text import strip_escapes
 from tessera.core.times.timestamps import instant_us
+from tessera.landing.lifecycle.outcomes import NeedsChanges
+from tessera.landing.lifecycle.prompt_text import NOT_YOUR_FAILURE
 from tessera.landing.lifecycle.work import Cause, split_brief
-from tessera.landing.merging import blame, failure_line
 from tessera.landing.merging.candidate import Candidate
-from tessera.landing.merging.silence import flagged_if_silent
+from tessera.queue.models import Question
+from tessera.repository import blockers, config
+from tessera.repository.blockers import Blocked, Kind
 from tessera.repository.checks.checker import Checker, label_for
 from tessera.repository.checks.results import CheckFailure, CheckResult, Status
 from tessera.repository.git.repository import Repository
+from tessera.repository.sandbox.blocked_hosts import HostsNeeded
 from tessera.repository.transcript import recording
+from tessera.worker import Context
 
 RECENT_US: Final = 600 * SECOND_US  # a pass of the target that is older may hide an outage
 Reuses = Callable[[CheckResult], bool]
+RETRY: Final = "retry"
+_CHOICES: Final = f"answer `{RETRY}` to check again. Any other answer goes to an agent, with the task."
+LINE_CHARS_MAX: Final = 300
+MERGED: Final = "the merged state"
+_NOISE: Final = re.compile(
+    r"[>$] |npm (?i:err!|warn|notice)|yarn run |\(exit code |g?make(\[\d+\])?: (\*\*\* \[|Entering|Leaving)"
+    r"| *+([✓✔√] |ok |PASS |# Subtest: )"
+)
+_PYTHON: Final = re.compile(r"(FAILED|ERROR) \S+\.py|Traceback \(")
+_FAILURES: Final = (  # the most specific first
+    re.compile(r"not ok \d(?!.*# TODO)|--- FAIL: |test \S+ \.\.\. FAILED|\d+:\d+ +error "),
+    re.compile(r"[✕✖✗✘] \w|● (?!Console)"),
+    re.compile(r"FAIL\b"),
+    re.compile(r"\w*Error\b[^:]{0,30}: "),
+)
+SILENT_SECONDS_MAX: Final = 240.0
+SILENCE_POLL_SECONDS: Final = 1.0
 
 
 @dataclass
@@ -97,13 +131,13 @@ class BranchCheck:
     def _is_repeated(self, failure: CheckFailure) -> bool:
         """Return True if a single branch was sent back for the same failure, which is therefore not flaky."""
         returned = split_brief(self.group[0].task.brief)[1] if len(self.group) == 1 else None
-        return returned is not None and failure_line._is_same_failure(returned.why, failure)
+        return returned is not None and _is_same_failure(returned.why, failure)
 
     @cached_property
     def _since_us(self) -> int:
         """The time from which a failure counts: the start of the newest landing, or the last retry."""
         times = [each.context.store.task(each.context.lease.task_id).created_at for each in self.group]
-        times += filter(None, (blame.retried_at(each.context) for each in self.group))
+        times += filter(None, (retried_at(each.context) for each in self.group))
         return max(map(instant_us, times))
 
     def _run_target(self, reuses: Reuses) -> CheckResult:
@@ -131,3 +165,137 @@ class BranchCheck:
             return self.checker.run(
                 commit, self.should_stop, label=label, on_start=announce, reuses=reuses, is_cold=is_cold
             )
+
+
+def blame(
+    candidate: Candidate, failure: CheckFailure, target: str, target_failure: CheckFailure | None
+) -> Blocked | NeedsChanges:
+    """Return whether a branch that has failed the check goes back to its agent, or waits for the user.
+
+    A branch that changes the target's failure goes back once, because the fix may be its task.
+    """
+    why = failure.describe(MERGED)
+    words = [_words(asked) for asked in _answers(candidate.context) if not _is_retry(asked)]
+    said = "".join(f"\n\nThe user was shown this, and has answered: {each}" for each in words)
+    if target_failure is None:
+        returned = split_brief(candidate.task.brief)[1]
+        if not words and failure.has_timed_out and returned and _is_same_failure(returned.why, failure):
+            advice = (
+                f"An agent could not fix that. Raise `timeout_seconds` under [landing] in {config.FILE}, or"
+            )
+            return Blocked(Kind.TARGET_FAILS, f"{why}\n{advice} {_CHOICES}")
+        return NeedsChanges(why + said, has_failed=True)
+    if words or not (
+        Cause.MERGE_QUEUE in candidate.causes or failure.is_like(target_failure) or target_failure.cannot_run
+    ):
+        other = failure_line(target_failure.describe(target))
+        return NeedsChanges(f"{why}\n\n{NOT_YOUR_FAILURE} {other}{said}", has_failed=True)
+    try:
+        target_failure.blocked.ask_if_needed(target_failure.headline, target_failure.output, is_stuck=True)
+    except HostsNeeded as needed:
+        return needed
+    advice = f"Fix that on {target} or in {config.FILE}, or {_CHOICES}"
+    if target_failure.cannot_run:
+        advice += " The check has no git-ignored files unless [workspace] installs or copies them."
+    where = f"{target}, even without this branch"
+    return Blocked(Kind.TARGET_FAILS, f"{target_failure.describe(where)}{target_failure.hint}\n{advice}")
+
+
+def retried_at(context: Context) -> str | None:
+    """Return when the user last asked to check the current landing again."""
+    return max((asked.answered_at or "" for asked in _answers(context) if _is_retry(asked)), default=None)
+
+
+def flaky_warning(commit: str, result: CheckResult) -> str:
+    """Return a warning that `commit` has passed the check after a failure."""
+    cause = ", ".join(result.flaky)
+    return (
+        f"warning: the check is flaky: {commit[:12]} failed and then passed unchanged. The failure: {cause}"
+    )
+
+
+def _answers(context: Context) -> list[Question]:
+    """Return the current landing's questions about a failed check that a person has answered."""
+    own = (asked for asked in context.handover.questions if asked.task_id == context.lease.task_id)
+    answered = (asked for asked in own if asked.answered_at is not None and not asked.withdrawn_at)
+    return [asked for asked in answered if blockers.kind_of(asked) is Kind.TARGET_FAILS]
+
+
+def _words(asked: Question) -> str:
+    return asked.answer if isinstance(asked.answer, str) else json_text(asked.answer)
+
+
+def _is_retry(asked: Question) -> bool:
+    return _words(asked).strip(" .`").lower() == RETRY
+
+
+def failure_line(why: str) -> str:
+    """Return the first line of `why`. If that introduces a command's output, add the failure in it."""
+    headline, _, output = why.partition("\n")
+    return (
+        f"{headline} {_failure_in(output)}"
+        if headline.endswith(":")
+        else shortened(headline, 2 * LINE_CHARS_MAX)
+    )
+
+
+def _is_same_failure(why: str, failure: CheckFailure) -> bool:
+    """Return True if a branch that was sent back for `why` seems to have had the same `failure`."""
+    return cause_of(failure_line(why)) == cause_of(failure_line(failure.describe(MERGED)))
+
+
+def _failure_in(output: str) -> str:
+    lines = redact(strip_escapes(output)).splitlines()
+    if any(map(_PYTHON.match, lines)):
+        return error_summary(output)
+    lines = [line.strip() for line in lines if line.strip() and not _NOISE.match(line)]
+    for pattern in _FAILURES:
+        if line := next(filter(pattern.match, lines), None):
+            return shortened(line, LINE_CHARS_MAX)
+    return error_summary("\n".join(lines) or output)
+
+
+@contextmanager
+def flagged_if_silent(repository: Repository, group: Sequence[Candidate]) -> Iterator[None]:
+    """Context manager that keeps a question open for as long as the check of `group` is silent."""
+    recorder = recording.current()
+    runtime = repository.runtime
+    context = group[0].context
+    finished = threading.Event()
+
+    def watch() -> None:
+        volume = recorder.volume
+        since_us = runtime.elapsed_us()
+        flag = None
+        while not finished.wait(SILENCE_POLL_SECONDS):
+            if volume != (volume := recorder.volume):
+                since_us = runtime.elapsed_us()
+            seconds = (runtime.elapsed_us() - since_us) / SECOND_US
+            with suppress(TesseraError):  # the next poll tries again
+                if flag and seconds < SILENT_SECONDS_MAX:
+                    context.store.answer(flag, None, withdraw=True)
+                    flag = None
+                elif not flag and seconds >= SILENT_SECONDS_MAX:
+                    subject = {"kind": blockers.Kind.IDLE.value, "seconds": f"{seconds:.0f}"}
+                    text = _silence_notice(repository, group[0], seconds)
+                    flag = context.ask(text, purpose="problem", subject=subject).question_id
+        if flag:
+            with suppress(TesseraError):
+                context.store.answer(flag, None, withdraw=True)
+
+    thread = threading.Thread(target=watch, name="check-silence", daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        finished.set()
+        thread.join()
+
+
+def _silence_notice(repository: Repository, candidate: Candidate, seconds: float) -> str:
+    landing = repository.landing
+    return (
+        f"{candidate.title}: its check has printed nothing for {seconds / 60:.0f} minutes, and other changes"
+        f" wait for it. It may hang, or wait for input. It is stopped after {landing.timeout_seconds:g} s"
+        f" (`timeout_seconds` in {config.FILE}). To see its output: tessera logs {candidate.task.task_id}"
+    )

@@ -1,23 +1,30 @@
-"""Hold a branch with findings of the gates: send it back to its agent once, and then ask a person."""
+"""Apply the gates to a branch. A branch with findings goes back to its agent once, and then to a person."""
 
 from __future__ import annotations
 
+import hashlib
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 
 from tessera.changes.stored import Refused
+from tessera.core.errors import NotFound
 from tessera.core.text.safe_text import shortened, visible
-from tessera.landing.gates import excerpts, verdicts
-from tessera.landing.gates.findings import Finding, Rule, describe, fingerprint
+from tessera.landing.gates import excerpts, findings
+from tessera.landing.gates.experiments import Experiments, Judgement
+from tessera.landing.gates.findings import Finding, Rule, describe, fingerprint, places
 from tessera.landing.gates.inspection import Inspection
+from tessera.landing.lifecycle import checkpoint, tasks
 from tessera.landing.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outcome
-from tessera.landing.lifecycle.work import Cause, stored_output, work_in
-from tessera.landing.merging import judging
+from tessera.landing.lifecycle.work import Cause, split_brief, stored_output, work_in
+from tessera.landing.merging.branch_check import BranchCheck, flagged_if_silent
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.pipeline import QUESTION_CHARS_MAX
-from tessera.queue.models import Question
-from tessera.repository.checks.results import CheckResult
+from tessera.queue.models import Question, TaskView
+from tessera.repository.checks.checker import label_for
+from tessera.repository.checks.results import NAME_CHARS_MAX, CheckResult
 from tessera.repository.git.repository import Repository
 from tessera.repository.permissions.rules import ALLOW
 from tessera.repository.transcript import recording
@@ -25,6 +32,8 @@ from tessera.repository.transcript import recording
 PART_CHARS_MAX: Final = (
     450  # of the findings, and of their lines, in a question; an agent gets ten times as many
 )
+FINDINGS_SAVED_MAX: Final = 50  # of each kind
+BEHAVIOR_CHARS_MAX: Final = 300
 
 
 def hold_at_gates(
@@ -41,7 +50,7 @@ def hold_at_gates(
     own = candidate.context.lease.task_id
     if any(q.answer != ALLOW for q in _gate_answers(candidate.context.handover.questions, own)[-1:]):
         return Refused(candidate.work.branch, "a person has refused it")
-    gates = judging.inspection_of(repository, candidate)
+    gates = inspection_of(repository, candidate)
     found = gates.findings(tip, merged)
     if Cause.PULL_REQUEST in candidate.causes:  # CI may have failed in tests that the check does not run
         unproven = set(gates.repairs(tip, merged)).intersection(excerpts.changes_of_tests(gates, tip, merged))
@@ -64,8 +73,8 @@ def hold_for_tests(
     """
     if not repository.landing.gates:
         return None
-    gates = judging.inspection_of(repository, candidate)
-    verdict = verdicts.read_verdict(candidate.context)
+    gates = inspection_of(repository, candidate)
+    verdict = findings.read_verdict(candidate.context)
     found = gates.disabled_tests(tip, merged, {test.file for test in result.tests})
     found |= {
         each for each in gates.possible_findings(tip, merged) if fingerprint([each]) in verdict.findings
@@ -100,7 +109,7 @@ def _hold(repository: Repository, candidate: Candidate, found: set[Finding], lin
     redactor = recording.of(candidate.context).redactor
     lines = visible(lines.expandtabs(4))
     cause = candidate.causes[-1:]
-    earlier = (stored_output(candidate.context.store, task.task_id) for task, _ in judging._rounds(candidate))
+    earlier = (stored_output(candidate.context.store, task.task_id) for task, _ in _rounds(candidate))
     outputs = [*filter(work_in, earlier), candidate.output]
     reasons = list(filter(None, map(_justification, outputs)))
     is_deliberate = reasons or {*cause} & {Cause.TAKE_OVER, Cause.HAND_BACK}
@@ -145,7 +154,7 @@ def _approved(repository: Repository, candidate: Candidate) -> tuple[set[str], s
     store = candidate.context.store
     fingerprints = set()
     commits = set()
-    for task, landing in judging._rounds(candidate):
+    for task, landing in _rounds(candidate):
         for asked in _gate_answers(store.handover(landing).questions, landing):
             if asked.answer == ALLOW and asked.subject and asked.subject.get("target") == repository.target:
                 fingerprints.add(asked.subject["findings"])
@@ -158,3 +167,116 @@ def _gate_answers(questions: Sequence[Question], landing: str) -> list[Question]
     """Return the answered questions that the task `landing` has asked about findings."""
     own = (asked for asked in questions if (asked.task_id, asked.purpose) == (landing, "landing"))
     return [asked for asked in own if "findings" in (asked.subject or {}) and asked.answer is not None]
+
+
+def must_be_alone(repository: Repository, candidate: Candidate, tip: str, merged: str) -> bool:
+    """Return True if a branch does more than add to the tests, so that it needs further runs."""
+    if not (repository.landing.gates and repository.landing.tests):
+        return False
+    gates = inspection_of(repository, candidate)
+    edits = (edit for edit in gates.edits(tip, merged) if edit.is_relevant)
+    return any(edit.is_setting or not edit.only_adds for edit in edits)
+
+
+def is_harmless(check: BranchCheck, merged: str, result: CheckResult) -> bool:
+    """Return True if a batch passes the target's tests, and all of them still run."""
+    repository = check.repository
+    gates = Inspection(repository.clone.git, recording.current().redactor, repository.landing.tests)
+    return Experiments(gates, check.base, merged, result, partial(_check_tree, check)).is_harmless()
+
+
+def judge(check: BranchCheck, merged: str, result: CheckResult) -> findings.Verdict:
+    """Return the verdict on a single branch, whose merge has passed the check with `result`.
+
+    It does not depend on the target's commit, so later attempts and rounds with the same files reuse it.
+    """
+    (candidate,) = check.group
+    repository = check.repository
+    gates = inspection_of(repository, candidate)
+    repairs = gates.repairs(check.base, merged)
+    edits = [
+        (e.path, e.old, e.new, e in repairs) for e in gates.edits(check.base, merged) if not e.is_product
+    ]
+    facts = (gates.tree_id(candidate.work.commit), repository.landing.tests, repository.landing.junit, edits)
+    inputs = hashlib.sha256(ascii(facts).encode()).hexdigest()
+    if earlier := next((each for each in _verdicts(candidate) if each.inputs == inputs), None):
+        return earlier
+    judgement = Experiments(gates, check.base, merged, result, partial(_check_tree, check)).judge()
+    return _verdict(candidate, judgement, inputs) if edits or judgement.lost else findings.Verdict()
+
+
+def save_verdict(candidate: Candidate, verdict: findings.Verdict) -> bool:
+    """Save a branch's verdict. Return True if its commit needs a new message."""
+    saved = findings.read_verdict(candidate.context)
+    if verdict != saved:
+        checkpoint.save(candidate.context, findings.VERDICT_KEY, verdict)
+    return verdict.behavior != saved.behavior
+
+
+def _verdict(candidate: Candidate, judgement: Judgement, inputs: str) -> findings.Verdict:
+    held = [fingerprint([edit.finding(rule)]) for edit, rule in judgement.held.items()]
+    lost = [each._replace(detail=shortened(each.detail, NAME_CHARS_MAX)) for each in sorted(judgement.lost)]
+    behavior = recording.of(candidate.context).redact(", ".join(places(judgement.demanding)))
+    return findings.Verdict(
+        inputs,
+        tuple(held[:FINDINGS_SAVED_MAX]),
+        tuple(lost[:FINDINGS_SAVED_MAX]),
+        shortened(behavior, BEHAVIOR_CHARS_MAX),
+        judgement.fails_old_tests,
+    )
+
+
+def _check_tree(
+    check: BranchCheck, tree: str, excused: Collection[str] = (), *, again: bool = False
+) -> CheckResult:
+    """Return the check's result for a mixture of old and new files, or for the target's tree."""
+    git = check.repository.clone.git
+    contexts = [each.context for each in check.group]
+    commit = check.base
+    subject = f"{check.repository.target} on its own"
+    if tree != git.tree(commit):
+        commit = git.text("commit-tree", "--no-gpg-sign", "-p", commit, "-m", "Compare tests", tree)
+        subject = f"test comparison for {check.group[0].title}"
+
+    def announce() -> None:
+        recording.current().add("notice", "The gates are comparing the old and new tests, which may fail")
+        for context in contexts:
+            context.progress("comparing the old and new tests")
+
+    def is_complete(result: CheckResult) -> bool:  # a runner may have stopped at its first failure
+        return not (again or (excused and result.failure and not result.excused.issuperset(excused)))
+
+    with recording.shared_by(contexts), flagged_if_silent(check.repository, check.group):
+        label = label_for([subject])
+        return check.checker.run(
+            commit, check.should_stop, label=label, on_start=announce, reuses=is_complete, excused=excused
+        )
+
+
+def _verdicts(candidate: Candidate) -> list[findings.Verdict]:
+    store = candidate.context.store
+    return [findings.verdict_in(store.handover(landing).checkpoint) for _, landing in _rounds(candidate)]
+
+
+def inspection_of(repository: Repository, candidate: Candidate) -> Inspection:
+    """Return the gates for a branch, which know the commits of its rounds that failed the check or CI."""
+    returned = split_brief(candidate.task.brief)[1]
+    lineage = tasks.lineage_of(candidate.context.store, candidate.task) if returned else ()
+    earlier = filter(None, (returned, *(split_brief(task.brief)[1] for task in lineage)))
+    return Inspection(
+        repository.clone.git,
+        recording.of(candidate.context).redactor,
+        repository.landing.tests,
+        ci=repository.uses_pull_requests,
+        failed=list(filter(repository.obtain, returned.failed if returned else ())),
+        starts=[base for work in earlier for base in work.bases],
+    )
+
+
+def _rounds(candidate: Candidate) -> Iterator[tuple[TaskView, str]]:
+    """Yield the task of each round of a branch with the id of its landing, oldest first."""
+    store = candidate.context.store
+    for task in tasks.lineage_of(store, candidate.task):
+        with suppress(NotFound):
+            yield task, store.task(tasks.landing_id(task.task_id), follow=True).task_id
+    yield candidate.task, candidate.context.lease.task_id  # its id can stem from before a requeue

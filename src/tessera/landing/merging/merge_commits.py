@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
-from tessera.landing.gates import verdicts
+from tessera.landing.gates import findings
 from tessera.landing.lifecycle.commit_message import (
     INTERIM_SUBJECTS,
     compose,
@@ -165,7 +165,7 @@ class History:
                 (key, value)
                 for key, value in trailers
                 if (
-                    is_last if key in (provenance.SOURCE_TRAILER, verdicts.BEHAVIOR_TRAILER) else not has_task
+                    is_last if key in (provenance.SOURCE_TRAILER, findings.BEHAVIOR_TRAILER) else not has_task
                 )
             ]
             author = {"GIT_AUTHOR_NAME": name, "GIT_AUTHOR_EMAIL": email, "GIT_AUTHOR_DATE": date}
@@ -198,7 +198,7 @@ def message_of(candidate: Candidate) -> str:
     """
     answer = str(candidate.output.get("answer") or "")
     message = candidate.work.message or compose(candidate.title, [answer], [("Task", candidate.task.task_id)])
-    if tests := verdicts.read_verdict(candidate.context).behavior:
-        message = with_trailers(message, [(verdicts.BEHAVIOR_TRAILER, tests)])
+    if tests := findings.read_verdict(candidate.context).behavior:
+        message = with_trailers(message, [(findings.BEHAVIOR_TRAILER, tests)])
     title = candidate.context.lease.brief.get("title")
     return without_ci_markers(with_subject(message, title) if title else message)

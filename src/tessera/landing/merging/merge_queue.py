@@ -23,18 +23,17 @@ from tessera.changes.stored import Checked, Landed
 from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.landing.gates import verdicts
+from tessera.landing.gates import findings
 from tessera.landing.lifecycle import tasks
 from tessera.landing.lifecycle.outcomes import NeedsChanges, Outcome, Postponed, Redundant
-from tessera.landing.merging import advances, blame, gating, judging, migrations, protection, rival_attempts
+from tessera.landing.merging import advances, branch_check, check_gaps, gating, migrations, rival_attempts
 from tessera.landing.merging.approvals import hold_for_approval, hold_git_programs
 from tessera.landing.merging.branch_check import BranchCheck
 from tessera.landing.merging.candidate import Candidate
-from tessera.landing.merging.destinations import Base, Destination
+from tessera.landing.merging.destinations import Base, Destination, TargetWatch
 from tessera.landing.merging.merge_commits import History
 from tessera.landing.merging.pipeline import Hold, Stage
 from tessera.landing.merging.schedule import Action, Schedule
-from tessera.landing.merging.target_watch import TargetWatch
 from tessera.landing.merging.ticks import Ticks
 from tessera.landing.merging.turns import Turns
 from tessera.repository import blockers
@@ -194,7 +193,7 @@ class MergeQueue:
             if self._watch.quiet_seconds:
                 self._wait_for_quiet(group, base)
                 return
-            if retries := {blame.retried_at(each.context) for each in group} - self._retries:
+            if retries := {branch_check.retried_at(each.context) for each in group} - self._retries:
                 self._retries |= retries
                 self._schedule = Schedule()
             self._schedule = self._schedule.at(base.commit, self._now())
@@ -276,7 +275,7 @@ class MergeQueue:
                         awaits_person
                         or rival_attempts.group_of(candidate)
                         or candidate in self._suspects
-                        or judging.must_be_alone(self._repository, candidate, tip, added)
+                        or gating.must_be_alone(self._repository, candidate, tip, added)
                     )
                     if is_alone and batch.tips:
                         continue
@@ -359,11 +358,11 @@ class MergeQueue:
         """Save the gates' verdicts. Return False if the batch must be split, or needs other messages."""
         group = list(batch.tips)
         with self._checking(group, batch.base) as check:
-            if len(group) > 1 and not judging.is_harmless(check, batch.tip, result):
+            if len(group) > 1 and not gating.is_harmless(check, batch.tip, result):
                 self._suspects.update(group)
                 return False
-            verdict = judging.judge(check, batch.tip, result) if len(group) == 1 else verdicts.Verdict()
-        outdated = [each.work.commit for each in group if judging.save_verdict(each, verdict)]
+            verdict = gating.judge(check, batch.tip, result) if len(group) == 1 else findings.Verdict()
+        outdated = [each.work.commit for each in group if gating.save_verdict(each, verdict)]
         self._merged = {key: commit for key, commit in self._merged.items() if key[1] not in outdated}
         return not outdated
 
@@ -372,7 +371,7 @@ class MergeQueue:
             return True
         checked = Checked("", batch.tip)
         if batch.result and candidate.awaits_approval():
-            tested = protection.report(self._repository, batch.base.commit, batch.tip, batch.result)
+            tested = check_gaps.report(self._repository, batch.base.commit, batch.tip, batch.result)
             checked = Checked(self._repository.landing.tests or "", batch.tip, tested=tested)
         result: Outcome | Exception | None
         try:
@@ -393,7 +392,7 @@ class MergeQueue:
                 return False
         batch.result = check.result
         if check.result.flaky:
-            self._say(blame.flaky_warning(batch.tip, check.result))
+            self._say(branch_check.flaky_warning(batch.tip, check.result))
         return True
 
     def _is_protected(self, batch: _Batch) -> bool:
@@ -403,9 +402,9 @@ class MergeQueue:
         before = batch.base.commit
         for candidate, after in batch.tips.items():
             if batch.result:
-                holds[candidate] = protection.hold_for_known_failures(
+                holds[candidate] = check_gaps.hold_for_known_failures(
                     repository, candidate, batch.tip, batch.result
-                ) or protection.hold_for_unchecked_projects(
+                ) or check_gaps.hold_for_unchecked_projects(
                     repository, candidate, before, after, batch.result
                 )
             before = after
@@ -431,7 +430,7 @@ class MergeQueue:
             only_ticks = candidate in self._unticked
             advance = advances.Advance(base, commit, batch.tip, check, only_ticks)
             if batch.result:
-                tested = protection.report(self._repository, base, commit, batch.result)
+                tested = check_gaps.report(self._repository, base, commit, batch.result)
                 advance = msgspec.structs.replace(advance, tested=tested)
             if call_in(candidate.task.brief).change:
                 advance = advances.with_files(self._repository.clone.git, advance)
@@ -496,7 +495,7 @@ class MergeQueue:
             self._ticks.give_up(candidate)
         else:
             failure = schedule.failures[frozenset([branch])]
-            result = blame.blame(candidate, failure, self._repository.target, schedule.target_failure)
+            result = branch_check.blame(candidate, failure, self._repository.target, schedule.target_failure)
             self._decide([candidate], result)
         self._schedule = schedule.left(branch, is_blocked=isinstance(result, Blocked))
 

@@ -1,7 +1,11 @@
-"""Run one merge task: get the branch reviewed if required, merge it, and act on the outcome."""
+"""Run one merge task: get the branch reviewed if required, merge it, and act on the outcome.
+
+They are read from git afterwards, so it does not matter how the work landed, or who allowed it.
+"""
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -12,13 +16,16 @@ import msgspec
 from tessera.changes.calls import CALL_KIND, call_in
 from tessera.changes.competing_attempts import Attempts
 from tessera.changes.names import RETURNED, derived_id
-from tessera.changes.stored import Accepted, Landed, Refused, SentBack
+from tessera.changes.stored import Accepted, Excerpt, Landed, Refused, SentBack
 from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX
 from tessera.core.states import state_word
 from tessera.core.text.money import amount_text, total_text
+from tessera.core.text.safe_text import visible
 from tessera.landing.dependencies.earlier_work import starting_point
-from tessera.landing.lifecycle import checkpoint, delivery, listing, resolution, tasks
+from tessera.landing.gates import check_definition, excerpts, findings
+from tessera.landing.gates.inspection import Inspection
+from tessera.landing.lifecycle import checkpoint, delivery, resolution, tasks
 from tessera.landing.lifecycle.commit_message import summary_of
 from tessera.landing.lifecycle.outcomes import (
     Held,
@@ -37,7 +44,8 @@ from tessera.landing.lifecycle.work import (
     title_of,
     work_in,
 )
-from tessera.landing.merging import advances, failure_line, included, replies, rival_attempts, worth_reading
+from tessera.landing.merging import advances, branch_check, rival_attempts
+from tessera.landing.merging import candidate as replies
 from tessera.landing.merging.candidate import Candidate
 from tessera.queue.models import Lease
 from tessera.repository import blockers
@@ -49,6 +57,7 @@ from tessera.repository.permissions.rules import ANSWER_SCHEMA
 from tessera.repository.sandbox import blocked_hosts
 from tessera.repository.sandbox.blocked_hosts import HostsNeeded
 from tessera.repository.transcript import recording
+from tessera.repository.workspace import manifests
 from tessera.worker import Context, Failed, Park, Release
 from tessera.worker.patient_store import wait_out_outages
 
@@ -57,6 +66,8 @@ QUESTION_CHARS_MAX: Final = 1_500
 _REDUNDANT: Final = "redundant"  # a key in the landing's checkpoint
 # Earlier releases merged locally first, and failed with this text if the push was then rejected.
 _RELEASED_PUSH_ERROR: Final = "has not taken it"
+EXCERPTS_LOGGED_MAX: Final = 3
+MANIFESTS_MAX: Final = 10
 
 
 class Stage(Protocol):
@@ -188,7 +199,7 @@ class Pipeline:
             return Release(outcome.seconds)
         if isinstance(outcome, Landed):
             if not candidate.is_unchanged:
-                outcome = worth_reading._with_worth_reading(outcome, self._repository, candidate)
+                outcome = _with_worth_reading(outcome, self._repository, candidate)
             self._attest(candidate, outcome)
         blockers.resolve(candidate.context)
         match outcome:
@@ -210,7 +221,7 @@ class Pipeline:
                 Attempts(candidate.context.store, candidate.task).drop_rivals()
                 self._clean_up(candidate, outcome, task_ids)
                 if candidate.work.includes and not outcome.left_out:
-                    included._withdraw_included_reviews(candidate)
+                    _withdraw_included_reviews(candidate)
                 if not self._quiet:
                     self._say(_landed_line(candidate, outcome, task_ids))
         return msgspec.to_builtins(outcome)
@@ -223,8 +234,8 @@ class Pipeline:
         causes = candidate.causes
         is_spent = cause is Cause.MERGE_QUEUE and causes.count(cause) >= SENT_BACK_MAX
         if is_spent and context.store.task(context.lease.task_id).requeued_from is None:
-            if len(why) > failure_line.LINE_CHARS_MAX:  # displays keep only the start and the end
-                why = "\n".join([failure_line.failure_line(why), *why.splitlines()[1:]])
+            if len(why) > branch_check.LINE_CHARS_MAX:  # displays keep only the start and the end
+                why = "\n".join([branch_check.failure_line(why), *why.splitlines()[1:]])
             raise Failed(
                 f"the work was sent back to an agent {len(causes)} times and still cannot land: {why}"
             )
@@ -250,7 +261,7 @@ class Pipeline:
         else:
             round_id = tasks.send_back(context.store, candidate.task, returned, candidate.title, locks)
             tasks.pass_on_cancellation(context, round_id)
-        self._say(f"sent back to an agent: {candidate.title}: {failure_line.failure_line(why)}")
+        self._say(f"sent back to an agent: {candidate.title}: {branch_check.failure_line(why)}")
         return output
 
     def _clean_up(self, candidate: Candidate, landed: Landed | None, task_ids: Iterable[str]) -> None:
@@ -308,8 +319,67 @@ def _landed_line(candidate: Candidate, landed: Landed, task_ids: Iterable[str]) 
             costs += [job.cost_usd for job in candidate.context.store.jobs(task_id, limit=PAGE_MAX).jobs]
     amount = amount_text(sum(filter(None, costs)))
     cost = total_text(f", ${amount}", costs.count(None)) if any(costs) else ""
-    title = listing.with_id(candidate.title, candidate.task)
+    title = tasks.with_id(candidate.title, candidate.task)
     advance = advances.read(candidate.context)
     gaps = "".join(f"\n  {gap}" for gap in advance.tested.gaps) if advance else ""
     line = f"landed: {title} ({files:,} file{'' if files == 1 else 's'}{cost})"
-    return line + worth_reading._worth_reading_text(landed) + gaps
+    return line + _worth_reading_text(landed) + gaps
+
+
+def _withdraw_included_reviews(landed: Candidate) -> None:
+    """Close the pending reviews that a merge has made pointless.
+
+    `landed` is the branch that was just merged. It can include commits from other tasks, which would
+    otherwise keep waiting for a verdict on code that is already merged.
+    """
+    store = landed.context.store
+    with suppress(TesseraError):  # this key may not answer, so they end after a person's verdict
+        for asked in list(blockers.all_open_questions(store, landed.context.lease.queue)):
+            if asked.purpose == "review" and asked.subject.get("commit") in landed.work.includes:
+                blockers.withdraw(store, asked)
+
+
+def _with_worth_reading(landed: Landed, repository: Repository, candidate: Candidate) -> Landed:
+    """Return `landed` with its `worth_reading` and `dependency_files` filled in."""
+    git = repository.clone.git
+    redactor = recording.of(candidate.context).redactor
+    try:
+        before, after = _landed_span(landed, repository, candidate)
+        files = manifests.with_changed_dependencies(git, before, after)[:MANIFESTS_MAX]
+        names = (visible(os.fsencode(name).decode(errors="replace")) for name in files)
+        landed = msgspec.structs.replace(landed, dependency_files=tuple(names))
+        verdict = findings.read_verdict(candidate.context)
+        if not verdict.lost and not any(map(check_definition.may_check, git.changed_files(before, after))):
+            return landed
+        gates = Inspection(git, redactor, repository.landing.tests)
+        found = excerpts.between(gates, before, after, redactor, verdict)
+    except GitError:  # the work has landed nevertheless
+        found = (Excerpt("Could not be inspected", f"see git show {landed.landed[:12]}"),)
+    return msgspec.structs.replace(landed, worth_reading=found)
+
+
+def _worth_reading_text(landed: Landed) -> str:
+    """Return the text that follows a `landed:` line. It is empty if nothing needs attention."""
+    lines = [", worth reading:"] if landed.worth_reading else []
+    for index, excerpt in enumerate(landed.worth_reading):
+        lines.append(f"  {excerpt.reason}: {excerpt.place}")
+        if index < EXCERPTS_LOGGED_MAX:
+            lines += [f"    {line}" for line in excerpt.lines.splitlines()]
+    if landed.dependency_files:
+        files = ", ".join(landed.dependency_files)
+        lines = [*(lines or [""]), f"  It changes dependencies, in {files}. Install them in your checkout."]
+    return "\n".join(lines)
+
+
+def _landed_span(landed: Landed, repository: Repository, candidate: Candidate) -> tuple[str, str]:
+    """Return two commits whose difference is the change that has landed."""
+    advance = advances.read(candidate.context)
+    work = candidate.work
+    parent = f"{landed.landed}^"
+    if advance and advance.base != advance.commit == landed.landed and not advance.only_ticks:
+        return advance.base, advance.commit
+    if landed.head and landed.head != landed.landed and repository.obtain(landed.head):
+        return repository.clone.git.text("merge-base", parent, landed.head), landed.head
+    if work.base and repository.obtain(work.commit):
+        return work.base, landed.head or work.commit
+    return parent, landed.landed

@@ -1,14 +1,17 @@
-"""Sign and publish a provenance statement for each merge.
+"""Build, sign and publish a provenance statement for each merge: its task, agent, checks and approvals.
 
 The unsigned statement is saved to an outbox directory before the merge task ends, so a crash cannot lose it.
 If signing or publishing fails, the merge still completes and the failed step is retried later.
+
+Tessera commits under the user's identity, so a name alone cannot separate an agent's commit from a person's.
 """
 
 from __future__ import annotations
 
 import threading
 from collections.abc import Callable
-from typing import Final
+from contextlib import suppress
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -19,15 +22,26 @@ from tessera.core.runtime import Runtime
 from tessera.core.system.atomic_write import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.core.times.timestamps import rfc3339_uncached
+from tessera.landing.lifecycle import commit_message, tasks
+from tessera.landing.lifecycle.commit_message import trailers_of
+from tessera.landing.lifecycle.work import Cause, Work, split_brief, stored_output, work_in
+from tessera.landing.merging import advances
 from tessera.landing.merging.candidate import Candidate
-from tessera.landing.provenance import archive, facts, keys, signing
+from tessera.landing.provenance import archive, signing, statement
+from tessera.landing.provenance.statement import Approval, Method, Predicate, Receipt, Run, Statement, Task
+from tessera.landing.review import approvals
+from tessera.library import Tessera
+from tessera.queue.models import TaskView
 from tessera.repository.blockers import Blocked, Kind
 from tessera.repository.config import FILE
-from tessera.repository.git.command import GitError, GitKilled
+from tessera.repository.git.command import Git, GitError, GitKilled
+from tessera.repository.git.provenance import SOURCE_TRAILER, landed_as
 from tessera.repository.git.repository import Repository
+from tessera.repository.transcript import recording
 
 RETRY_SECONDS: Final = 60
 _OUTBOX: Final = "tessera-statements"  # in the checkout's git directory, which `down --undo` keeps
+_FORMAT: Final = "--format=%H%x00%an <%ae>%x00%at%x00%cn <%ce>%x00%ct%x00%B"
 
 
 class Attester:
@@ -61,7 +75,7 @@ class Attester:
             return
         now = rfc3339_uncached(self._runtime.now_us())
         try:
-            statement = facts._statement_for(self._repository, candidate, landed, now)
+            statement = _statement_for(self._repository, candidate, landed, now)
             if statement is None:
                 return
             self._outbox.mkdir(exist_ok=True)
@@ -113,7 +127,7 @@ class Attester:
         files = sorted(self._outbox.glob("*.json"))
         if not files:
             return
-        secret = keys.private_key()
+        secret = signing.private_key()
         signed = {file: signing.sign(file.read_bytes(), secret) for file in files}
         copies = {file.stem + archive.PORTABLE: signing.without_key_id(signed[file]) for file in files}
         archive.add(self._git, {file.name: signed[file] for file in files} | copies)
@@ -135,3 +149,166 @@ class Attester:
             self._say(
                 f"created the branch {branch}, for signed records of landings (see [provenance] in {FILE})"
             )
+
+
+def _statement_for(
+    repository: Repository, candidate: Candidate, landed: Landed, now: str
+) -> Statement | None:
+    """Build the provenance statement for the merge of `candidate`.
+
+    Return None if the task changed nothing and no commit was made.
+    """
+    git = repository.clone.git
+    commit = landed.landed
+    store = candidate.context.store
+    work = candidate.work
+    redact = recording.current().redact  # a command line can contain secrets
+    runs = [Run(redact(c.name), c.result, c.commit, c.tree) for c in landed.checked]
+    check = next((run for run in runs if run.tree), None)
+    method: Method = "found"
+    base = None
+    if landed.head:
+        _fetch_head(repository, landed.head)
+        method = "pull-request"
+        base = _base_of_pull_request(git, commit, landed.head)
+    elif (advance := advances.read(candidate.context)) and advance.commit == commit:
+        if advance.check:
+            check = Run(redact(advance.check), advance.tested.result, advance.tip)
+        if advance.base != commit:
+            method = "tick" if advance.only_ticks else "merge-queue"
+            base = advance.base
+    if candidate.is_unchanged and method == "found":
+        return None
+    span = ("--topo-order", commit, f"^{base}") if base else ("--max-count=1", commit)
+    (_, tree), *others = map(str.split, git.text("log", "--format=%H %T", *span, "--").splitlines())
+    task, source = _earlier_round(git, candidate, landed) if landed.left_out else (candidate.task, work)
+    parts = (
+        commit_message.contributions(store, task, stored_output(store, task.task_id) or {}) if task else []
+    )
+    author, continued_by, repaired_by = commit_message.roles(parts)
+    predicate = Predicate(
+        method,
+        landed.into,
+        now,
+        Task(tasks.attempts_of(candidate.task)[0], candidate.task.queue, candidate.title),
+        commits=tuple(other for other, _ in others),
+        source=source.commit if source and not candidate.is_unchanged else None,
+        receipt=_receipt(store, task) if task else None,
+        agent=author.agent,
+        model=author.model,
+        continued_by=continued_by,
+        repaired_by=repaired_by,
+        contributors=_contributors(repository, candidate, landed, base) if landed.head and base else (),
+        check=check,
+        ci=tuple(run for run in runs if not run.tree),
+        pull_request=landed.pull_request,
+        approvals=_approvals(candidate, landed),
+        left_out=landed.left_out,
+    )
+    return statement.about(commit, tree, predicate)
+
+
+def _base_of_pull_request(git: Git, commit: str, head: str) -> str | None:
+    """Return the target branch's tip from just before a pull request was merged as `commit`.
+
+    This is usually the first parent. After a rebase merge, it is several commits back.
+    """
+    parents = git.text("log", "--max-count=1", "--format=%P", commit, "--").split()
+    if len(parents) != 1:
+        return parents[0] if parents else None
+    log = ("log", "--ignore-missing", "--left-only", "--cherry-mark", "--format=%m %H %P")
+    lines = map(str.split, git.text(*log, f"{commit}...{head}", "--").splitlines())
+    copies = {copy: rest[0] for mark, copy, *rest in lines if mark == "=" and len(rest) == 1}
+    base = parents[0]
+    while commit in copies and base in copies:
+        base = copies[base]
+    return base
+
+
+def _earlier_round(git: Git, candidate: Candidate, landed: Landed) -> tuple[TaskView | None, Work | None]:
+    """Find the newest of the agent's commits that the merged pull request contains.
+
+    Use this when a person merged the pull request before the agent's final commit was pushed. Return the task
+    that produced the commit and that task's output, or `(None, None)` if none is found.
+    """
+    store = candidate.context.store
+    for task in reversed(tasks.lineage_of(store, candidate.task)):
+        work = work_in(stored_output(store, task.task_id))
+        if work and landed.head and landed_as(git, work.commit, landed.head, *work.bases):
+            return task, work
+    return None, None
+
+
+def _receipt(store: Tessera, task: TaskView) -> Receipt | None:
+    result = next((result for result in store.results(task.task_id) if result.ok), None)
+    return Receipt(task.task_id, result.fencing_token, result.sha256, result.submitted_at) if result else None
+
+
+def _approvals(candidate: Candidate, landed: Landed) -> tuple[Approval, ...]:
+    reviewers = () if landed.left_out else approvals.of(candidate)
+    earlier = candidate.reply.approved if candidate.reply else None
+    return (
+        *(Approval(name, "tessera", earlier or candidate.work.commit) for name in reviewers),
+        *(Approval(name, "forge", landed.head) for name in landed.approvers),
+    )
+
+
+class _Commit(NamedTuple):
+    id: str
+    author: str
+    authored_at: str
+    committer: str
+    committed_at: str
+    message: str
+
+    @property
+    def origin(self) -> tuple[str, str, str]:
+        """The fields that a rebase keeps."""
+        return self.author, self.authored_at, self.message
+
+
+def _fetch_head(repository: Repository, head: str) -> None:
+    """Try to get a pull request's last commit, which may have been pushed just before a squash merge."""
+    if repository.remote and head.isalnum() and not repository.clone.import_commit(head):
+        with suppress(GitError):
+            repository.checkout.git.fetch(repository.remote.name, head)
+            repository.clone.import_commit(head)
+
+
+def _contributors(repository: Repository, candidate: Candidate, landed: Landed, base: str) -> tuple[str, ...]:
+    """Return the people who wrote commits of a merged pull request, or who rewrote an agent's commits.
+
+    `base` is the target branch's commit before the merge. The heads that earlier rounds started from count
+    too, because a force-push may have squashed them.
+    """
+    git = repository.clone.git
+    store = candidate.context.store
+    heads = [landed.head or base]
+    submitted = list[str]()
+    for task in tasks.lineage_of(store, candidate.task):
+        returned = split_brief(task.brief)[1]
+        if returned and (record := returned.pull_request):
+            heads += [record.head] if record.head and record.url == landed.pull_request else []
+        elif not (returned and returned.cause == Cause.HAND_BACK):
+            work = work_in(stored_output(store, task.task_id))
+            submitted += [work.commit] if work else []
+    agents = _log(git, submitted, base)
+    origins = {commit.origin for commit in agents}
+    own = f"{git.env['GIT_COMMITTER_NAME']} <{git.env['GIT_COMMITTER_EMAIL']}>"
+    people = set[str]()
+    for commit in _log(git, heads, base) - agents:
+        is_later = commit.committed_at != commit.authored_at and repository.landing.strategy != "rebase"
+        if commit.origin not in origins and not {"Task", SOURCE_TRAILER} & {
+            *dict(trailers_of(commit.message))
+        }:
+            people.add(commit.author)
+        elif is_later or commit.committer not in (commit.author, own):
+            people.add(commit.committer)
+    return tuple(sorted(people))
+
+
+def _log(git: Git, tips: list[str], base: str) -> set[_Commit]:
+    log = ("log", "-z", "--no-merges", "--ignore-missing", _FORMAT, "--end-of-options")
+    fields = git.text(*log, *tips, f"^{base}", "--").split("\0")[:-1]
+    size = len(_Commit._fields)
+    return {_Commit(*fields[start : start + size]) for start in range(0, len(fields), size)}

@@ -10,11 +10,11 @@ import msgspec
 from tessera.changes.stored import Tested
 from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import visible
-from tessera.landing.gates import verdicts
-from tessera.landing.lifecycle import resolution, sharing
+from tessera.landing.gates import findings
+from tessera.landing.lifecycle import other_clones, resolution
 from tessera.landing.lifecycle.commit_message import with_trailers
 from tessera.landing.lifecycle.outcomes import Held, NeedsChanges, Outcome
-from tessera.landing.merging import blame, gating, judging, protection
+from tessera.landing.merging import branch_check, check_gaps, gating
 from tessera.landing.merging.branch_check import BranchCheck
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.merge_commits import FILES_SHOWN_MAX, History, message_of
@@ -112,7 +112,7 @@ class Branches:
         )
         return (
             work.commit
-            if is_needless_merge and not verdicts.read_verdict(candidate.context).behavior
+            if is_needless_merge and not findings.read_verdict(candidate.context).behavior
             else added
         )
 
@@ -212,7 +212,7 @@ class Branches:
             repository, self._checker, [candidate], tip, lambda: context.lost or context.stopping
         )
         result = self._checker.run(commit, check.should_stop)
-        return judging.save_verdict(candidate, judging.judge(check, commit, result))
+        return gating.save_verdict(candidate, gating.judge(check, commit, result))
 
     def hold_for_tests(self, candidate: Candidate, tip: str, commit: str, head: str | None) -> Outcome | None:
         """Return None unless `commit`, which has been judged, weakens tests in another way than `head`."""
@@ -235,26 +235,26 @@ class Branches:
             broken = check.target_failure(failure)
             failure = failure if broken else check.failure(commit)  # it may be flaky
         if failure:
-            decision = blame.blame(candidate, failure, repository.target, broken)
+            decision = branch_check.blame(candidate, failure, repository.target, broken)
             if isinstance(decision, Blocked):
                 raise decision
             return decision.why
         if check.result.flaky:
-            self._say(blame.flaky_warning(commit, check.result))
-        held = protection.hold_for_known_failures(repository, candidate, commit, check.result)
+            self._say(branch_check.flaky_warning(commit, check.result))
+        held = check_gaps.hold_for_known_failures(repository, candidate, commit, check.result)
         if not (held or repository.is_judged_on_forge):
-            held = protection.hold_for_unchecked_projects(repository, candidate, tip, commit, check.result)
+            held = check_gaps.hold_for_unchecked_projects(repository, candidate, tip, commit, check.result)
         if held:
             raise Held(held)
-        return protection.report(repository, tip, commit, check.result)
+        return check_gaps.report(repository, tip, commit, check.result)
 
     def share(self, candidate: Candidate, commit: str) -> None:
         """Keep a pull request's `commit` available wherever its work is, even if its branch is rewritten."""
         work = candidate.work
-        push = work.commit != work.base and not sharing.is_private(self._repository, work.commit)
+        push = work.commit != work.base and not other_clones.is_private(self._repository, work.commit)
         self._repository.clone.export_commit(commit)
         try:
-            sharing.offer_commit(self._repository, candidate.task.task_id, commit, push=push)
+            other_clones.offer_commit(self._repository, candidate.task.task_id, commit, push=push)
         except GitError as error:
             raise Blocked(Kind.REMOTE, f"cannot push to {self._remote.label}: {error}") from error
 

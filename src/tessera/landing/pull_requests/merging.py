@@ -15,7 +15,7 @@ from tessera.landing.lifecycle.outcomes import Outcome, Postponed
 from tessera.landing.lifecycle.pull_request_state import Awaited
 from tessera.landing.merging import advances
 from tessera.landing.merging.merge_commits import message_of
-from tessera.landing.pull_requests import feedback, texts
+from tessera.landing.pull_requests import activity, texts
 from tessera.landing.pull_requests.activity import Activity
 from tessera.landing.pull_requests.reconcile import Action
 from tessera.landing.pull_requests.visit import WATCHED_SECONDS_MAX, Visit
@@ -193,7 +193,7 @@ def conclude(visit: Visit, pull_request: PullRequest) -> Landed | Refused:
         )
     reviews = forge.reviews(pull_request.number)
     _report_unread(visit, pull_request, reviews)
-    approvals = feedback.approving_reviews(forge, reviews, head)
+    approvals = activity.approving_reviews(forge, reviews, head)
     checked = [Checked(check.name, head, check.state) for check in forge.checks(head)]
     is_complete = (
         visit.earlier is None
@@ -228,7 +228,7 @@ def _report_unread(visit: Visit, pull_request: PullRequest, reviews: list[Review
     seen = Activity(pull_request, [], forge.comments(pull_request.number), reviews, Rules(), None)
     found = visit.feedback_in(seen)
     was_skipped = (
-        visit.state.record.purpose == feedback.ADDRESSES_COMMENTS
+        visit.state.record.purpose == activity.ADDRESSES_COMMENTS
         and visit.candidate.output.get("answer") == ALREADY_LANDED
     )
     if found.requests or found.dismissed or was_skipped:

@@ -12,14 +12,14 @@ from tessera.changes.stored import Accepted, Landed, Refused
 from tessera.changes.usage import used_by
 from tessera.core.errors import TesseraError
 from tessera.core.text.money import amount_text, total_text
-from tessera.landing.lifecycle import authorship, delivery, tasks
+from tessera.landing.lifecycle import commit_message, delivery, tasks
 from tessera.landing.lifecycle.commit_message import compose, summary_of, trailers_of
 from tessera.landing.lifecycle.origin import issue_of, origin_in
 from tessera.landing.lifecycle.outcomes import NeedsChanges, Outcome, Postponed, Redundant
 from tessera.landing.merging.approvals import hold_for_approval, hold_git_programs
 from tessera.landing.merging.gating import hold_at_gates
 from tessera.landing.merging.merge_commits import message_of
-from tessera.landing.pull_requests import feedback, texts
+from tessera.landing.pull_requests import activity, texts
 from tessera.landing.pull_requests.activity import Activity
 from tessera.landing.pull_requests.addressing import ACCEPT, PREFIX
 from tessera.landing.pull_requests.visit import Visit
@@ -142,7 +142,7 @@ def _message_of_fix(visit: Visit) -> str:
     # Commit conventions, which CI may enforce, often apply to the start of the subject.
     prefix = _SUBJECT_PREFIX.match(message)
     subject = prefix[0] + purpose if prefix else purpose[0].upper() + purpose[1:]
-    own = authorship.contributions(visit.context.store, visit.candidate.task, visit.candidate.output)[-1]
+    own = commit_message.contributions(visit.context.store, visit.candidate.task, visit.candidate.output)[-1]
     names = {"Agent": own.agent, "Model": own.model, "Continued-By": None, "Repaired-By": None}
     trailers = [*(each for each in trailers_of(message) if each[0] not in names), *names.items()]
     return compose(subject, [str(visit.candidate.output.get("answer") or "")], trailers)
@@ -159,7 +159,7 @@ def report_round(visit: Visit, seen: Activity) -> None:
         return
     reply = texts.inert(summary_of(str(visit.candidate.output.get("answer") or "")))
     if not state.is_unchanged:
-        reply = f"Pushed {state.record.head} to {record.purpose or feedback.ADDRESSES_COMMENTS}.\n\n{reply}"
+        reply = f"Pushed {state.record.head} to {record.purpose or activity.ADDRESSES_COMMENTS}.\n\n{reply}"
     if visit.services.rules.merge and state.is_unchanged and record.has_requests:
         reply += f"\n\n_Nothing has changed. {_HOW_TO_MERGE}_"
     elif visit.services.rules.merge and is_unapproved:
@@ -169,11 +169,11 @@ def report_round(visit: Visit, seen: Activity) -> None:
         visit.forge, number, "reply", task_id, reply.strip() or "The agent has changed nothing."
     )
     if state.is_unchanged:
-        approved = feedback.approving_reviews(visit.forge, seen.reviews, seen.pull_request.head)
+        approved = activity.approving_reviews(visit.forge, seen.reviews, seen.pull_request.head)
         state.handle(*(f"r{review.id}" for review in approved))  # only a later approval is a reaction
-    if record.has_requests and (objectors := feedback.objectors(visit.forge, seen.reviews)):
+    if record.has_requests and (objectors := activity.objectors(visit.forge, seen.reviews)):
         visit.forge.request_reviews(number, objectors)
-    had_comments = record.has_requests or record.purpose == feedback.ADDRESSES_COMMENTS
+    had_comments = record.has_requests or record.purpose == activity.ADDRESSES_COMMENTS
     state.update(purpose="", replies=record.replies + (state.is_unchanged and had_comments))
 
 

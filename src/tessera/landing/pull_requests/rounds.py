@@ -7,11 +7,12 @@ from typing import Final
 
 from tessera.core.limits import SECOND_US
 from tessera.landing.lifecycle import tasks
-from tessera.landing.lifecycle.authorship import RESOLVES_CONFLICTS
+from tessera.landing.lifecycle.commit_message import RESOLVES_CONFLICTS
 from tessera.landing.lifecycle.outcomes import NeedsChanges, Outcome, Postponed
 from tessera.landing.lifecycle.pull_request_state import Awaited
 from tessera.landing.lifecycle.work import Cause, split_brief
-from tessera.landing.pull_requests import ci, feedback, target_ci, texts
+from tessera.landing.pull_requests import activity as feedback
+from tessera.landing.pull_requests import ci, target_ci, texts
 from tessera.landing.pull_requests.activity import Activity
 from tessera.landing.pull_requests.addressing import ACCEPT, PREFIX, RETRY
 from tessera.landing.pull_requests.reconcile import Progress

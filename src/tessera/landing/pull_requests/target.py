@@ -2,6 +2,9 @@
 
 Each time the merge task runs, it observes the forge and performs the action that `reconcile` chooses. A crash
 or a lost response therefore neither repeats nor skips a step.
+
+The required approvals are re-evaluated each time the merge task runs, because the settings can change while a
+pull request is open. Verdicts are saved, so a reviewer is not asked twice.
 """
 
 from __future__ import annotations
@@ -9,18 +12,20 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 
+import msgspec
 from msgspec.structs import replace
 
 from tessera.changes.stored import Landed, Refused
+from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.landing.lifecycle import delivery, origin, tasks
-from tessera.landing.lifecycle.outcomes import Outcome, Postponed
+from tessera.landing.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outcome, Postponed
 from tessera.landing.lifecycle.pull_request_state import Awaited
-from tessera.landing.merging import substance
+from tessera.landing.merging import approvals as substance
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.destinations import Destination
-from tessera.landing.merging.pipeline import Stage
-from tessera.landing.pull_requests import activity, merging, publishing, reviewing, rounds, target_ci, texts
+from tessera.landing.merging.pipeline import QUESTION_CHARS_MAX, Stage
+from tessera.landing.pull_requests import activity, merging, publishing, rounds, target_ci, texts
 from tessera.landing.pull_requests.branch import Branches, describe_conflicts
 from tessera.landing.pull_requests.ci import Problem
 from tessera.landing.pull_requests.reconcile import Action, Do, Situation, next_action
@@ -116,7 +121,7 @@ class PullRequestTarget:
         is_unpublished = seen.pull_request is None and visit.state.record.head is None
         if is_unpublished and (unread := self._services.issue_comments.hold_early(visit.candidate)):
             return unread
-        if outcome := reviewing._hold_for_review(visit, self._review, seen.pull_request):
+        if outcome := _hold_for_review(visit, self._review, seen.pull_request):
             return outcome
         if approvals.of(visit.candidate):  # the review may have taken long
             seen = _observe(visit)
@@ -251,3 +256,57 @@ def _cancellations(visit: Visit, comments: list[Comment]) -> list[str]:
     """
     keys = (f"c{comment.id}" for comment in texts.own_comments(visit.forge, comments, texts.CANCELLED))
     return [key for key in keys if key not in visit.handled]
+
+
+def _hold_for_review(visit: Visit, review: Stage, pull_request: PullRequest | None) -> Outcome | None:
+    """Hold back a pull request until it has the approvals that `[review]` requires.
+
+    Return None if it has them all. Otherwise return `Postponed` or `NeedsApproval` while a review is pending,
+    `NeedsChanges` if changes are needed, or `Refused` if the work was rejected.
+    """
+    state = visit.state
+    outcome = review(visit.candidate)
+    if isinstance(outcome, Refused):
+        return publishing.close(visit, outcome)
+    if isinstance(outcome, NeedsChanges) and state.is_pushed:
+        _read_head(visit)
+        if not tasks.is_held(visit.context):
+            return Postponed()  # a cancelled landing must not start an agent
+        return msgspec.structs.replace(
+            outcome, commit=state.record.head, pull_request=visit.record_for_agent()
+        )
+    if pull_request is None or not isinstance(outcome, NeedsApproval | Postponed):
+        return outcome
+    # A parked landing would not notice a merge or a close, so this one waits for the watcher instead.
+    _read_head(visit)
+    visit.read(pull_request)
+    if isinstance(outcome, Postponed):
+        state.question_id = None
+        return visit.wait(Awaited.REVIEW, visit.now_us + int(outcome.seconds * SECOND_US))
+    state.question_id = _ask_once(visit, outcome)
+    return visit.wait(Awaited.ANSWER)
+
+
+def _read_head(visit: Visit) -> None:
+    state = visit.state
+    head = visit.branches.fetch(state.record.branch)
+    if head is not None:
+        state.is_unchanged = state.is_unchanged and head == state.record.head
+        visit.set_head(head)
+
+
+def _ask_once(visit: Visit, needs: NeedsApproval) -> str:
+    """Ask a person to review the commit, unless that question is already open. Return its id."""
+    context = visit.context
+    own = (context.lease.task_id, needs.purpose, needs.subject, None)
+    for asked in context.handover.questions:
+        if (asked.task_id, asked.purpose, asked.subject, asked.answered_at) == own:
+            return asked.question_id
+    asked = context.ask(
+        needs.question[:QUESTION_CHARS_MAX],
+        answer_schema=needs.answer_schema,
+        purpose=needs.purpose,
+        subject=needs.subject,
+    )
+    visit.services.say(needs.notice)
+    return asked.question_id

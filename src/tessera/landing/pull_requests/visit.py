@@ -26,7 +26,7 @@ from tessera.landing.lifecycle.outcomes import NeedsChanges, Postponed
 from tessera.landing.lifecycle.pull_request_state import Awaited, State
 from tessera.landing.lifecycle.work import Cause
 from tessera.landing.merging.candidate import Candidate
-from tessera.landing.pull_requests import activity, feedback
+from tessera.landing.pull_requests import activity
 from tessera.landing.pull_requests.branch import Branches
 from tessera.queue.models import Note
 from tessera.repository import blockers, config
@@ -148,11 +148,11 @@ class Visit:
             saved.refusals = 0
         return seen
 
-    def feedback_in(self, seen: activity.Activity) -> feedback.Feedback:
+    def feedback_in(self, seen: activity.Activity) -> activity.Feedback:
         """Return the trusted comments on the pull request that have not reached the task."""
         answers = self.services.issue_comments.answers_in(self.candidate, seen.comments)
         handled = self.handled | {f"c{each}" for each in answers}
-        return feedback.unhandled_feedback(self.forge, seen, handled, self.services.settings.trusted)
+        return activity.unhandled_feedback(self.forge, seen, handled, self.services.settings.trusted)
 
     def read_issue(self) -> list[Note]:
         """Read the task's issue, and return the messages that no agent has read and no person has waived."""

@@ -7,6 +7,8 @@ Each commit is merged by its own task, which also stores the review: the diff, t
 approvers. A person gives a verdict by answering a question on that task. A new commit gets a new task, so no
 approval carries over, unless the agent has only replied to a comment (see `candidate.with_reply`).
 
+The check's result is stored, so the merge queue need not repeat it. Only the merge queue decides by it.
+
 Why: docs/decisions/coding-agents.md#a-review-is-a-question-about-one-commit
 """
 
@@ -14,14 +16,26 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
+from contextvars import copy_context
+from functools import partial
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from tessera.changes.reviews import questions
-from tessera.changes.reviews.display import one_line
-from tessera.changes.reviews.verdicts import APPROVE, CHECKPOINT_KEY, REJECT, Review, Verdict
+from tessera.changes.reviews.diffs import Diff
+from tessera.changes.reviews.display import one_line, revealed
+from tessera.changes.reviews.verdicts import (
+    APPROVE,
+    CHECKPOINT_KEY,
+    REJECT,
+    REQUEST_CHANGES,
+    Comment,
+    Review,
+    Verdict,
+)
 from tessera.changes.stored import Checked, Refused
 from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import shortened
@@ -30,8 +44,7 @@ from tessera.landing.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outc
 from tessera.landing.lifecycle.work import Cause, fitted
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.destinations import Destination
-from tessera.landing.review import feedback, history, preview, unchecked
-from tessera.landing.review.early_check import Check, CheckFailed, EarlyCheck
+from tessera.landing.review import preview, unchecked
 from tessera.landing.review.reviewer import GaveUp, Limited, Reviewer, ReviewFailed
 from tessera.repository import blockers
 from tessera.repository.blockers import Blocked
@@ -47,6 +60,10 @@ RETRY_SECONDS: Final = 10.0  # after each such failure
 ESCALATION_BYTES_MAX: Final = 600
 CHECK_BYTES_MAX: Final = 800
 COMMAND_CHARS_MAX: Final = 100
+# The arguments are a branch, `is_cancelled` and `is_too_late`. The result is True if the check fails.
+Check = Callable[[Candidate, Callable[[], bool], Callable[[], bool]], bool]
+QUOTED_LINES: Final = 3  # the commented line and those before it
+QUOTED_CHARS_MAX: Final = 300  # of one line
 
 
 class _Session(NamedTuple):
@@ -248,7 +265,7 @@ class ReviewStage:
         approvers = [f"{review.reviewer}, reviewer agent"] if verdict and verdict.decision == APPROVE else []
         if verdict and not approvers and not review.was_asked:
             if rounds < self._settings.rounds:
-                why = feedback.feedback_text(verdict, f"The reviewer {review.reviewer}", review.diff)
+                why = feedback_text(verdict, f"The reviewer {review.reviewer}", review.diff)
                 return NeedsChanges(why, Cause.REVIEWER)
             escalation = f"The reviewer still requests changes after {rounds} round{'s' * (rounds != 1)}."
             review = replace(review, escalation=escalation)
@@ -289,16 +306,14 @@ class ReviewStage:
         if answer is None or answer[0].decision == APPROVE:
             return None
         verdict, person = answer
-        why = feedback.feedback_text(verdict, person, review.diff)
+        why = feedback_text(verdict, person, review.diff)
         if verdict.decision == REJECT:
             self._say(f"rejected by {shortened(person, 100)}: {candidate.title}")
             return Refused(review.branch, why)
         if (
             review.verdict and review.verdict.decision != APPROVE
         ):  # the author has not seen these comments yet
-            why += "\n\n" + feedback.feedback_text(
-                review.verdict, f"The reviewer {review.reviewer}", review.diff
-            )
+            why += "\n\n" + feedback_text(review.verdict, f"The reviewer {review.reviewer}", review.diff)
         return NeedsChanges(why, Cause.PERSON)
 
     def _approve(self, candidate: Candidate, review: Review, approvers: list[str]) -> None:
@@ -316,8 +331,64 @@ def _result_text(checked: Checked) -> str:
 
 
 def _answer(context: Context, review: Review) -> tuple[Verdict, str] | None:
-    return history.answer_to(context.store, context.lease.task_id, review)
+    return preview.answer_to(context.store, context.lease.task_id, review)
 
 
 def _save(context: Context, review: Review) -> None:
     checkpoint.save(context, CHECKPOINT_KEY, review)
+
+
+class CheckFailed(Exception):
+    """The branch's check has failed, so the rest of its review would be wasted."""
+
+
+class EarlyCheck:
+    """One check of a branch in a background thread. The caller must call `close`."""
+
+    def __init__(self, check: Check, candidate: Candidate) -> None:
+        self._check = check
+        self._candidate = candidate
+        self._is_cancelled = threading.Event()
+        self._is_closed = threading.Event()
+        self._thread = ThreadPoolExecutor(1, "early-check")
+        self._has_failed: Future[bool] | None = None
+
+    def start(self) -> None:
+        """Run the check as soon as the merge queue is idle."""
+        check = partial(self._check, self._candidate, self._is_cancelled.is_set, self._is_closed.is_set)
+        self._has_failed = self._thread.submit(copy_context().run, check)
+
+    def require_no_failure(self) -> None:
+        """Raise `CheckFailed` if the check has failed by now."""
+        if self._has_failed and self._has_failed.done() and self._has_failed.result():
+            raise CheckFailed
+
+    def close(self, *, is_needed: bool) -> None:
+        """Wait for a running check if it `is_needed`, or else stop it."""
+        self._is_closed.set()
+        if not is_needed:
+            self._is_cancelled.set()
+        self._thread.shutdown()
+
+
+def feedback_text(verdict: Verdict, reviewer: str, diff: Diff) -> str:
+    """Return a verdict's comments, each with its file, its line and the code that it refers to."""
+    headline = f"{reviewer} {verdict.verb}{'' if verdict.decision == REQUEST_CHANGES else ' it'}"
+    if not verdict.has_reasons:
+        return f"{headline} without a comment."
+    paragraphs = [
+        verdict.comment.strip(),
+        *(_comment_with_code(comment, diff) for comment in verdict.comments),
+    ]
+    return f"{headline}.\n\n" + "\n\n".join(filter(None, paragraphs))
+
+
+def _comment_with_code(comment: Comment, diff: Diff) -> str:
+    file = diff.file(comment.file)
+    quote = list[str]()
+    for line in file.lines() if file else ():
+        code = f"> {line.sign}{revealed(line.text[:QUOTED_CHARS_MAX])}"
+        quote = [] if line.kind == "hunk" else [*quote, code][-QUOTED_LINES:]
+        if line.number == comment.line:
+            return "\n".join([f"{comment.place}:", *quote, comment.text.strip()])
+    return f"{comment.place}:\n{comment.text.strip()}"

@@ -17,7 +17,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.system.temporary_directories import TemporaryDirectory
 from tessera.core.times import awake_time
 from tessera.core.times.timestamps import instant_us
-from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
+from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Report
 from tessera.landing.lifecycle.tasks import is_held
 from tessera.models import Budget, Lease
 from tessera.repository import blockers
@@ -44,7 +44,6 @@ from tessera.team.agents.permissions.asking_permission import Asker
 from tessera.team.agents.prompts import feedback, task_prompt
 from tessera.team.agents.task_costs import ModelJob
 from tessera.team.agents.turns.ending import Ending
-from tessera.team.agents.turns.reports import Report
 from tessera.worker import Context, Failed, Park, Unfit
 from tessera.worker.command_handler import lease_environment
 

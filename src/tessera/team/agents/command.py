@@ -16,7 +16,7 @@ from tessera.changes.calls import CALL_KIND
 from tessera.core.failures.account_errors import AccountError, ProgramError
 from tessera.core.system.child_process import ChildProcess, Stream
 from tessera.core.system.temporary_directories import TemporaryDirectory
-from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
+from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Report
 from tessera.queue.limits.models import Budget
 from tessera.repository import blockers
 from tessera.repository.git.worktree import Worktree
@@ -32,7 +32,6 @@ from tessera.team.agents.launching.program_access import program_access
 from tessera.team.agents.permissions.approvals import Approvals
 from tessera.team.agents.prompts import task_prompt
 from tessera.team.agents.turns.ending import Ending
-from tessera.team.agents.turns.reports import Report
 from tessera.worker import Context, Failed, Park, Release
 from tessera.worker.circuit_breaker import CircuitBreaker
 from tessera.worker.command_handler import CommandHandler

@@ -19,8 +19,8 @@ from tessera.core.times.timestamps import instant_us
 from tessera.landing.dependencies import blocked
 from tessera.landing.lifecycle import agent_checkpoint, delivery, resolution
 from tessera.landing.lifecycle import tasks as landing_tasks
-from tessera.landing.lifecycle.listing import read_title
 from tessera.landing.lifecycle.resolution import Dependency, State
+from tessera.landing.lifecycle.tasks import read_title
 from tessera.landing.lifecycle.work import stored_output, title_of, work_in
 from tessera.library import Tessera
 from tessera.queue.models import Lease

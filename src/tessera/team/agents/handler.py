@@ -24,7 +24,7 @@ from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import reserved_address, team_of
 from tessera.landing.lifecycle import agent_checkpoint, resolution
 from tessera.landing.lifecycle import tasks as landing_tasks
-from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
+from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Report
 from tessera.landing.lifecycle.work import Cause, split_brief, title_of
 from tessera.models import Budget, Lease
 from tessera.repository import blockers
@@ -57,7 +57,6 @@ from tessera.team.agents.permissions.approvals import Approvals
 from tessera.team.agents.prompts import feedback, lessons, task_context, task_prompt
 from tessera.team.agents.starting import occupancy
 from tessera.team.agents.starting.attempts import Attempts
-from tessera.team.agents.turns.reports import Report
 from tessera.team.agents.watchdog import Watchdog
 from tessera.worker import Context, Failed, Park, Release, Stopped, Unfit
 from tessera.worker.patient_store import wait_out_outages

@@ -15,9 +15,9 @@ from tessera.changes.calls import CHECK_KIND, Change, call_in
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.landing.lifecycle import sharing, tasks, workflow_budget
+from tessera.landing.lifecycle import other_clones, tasks, workflow_budget
 from tessera.landing.lifecycle.outcomes import Outcome
-from tessera.landing.merging import called_checks, destinations, substance
+from tessera.landing.merging import approvals, called_checks, destinations
 from tessera.landing.merging.approvals import FetchWork
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.merge_queue import MergeQueue
@@ -141,7 +141,7 @@ def create_worker(
         if runtime.elapsed_us() >= reconcile_at_us:
             reconcile_at_us = runtime.elapsed_us() + RECONCILE_US
             with suppress(GitError, GitKilled, OSError, TesseraError):  # landings report such problems
-                await asyncio.to_thread(sharing.reconcile_commits, store, repository, spec.queues)
+                await asyncio.to_thread(other_clones.reconcile_commits, store, repository, spec.queues)
         if attester.is_due:
             await asyncio.to_thread(attester.retry)
         for lane in lanes.copy().values():
@@ -199,7 +199,7 @@ def _lane(
             return unread or (review(candidate) if candidate.awaits_approval() else None)
 
         stages += [
-            partial(substance.hold_for_acceptance, repository),
+            partial(approvals.hold_for_acceptance, repository),
             *([comments.hold_early] if comments else []),
             review,
         ]

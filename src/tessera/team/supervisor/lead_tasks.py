@@ -23,7 +23,8 @@ from tessera.core.runtime import Runtime
 from tessera.core.system.file_lock import locked
 from tessera.core.task_addresses import recipient_of, team_of
 from tessera.core.times.timestamps import rfc3339
-from tessera.landing.lifecycle import listing, other_clones, resolution
+from tessera.landing.lifecycle import other_clones, resolution
+from tessera.landing.lifecycle import tasks as listing
 from tessera.landing.review import unchecked
 from tessera.library import Tessera
 from tessera.monitoring.triage.models import FoundTask

@@ -18,7 +18,7 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.system.atomic_write import atomic_write
 from tessera.landing.lifecycle import tasks as landing_tasks
-from tessera.landing.lifecycle.listing import read_title, tasks_in
+from tessera.landing.lifecycle.tasks import read_title, tasks_in
 from tessera.library import Tessera
 from tessera.repository.blockers import Blocked
 from tessera.repository.checks import known_failures

@@ -16,7 +16,7 @@ from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
 from tessera.core.operations.paging import all_pages
 from tessera.landing.dependencies.task_status import UNFINISHED, Status, UserTask
-from tessera.landing.lifecycle.listing import with_id
+from tessera.landing.lifecycle.tasks import with_id
 from tessera.landing.lifecycle.work import title_of
 from tessera.library import Tessera
 from tessera.team.agents.task_costs import spent_on

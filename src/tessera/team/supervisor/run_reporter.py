@@ -12,7 +12,7 @@ from msgspec import structs
 
 from tessera.core.credentials.redaction import redact
 from tessera.landing.dependencies import task_status
-from tessera.landing.lifecycle.listing import read_title
+from tessera.landing.lifecycle.tasks import read_title
 from tessera.library import Tessera
 from tessera.queue.models import Question
 from tessera.repository.git.repository import Repository

@@ -16,7 +16,7 @@ from tessera.core.locations.store_urls import is_service
 from tessera.core.runtime import Runtime
 from tessera.core.system.supervised_process import SupervisedProcess
 from tessera.landing.dependencies.task_status import is_success
-from tessera.landing.lifecycle import other_clones, sharing
+from tessera.landing.lifecycle import other_clones
 from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.landing.merging import destinations
 from tessera.library import Tessera
@@ -195,7 +195,7 @@ class RunningTeam:
         self._warn_of_other_clones()
         self._sync_checkout()
         with suppress(GitError, OSError):
-            sharing.reconcile_commits(self._store, self._repository, self._settings.queues)
+            other_clones.reconcile_commits(self._store, self._repository, self._settings.queues)
         return self._summarize(reporter, run) and not self._has_lost_forge
 
     def _define_queues(self) -> None:

@@ -23,13 +23,13 @@ import msgspec
 
 from tessera.core.locations.store_urls import TASK_SCHEME
 from tessera.core.system.socket_paths import socket_address
+from tessera.landing.lifecycle.agent_checkpoint import Report
 from tessera.repository.processes.launcher import Launcher
 from tessera.repository.sandbox.launcher import SandboxLauncher
 from tessera.repository.sandbox.policy import Access
 from tessera.team.agents import tools_relay
 from tessera.team.agents.agent_tools.tools_requests import CheckPaths, Operation, ToolRequests
 from tessera.team.agents.committing import path_locks
-from tessera.team.agents.turns.reports import Report
 from tessera.worker import Context
 
 CONNECTIONS_MAX: Final = 32

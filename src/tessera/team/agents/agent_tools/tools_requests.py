@@ -13,13 +13,13 @@ from tessera.changes.calls import call_in
 from tessera.client import task_socket
 from tessera.core.errors import InvalidState, TesseraError, Unavailable
 from tessera.core.loggers import get_logger
+from tessera.landing.lifecycle import agent_checkpoint
 from tessera.mcp import held_tools, tool_server
 from tessera.mcp.declarations import Caller, Declaration, Offer, Result, by_name, find, listing
 from tessera.mcp.tool_schemas import shortened
 from tessera.repository.git.command import GitError
 from tessera.team.agents.agent_tools import tools_scope
 from tessera.team.agents.committing import path_locks
-from tessera.team.agents.turns import reports
 from tessera.worker import Context
 
 if TYPE_CHECKING:
@@ -51,12 +51,12 @@ _OPTIONAL: Final = ("task_id", "fencing_token")  # the worker fills them in
 _REPORT: Final = Declaration(
     name="report",
     description="Report the outcome of your task. Call this last, then end your turn.",
-    request=reports.Report,
+    request=agent_checkpoint.Report,
     function=lambda requests, arguments: requests.report(arguments),
     takes={
         "type": "object",
         "properties": {
-            "outcome": {"type": "string", "enum": get_args(reports.Outcome)},
+            "outcome": {"type": "string", "enum": get_args(agent_checkpoint.Outcome)},
             "message": {
                 "type": "string",
                 "description": "Your summary or findings, your question, or why you gave up.",
@@ -98,7 +98,7 @@ class ToolRequests:
 
     def __init__(self) -> None:
         self.context: Context | None = None
-        self.on_report: Callable[[reports.Report], None] | None = None
+        self.on_report: Callable[[agent_checkpoint.Report], None] | None = None
         self.has_mcp_client = False
 
     async def respond(self, request: Operation | CheckPaths) -> bytes:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 from tessera.core.text.safe_text import visible
-from tessera.landing.lifecycle import authorship
+from tessera.landing.lifecycle import commit_message
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
 from tessera.landing.lifecycle.commit_message import (
     INTERIM_SUBJECTS,
@@ -105,7 +105,7 @@ def _earlier_messages(worktree: Worktree, saved: Checkpoint, context: Context) -
     options = ("-z", "--reverse", "--ignore-missing", "--no-merges", "--first-parent", "--format=%B")
     excluded = (f"^{commit}" for commit in (saved.worktree.base, *saved.includes, *saved.other_bases))
     own = worktree.git.fields("log", *options, "HEAD", *excluded, "--")
-    messages = (authorship.earlier_message(context, saved), *own)
+    messages = (commit_message.earlier_message(context, saved), *own)
     return [each for each in messages if each and not each.startswith(INTERIM_SUBJECTS)]
 
 

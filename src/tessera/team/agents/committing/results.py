@@ -13,7 +13,7 @@ from tessera.changes.calls import call_in
 from tessera.changes.stored import REMOVES_FILES, WARNINGS
 from tessera.core.limits import CHECKPOINT_BYTES_MAX
 from tessera.landing.gates.inspection import Inspection
-from tessera.landing.lifecycle import authorship, delivery, sharing
+from tessera.landing.lifecycle import commit_message, delivery, other_clones
 from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Finished
 from tessera.landing.lifecycle.origin import origin_in
@@ -80,7 +80,7 @@ def finish(
         with suppress(GitError, OSError):  # committing reports that
             saved.is_reply = side_work.is_unchanged(worktree, place.branch) and not worktree.has_changes()
             saved.save(context)
-    message = authorship.message_for(context, saved, title, answer)
+    message = commit_message.message_for(context, saved, title, answer)
     warn = partial(_warn, context, saved, title, say)
     ignored = None
     try:
@@ -216,7 +216,7 @@ def _share(
     if repository.remote is not None:
         store = context.store
         lease = context.lease
-        push = repository.lands_elsewhere or sharing.has_other_machines(store, repository, [lease.queue])
+        push = repository.lands_elsewhere or other_clones.has_other_machines(store, repository, [lease.queue])
         gates = Inspection(repository.clone.git, recording.of(context).redactor)
         if repository.landing.gates and gates.secrets(base, commit):
             if push:
@@ -225,7 +225,7 @@ def _share(
                 )
             return
         try:
-            sharing.offer_commit(repository, lease.task_id, commit, push=push)
+            other_clones.offer_commit(repository, lease.task_id, commit, push=push)
         except GitError as error:
             say(
                 f"warning: only this machine can land '{title}', because the push of its work failed: {error}"

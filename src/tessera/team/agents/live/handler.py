@@ -14,7 +14,7 @@ from typing import Final
 from tessera.core.errors import InvalidRequest
 from tessera.core.failures.account_errors import ProgramError
 from tessera.core.limits import SECOND_US
-from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
+from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Report
 from tessera.library import Tessera
 from tessera.queue.limits.models import Budget
 from tessera.repository.git.command import GitError
@@ -29,7 +29,6 @@ from tessera.team.agents.live.task import POLL_SECONDS, RESPONSE_SECONDS, SCREEN
 from tessera.team.agents.permissions.approvals import Approvals
 from tessera.team.agents.prompts import task_prompt
 from tessera.team.agents.turns.ending import Ending
-from tessera.team.agents.turns.reports import Report
 from tessera.worker import Context
 
 EXPIRY_SECONDS: Final = 60  # between empty claims, which make the store process expired leases and timers

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from tessera.core.errors import TesseraError
 from tessera.core.failures.account_errors import ProgramError, Signal, diagnose
-from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
+from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Report
 from tessera.landing.lifecycle.tasks import is_held
 from tessera.repository.transcript import recording
 from tessera.team.agents.handler import Settings, progress_line
@@ -19,7 +19,6 @@ from tessera.team.agents.mailbox import Mailbox
 from tessera.team.agents.prompts import task_prompt
 from tessera.team.agents.task_costs import ModelJob
 from tessera.team.agents.turns.ending import Ending
-from tessera.team.agents.turns.reports import Report
 from tessera.wake.message_text import mentioned
 from tessera.worker import Context
 from tessera.worker.agent_runs import AgentRun

@@ -16,7 +16,7 @@ from tessera.core.task_addresses import team_of
 from tessera.core.text.safe_text import shortened
 from tessera.landing.lifecycle import tasks
 from tessera.landing.lifecycle.commit_message import summary_of
-from tessera.landing.lifecycle.listing import TITLE_CHARS
+from tessera.landing.lifecycle.tasks import TITLE_CHARS
 from tessera.landing.lifecycle.work import Returned, split_brief, stored_output
 from tessera.library import Tessera
 from tessera.mcp.answer_authors import described

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from tessera.landing.merging.candidate import Candidate
     from tessera.landing.merging.destinations import Destination
     from tessera.landing.merging.pipeline import Stage
-    from tessera.landing.review.early_check import Check
+    from tessera.landing.review.stage import Check
     from tessera.library import Tessera
     from tessera.repository.config import Review
     from tessera.repository.worker_spec import WorkerSpec

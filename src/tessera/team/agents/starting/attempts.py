@@ -14,7 +14,7 @@ from tessera.changes.calls import CALL_KIND, call_in
 from tessera.core.credentials.redaction import redact
 from tessera.core.errors import NotFound
 from tessera.core.locations.repository_store import repository_of
-from tessera.landing.dependencies import earlier_work, stacking
+from tessera.landing.dependencies import earlier_work
 from tessera.landing.lifecycle import call_branches, issue_messages
 from tessera.landing.lifecycle.agent_checkpoint import ALREADY_LANDED, Checkpoint
 from tessera.landing.lifecycle.prompt_text import quoted
@@ -118,7 +118,7 @@ class Attempts:
         repository = self.repository.toward(call.change)
         at = Path(author.worktree.path) if author else None
         reviewed = earlier_work.reviewed_commit(context, repository)
-        stacking.catch_up_with_base(context, repository)
+        earlier_work.catch_up_with_base(context, repository)
         base = reviewed or earlier_work.starting_point(repository)
         works, notes = ([], []) if reviewed else earlier_work.needed_by(context, repository, base)
         last = _task_of_last_attempt(context, previous)

@@ -11,7 +11,7 @@ from typing import Final
 from tessera.api.briefing.sections import bullets
 from tessera.changes.calls import call_in
 from tessera.core.purposes import FOR_PERSON
-from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
+from tessera.landing.lifecycle.agent_checkpoint import ACCEPT, Checkpoint, Outcome, Report
 from tessera.landing.lifecycle.tasks import is_held
 from tessera.landing.lifecycle.work import fitted
 from tessera.queue.models import Handover, Question
@@ -19,7 +19,6 @@ from tessera.repository.git.worktree import Worktree
 from tessera.repository.transcript import recording
 from tessera.team.agents.prompts import task_prompt
 from tessera.team.agents.turns.background import Background
-from tessera.team.agents.turns.reports import ACCEPT, Outcome, Report
 from tessera.worker import Context, Park
 
 MESSAGE_BYTES_MAX: Final = 4_000  # of an agent's message in a question
