@@ -10,7 +10,7 @@ import pytest
 
 from tessera.core.credentials.redaction import Redactor
 from tessera.core.runtime import real_runtime
-from tessera.landing.uncommitted import snapshots
+from tessera.landing import uncommitted
 from tessera.repository.config import Landing
 from tessera.repository.git.repository import Repository
 from tessera.team.lead import started_tasks
@@ -94,7 +94,7 @@ class Checkout:
         before = users_files(self.workers.checkout), users_files(self.path)
         with mock.patch.dict(os.environ, self.project.env, clear=True):
             repository = Repository(self.workers.checkout, real_runtime(), Landing(**self.landing))
-            call = snapshots.take_snapshot(repository, self.path, Redactor([]), "")
+            call = uncommitted.take_snapshot(repository, self.path, Redactor([]), "")
         output = self.project.path.with_name("sessions") / "output"
         self.workers.scripts("look", f"({script}) > {output}; echo Seen.")
         brief = started_tasks.fields({}, call)["brief"]

@@ -18,10 +18,10 @@ from tessera.changes.rounds import UNKNOWN_COMMIT
 from tessera.changes.stored import Landed
 from tessera.core.errors import InvalidState
 from tessera.core.text.safe_text import visible
+from tessera.landing import uncommitted
 from tessera.landing.dependencies import missing_work, own_change
 from tessera.landing.lifecycle import resolution
 from tessera.landing.lifecycle.work import Work, output_of, split_brief, work_in
-from tessera.landing.uncommitted import snapshots
 from tessera.repository.blockers import Blocked, Kind
 from tessera.repository.git import markerless_conflicts, provenance
 from tessera.repository.git.checkout import HEADS
@@ -47,7 +47,7 @@ def starting_point(repository: Repository) -> str:
     """Fetch, and return the commit from which a new task starts. Raise `Blocked` if the fetch fails."""
     try:
         if repository.is_uncommitted:
-            snapshots.update_target(repository)
+            uncommitted.update_target(repository)
         return repository.starting_point()
     except GitError as error:
         raise Blocked(Kind.REMOTE, f"cannot fetch {repository.target}: {error}") from error

@@ -10,9 +10,9 @@ from typing import Final
 
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
+from tessera.landing import uncommitted
 from tessera.landing.lifecycle.work import Work
 from tessera.landing.merging.merge_commits import History
-from tessera.landing.uncommitted import snapshots
 from tessera.repository.blockers import Blocked, Kind
 from tessera.repository.checks.checker import Checker
 from tessera.repository.config import Workspace
@@ -122,7 +122,7 @@ class FilesDestination(Destination):
 
     def refresh(self) -> None:
         """Take a new snapshot of the user's files."""
-        snapshots.update_target(self._repository)
+        uncommitted.update_target(self._repository)
 
     def require_clear(self, before: str, after: str, removed: Collection[str]) -> None:
         """Raise `Stopped` if the merge must be redone, or `Blocked` if a file is in the way for good."""

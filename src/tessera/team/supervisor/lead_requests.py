@@ -22,7 +22,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.locations import repository_store, store_urls, worktree_owner
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.times.timestamps import rfc3339
-from tessera.landing.uncommitted import snapshots
+from tessera.landing import uncommitted
 from tessera.repository.config import FILE, TeamConfig, Workspace
 from tessera.repository.git.checkout import CONTROL_DIRECTORY, Checkout
 from tessera.repository.git.command import GitError
@@ -103,7 +103,7 @@ def _snapshot(
 ) -> Call:
     repository = Repository(Path(consent.root), runtime, team_config.landing, forge=team_config.forge)
     secrets = known_secrets.of_worker(specs.lander_spec(team_config, records.repository.root), runtime)
-    return snapshots.take_snapshot(
+    return uncommitted.take_snapshot(
         repository, Path.cwd(), redaction.Redactor(secrets), consent.created, ignored
     )
 

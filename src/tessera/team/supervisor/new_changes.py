@@ -15,8 +15,8 @@ from tessera.changes.calls import Change
 from tessera.changes.git_history import own_branches, renames
 from tessera.changes.git_history.reader import Reader
 from tessera.core.errors import InvalidRequest
-from tessera.landing.uncommitted import snapshots
-from tessera.landing.uncommitted.snapshots import printable
+from tessera.landing import uncommitted
+from tessera.landing.uncommitted import printable
 from tessera.repository.config import FILE, Landing, Workspace
 from tessera.repository.git.checkout import BRANCH_PREFIXES, HEADS, TAKE_OVER_PREFIX, Checkout
 from tessera.repository.git.checkout_files import flush
@@ -51,10 +51,10 @@ def describe(
     lacks_edits = not place.uncommitted and (base or target == current)
     return Change(
         target,
-        subdirectory=snapshots.printable(os.path.relpath(directory, checkout.root)),
-        missing=snapshots.abridged(edited) if lacks_edits else (),
+        subdirectory=uncommitted.printable(os.path.relpath(directory, checkout.root)),
+        missing=uncommitted.abridged(edited) if lacks_edits else (),
         last_rename=renames.last_time(Reader(checkout.git_dir), target),
-        ignored=snapshots.abridged(list(ignored)),
+        ignored=uncommitted.abridged(list(ignored)),
         base=base,
         is_uncommitted=bool(place.uncommitted),
     )
@@ -84,13 +84,13 @@ def _target(checkout: Checkout, current: str, landing: Landing, text: str, place
 
 
 def _edited(checkout: Checkout, untracked: str) -> list[str]:
-    entries = snapshots.changed_files(checkout, untracked)
-    return list(dict.fromkeys(snapshots.printable(each[1]) for each in entries if each != ("??", FILE)))
+    entries = uncommitted.changed_files(checkout, untracked)
+    return list(dict.fromkeys(uncommitted.printable(each[1]) for each in entries if each != ("??", FILE)))
 
 
 def _require_named_edits(edited: list[str], checkout: Checkout, directory: Path, text: str) -> None:
     if named := _named_among(edited, text, directory, checkout.root):
-        names = quote("\n".join(snapshots.abridged(named)))
+        names = quote("\n".join(uncommitted.abridged(named)))
         raise InvalidRequest(
             f"the text names files with uncommitted changes, which the agent would lack:\n{names}",
             next="Call again with uncommitted true to continue them, or false to start from the last commit.",

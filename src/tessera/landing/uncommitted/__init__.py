@@ -1,1 +1,0 @@
-"""Copy the user's uncommitted files into the private clone, for tasks that read or continue them."""
