@@ -95,7 +95,7 @@ def test_commands_have_no_reviewer(team):
 def test_the_order_of_preference(tmp_path, author, keys, expected):
     environ = {"HOME": str(tmp_path), **dict.fromkeys(keys, "a-key")}
 
-    assert default_reviewers.choose(BLOCKS, author, environ) == [BLOCKS[at] for at in expected]
+    assert default_reviewers.default_reviewers(BLOCKS, author, environ) == [BLOCKS[at] for at in expected]
 
 
 @pytest.mark.parametrize("remedy", ["approve", "true", "test -e a"])

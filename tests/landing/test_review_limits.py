@@ -55,7 +55,7 @@ def test_only_the_verdict_at_the_end_counts() -> None:
     assert prompt.verdict_in("rv_1", f"{APPROVAL}\n```json\n{rejection}\n```\n").decision == "request-changes"
     for message in (
         "",
-        prompt.correction("rv_1", "a command that repeats its prompt"),
+        prompt.correction_prompt("rv_1", "a command that repeats its prompt"),
         f'{{"quoted": {APPROVAL}}}',
         APPROVAL.replace("approve", "reject"),
         APPROVAL.replace("approve", "request-changes"),

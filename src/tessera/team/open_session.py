@@ -96,7 +96,9 @@ def _sandboxed_workspaces(repository: Repository, saved: Checkpoint) -> Workspac
     from tessera.team.agents.launching import program_state
 
     file = repository.root / config.FILE
-    ran_inside = program_state.directory(repository, Path(saved.worktree.path).name, saved.program).is_dir()
+    ran_inside = program_state.private_directory(
+        repository, Path(saved.worktree.path).name, saved.program
+    ).is_dir()
     if not ran_inside and not repository.clone.is_sandboxed:
         return None
     team_config = config.read(file) if file.exists() else None

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tessera.repository.config import Budget
-from tessera.team.agents.agent_limits.approvals import Approvals
-from tessera.team.agents.costs.spending import request_for_more
+from tessera.team.agents.agent_limits.approvals import LimitApprovals
+from tessera.team.agents.budgets import request_for_more
 from tessera.testing import temporary_store
 from tests.queue.waits.family import Family
 from tests.queue.waits.spending import remove_tasks, spend
@@ -16,7 +16,7 @@ from tests.support.tables import tables
 
 
 def may_spend(family: Family, **settings) -> bool:
-    approvals = Approvals(family.store, "w", print, family.world.runtime())
+    approvals = LimitApprovals(family.store, "w", print, family.world.runtime())
     return approvals.may_spend(family.queue, Budget(**settings), has_work=True)
 
 

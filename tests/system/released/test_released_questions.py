@@ -54,7 +54,9 @@ def check_meanings(store: Tessera) -> None:
     assert asked == {purpose: (purpose, subject) for purpose, subject in SUBJECTS.items()}
     decisions = map(Approvals(store, "a").decision, [*scenario.ANSWERS, Request("execute", "make")])
     assert list(decisions) == ["allow", "refuse", "allow", "allow", "allow", None]
-    assert [each.subject for each in standing_permissions.granted(store)] == [scenario.STANDING.subject]
+    assert [each.subject for each in standing_permissions.standing_approvals(store)] == [
+        scenario.STANDING.subject
+    ]
     assert scenario.landing_outcomes(store, "a") == [None, None]
     assert None not in scenario.landing_outcomes(store, "a", "another.toml")
     assert [note.kind for note in store.notes("a").notes] == ["revocation", "message", "issue_closed"]

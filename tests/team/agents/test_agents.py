@@ -268,7 +268,7 @@ def test_an_adapter_in_the_path(
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setattr(programs, "install_adapter", lambda *_: ("pinned",))
 
-    found = programs.program("codex", print)
+    found = programs.find_program("codex", print)
 
     assert found.command == (str(tmp_path / "codex-acp") if is_used else "pinned",)
 

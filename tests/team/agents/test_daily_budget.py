@@ -15,10 +15,10 @@ from tessera.changes.names import TEAM_LANDINGS, TEAM_QUEUE
 from tessera.core.limits import DAY_SECONDS
 from tessera.core.runtime import real_runtime
 from tessera.repository.config import Agents, Budget, DailyBudget
-from tessera.team.agents.agent_limits.approvals import Approvals
-from tessera.team.agents.costs.allowance import Allowance, daily_limits
+from tessera.team.agents.agent_limits.approvals import LimitApprovals
 from tessera.team.agents.costs.ledger import Ledger
 from tessera.team.agents.costs.shares import Share
+from tessera.team.agents.daily_budget import Allowance, daily_limits
 from tessera.testing import World
 from tests.support.team.in_process import draining, invoke
 from tests.support.team.project import AGENT, Project
@@ -147,7 +147,7 @@ def test_shares_are_reserved_for_a_program_that_reports_only_at_the_end(project:
     spend(within, 4)
     shares = [Share(within, "fixes", "claude", can_resume=True) for _ in range(5)]
     assert [share.usd for share in shares] == [4, 4, 4, 4, 0]
-    approvals = Approvals(project.store, "w", print, real_runtime())
+    approvals = LimitApprovals(project.store, "w", print, real_runtime())
     assert not approvals.may_start(within, "fixes", has_work=True)
 
     assert not shares[0].report(1, 0)
@@ -161,7 +161,7 @@ def test_shares_are_reserved_for_a_program_that_reports_only_at_the_end(project:
 def test_work_continues_on_the_next_day(project: Project) -> None:
     world = World()
     within = allowance(project, world.runtime())
-    approvals = Approvals(project.store, "w", print, world.runtime())
+    approvals = LimitApprovals(project.store, "w", print, world.runtime())
     assert spend(within, 20)
     assert not approvals.may_start(within, "fixes", has_work=True)
 
@@ -173,7 +173,7 @@ def test_work_continues_on_the_next_day(project: Project) -> None:
 
 def test_only_tokens_limit_a_subscription_unless_dollars_are_set(project: Project) -> None:
     subscription = allowance(project, is_included=True)
-    approvals = Approvals(project.store, "w", print, real_runtime())
+    approvals = LimitApprovals(project.store, "w", print, real_runtime())
     assert not spend(subscription, 100, 49_000_000)
     assert approvals.may_start(allowance(project), TEAM_QUEUE)
 

@@ -12,7 +12,7 @@ from tessera.repository.git.worktrees import TaskBranch
 from tessera.team.agents.live.activity import Activity
 from tessera.team.agents.live.events import Event
 from tessera.team.agents.live.task import STABLE_POLLS, LiveTask
-from tessera.team.agents.turns.ending import Ending
+from tessera.team.agents.turn_ending import Ending
 from tessera.worker import Context, Worker
 from tests.support.team.project import Project
 

@@ -53,7 +53,7 @@ def test_a_confined_program_has_a_working_terminal_and_dies_with_it(project, scr
     monkeypatch.setenv("WITHHELD", "leaked")
     workspaces, worktree = prepared(project)
     shutil.copy(shutil.which("sleep"), worktree.path / "codex")
-    launcher = workspaces.launcher(worktree, own_modules.ACCESS + Access(read=(scratch,)))
+    launcher = workspaces.launcher(worktree, own_modules.MODULE_ACCESS + Access(read=(scratch,)))
     terminal = Terminal(scratch, real_runtime(), is_sandboxed=True)
     tmux = ["tmux", "-S", terminal.socket]
     try:

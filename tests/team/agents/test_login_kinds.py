@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tessera.team.agents.launching.login_kinds import login_of
+from tessera.team.agents.launching.logins import login_of
 
 KEY = "sk-ant-api03-for-another-application"
 MAX = {".claude/.credentials.json": {"claudeAiOauth": {"accessToken": "a"}}}

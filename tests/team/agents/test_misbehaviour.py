@@ -12,7 +12,7 @@ import pytest
 from tessera.core.purposes import is_for_person
 from tessera.landing.lifecycle.tasks import original_id
 from tessera.repository import blockers, config
-from tessera.team.agents.turns import ending
+from tessera.team.agents import turn_ending
 from tests.support.team.project import AGENT, Project
 from tests.support.team.shell_workers import Workers
 
@@ -76,7 +76,7 @@ def finished(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Project]:
     project.task("behaves", "write good.txt fine")
     for name, (_, *steps) in CONVERSATIONS.items():
         project.task(name, *steps)
-    with closing(project.store), mock.patch.multiple(ending, BACKGROUND_SECONDS=0, EXIT_SECONDS=0):
+    with closing(project.store), mock.patch.multiple(turn_ending, BACKGROUND_SECONDS=0, EXIT_SECONDS=0):
         workers.work(landing, program=AGENT)
         for name, (_, *runs) in COMMANDS.items():
             workers.task(name, *runs)

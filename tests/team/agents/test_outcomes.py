@@ -10,7 +10,7 @@ from tessera.core.failures import provider_outages
 from tessera.core.failures.account_errors import is_outage
 from tessera.landing import gates
 from tessera.repository.sandbox.sandbox import DENIAL_HINT
-from tessera.team.agents.turns import ending
+from tessera.team.agents import turn_ending
 from tests.support.team.agent_dialogue import answer, prompts
 from tests.support.team.cli_runner import InProcess
 from tests.support.team.project import AGENT, Project
@@ -60,7 +60,7 @@ def test_markers_replace_the_tool(project: Project, workers: Workers) -> None:
 def test_a_server_does_not_block_the_task(
     project: Project, workers: Workers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(ending, "EXIT_SECONDS", 0)
+    monkeypatch.setattr(turn_ending, "EXIT_SECONDS", 0)
     code = "import socket, signal; s = socket.create_server(('127.0.0.1', 0)); open('a', 'w'); signal.pause()"
     project.task("a", f'sh {sys.executable} -S -c "{code}" & until [ -e a ]; do sleep 0.1; done')
 

@@ -151,7 +151,7 @@ def test_state_is_private_and_outlives_the_worktree(workspaces, home):
     later_us = int((time.time() + program_state.RETENTION_SECONDS + 60) * SECOND_US)
     program_state.remove_expired(workspaces.repository, later_us)
     assert not private.exists()
-    assert program_state.directory(workspaces.repository, second.name, "claude").exists()
+    assert program_state.private_directory(workspaces.repository, second.name, "claude").exists()
 
 
 def test_agents_get_access_tokens_only_and_cannot_change_the_login(workspaces, home):

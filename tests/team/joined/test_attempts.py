@@ -103,8 +103,8 @@ def test_no_lesson_search_or_list_shows_a_rival(store):
             "match_reflex": {"query": TEXT},
             "search_nouns": {"query": TEXT},
         }
-        found = [tools_scope.run(context, *request) for request in requests.items()]
-        return [rival.task_id in str(each) for each in (*found, lessons.sections(store, lease, TEXT))]
+        found = [tools_scope.run_operation(context, *request) for request in requests.items()]
+        return [rival.task_id in str(each) for each in (*found, lessons.related_work(store, lease, TEXT))]
 
     assert hears(stranger) == [True] * 4
     assert hears(own) == [False] * 4

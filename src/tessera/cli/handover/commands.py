@@ -197,7 +197,7 @@ def always(store: Tessera, emit: Any, queue: str | None) -> None:
     """
     from tessera.team.agents.permissions import standing_permissions as standing
 
-    emit(models.Questions(standing.granted(store, queue), None))
+    emit(models.Questions(standing.standing_approvals(store, queue), None))
 
 
 @questions.command()

@@ -145,8 +145,8 @@ def _paused_accounts(store: Tessera, now_us: int) -> Iterator[Row]:
     for account, (until_us, reason) in accounts.account_pauses(store).items():
         if until_us > now_us:
             state = (
-                f"paused by a {outages.REASON}"
-                if reason.startswith(outages.REASON)
+                f"paused by a {outages.OUTAGE_REASON}"
+                if reason.startswith(outages.OUTAGE_REASON)
                 else "at its account's limit"
             )
             text = f"{state} until {rfc3339(until_us)[:16].replace('T', ' ')} UTC"

@@ -13,7 +13,7 @@ from tessera.cli.common import command_lines
 from tessera.cli.workers.worker_spec import AgentFlags, budgets_of
 from tessera.core.runtime import Runtime
 from tessera.library import Tessera
-from tessera.team.agents.agent_limits.approvals import Approvals
+from tessera.team.agents.agent_limits.approvals import LimitApprovals
 from tessera.worker import Worker
 from tessera.worker.agent_accounts import AgentAccount
 from tessera.worker.circuit_breaker import CircuitBreaker
@@ -82,7 +82,7 @@ def enforce_budgets(
 ) -> None:
     """Make `worker` claim only from the queues that are within their budgets, and ask for more otherwise."""
     budgets = budgets_of(AgentFlags(**flags), queues)
-    approvals = Approvals(store, name, log.warning, runtime)
+    approvals = LimitApprovals(store, name, log.warning, runtime)
     lock = asyncio.Lock()
 
     def open_queues() -> list[str]:

@@ -6,7 +6,7 @@ from tessera.worker import Context, reports
 from tessera.worker.outcomes import Suspend
 
 
-def pause(context: Context) -> Suspend | None:
+def wait_for_workflow_budget(context: Context) -> Suspend | None:
     """Return the outcome that makes a task wait for more budget, or None if it may spend."""
     lease = context.lease
     if (

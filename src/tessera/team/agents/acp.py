@@ -30,12 +30,12 @@ from tessera.team.agents.acp_client.acp_process import AcpProcess, CannotStart
 from tessera.team.agents.acp_client.conversation import Conversation, Turn
 from tessera.team.agents.acp_client.turn_usage import TurnUsage
 from tessera.team.agents.agent_tools.tools import ToolSocket
+from tessera.team.agents.budgets import request_for_more
 from tessera.team.agents.costs.shares import USED_UP, Share
-from tessera.team.agents.costs.spending import request_for_more
 from tessera.team.agents.handler import Settings, TaskHandler, progress_line
 from tessera.team.agents.launching import missing_login
 from tessera.team.agents.launching.choices import Choice, choices_of
-from tessera.team.agents.launching.codex_tools import with_loaded_tools
+from tessera.team.agents.launching.codex_tools import with_codex_tools
 from tessera.team.agents.launching.opencode_usage import with_usage_plugin
 from tessera.team.agents.launching.programs import Program, program_for
 from tessera.team.agents.mailbox import Mailbox
@@ -43,7 +43,7 @@ from tessera.team.agents.permissions.approvals import Approvals
 from tessera.team.agents.permissions.asking_permission import Asker
 from tessera.team.agents.prompts import feedback, task_prompt
 from tessera.team.agents.task_costs import ModelJob
-from tessera.team.agents.turns.ending import Ending
+from tessera.team.agents.turn_ending import Ending
 from tessera.worker import Context, Failed, Park, Unfit
 from tessera.worker.command_handler import lease_environment
 
@@ -157,7 +157,7 @@ class AcpHandler(TaskHandler):
                 env = await asyncio.to_thread(tools.environment, launcher, self._settings.store_env)
                 env |= lease_environment(context.lease)
                 program = await asyncio.to_thread(with_usage_plugin, agent.program, scratch, self._workspaces)
-                program = with_loaded_tools(program, tools.command, launcher.environment())
+                program = with_codex_tools(program, tools.command, launcher.environment())
                 access = Access(read=(scratch,))  # has the tools and the plugin
                 conversation = Conversation(
                     agent.program,
@@ -187,7 +187,7 @@ class AcpHandler(TaskHandler):
                     await asyncio.to_thread(_record_end, conversation, job, share, turn)
         except CannotStart as error:  # a set-up problem, not the task's fault
             raise Unfit(str(error)) from InvalidRequest(str(error))
-        await asyncio.to_thread(missing_login.resolve, context)
+        await asyncio.to_thread(missing_login.close_problem, context)
         if step is USED_UP or (turn is not None and turn.over_budget is USED_UP):
             return None
         if turn is not None and turn.over_budget is not None:
@@ -255,7 +255,7 @@ async def _run_turn(
 
 async def _resolve_login(conversation: Conversation, context: Context) -> None:
     await conversation.reached_model.wait()
-    await asyncio.to_thread(missing_login.resolve, context)
+    await asyncio.to_thread(missing_login.close_problem, context)
 
 
 async def _keep_recording(conversation: Conversation, job: ModelJob, share: Share) -> None:

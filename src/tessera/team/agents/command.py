@@ -24,14 +24,14 @@ from tessera.repository.sandbox.policy import Access
 from tessera.repository.transcript import recording
 from tessera.repository.workspace.workspaces import SCRATCH_PREFIX
 from tessera.team.agents.agent_tools.tools import ToolSocket
-from tessera.team.agents.costs.command_costs import run_within
+from tessera.team.agents.costs.command_costs import _run_within_budget
 from tessera.team.agents.costs.shares import Share
 from tessera.team.agents.handler import Settings, TaskHandler
 from tessera.team.agents.launching import named_programs
 from tessera.team.agents.launching.program_access import program_access
 from tessera.team.agents.permissions.approvals import Approvals
 from tessera.team.agents.prompts import task_prompt
-from tessera.team.agents.turns.ending import Ending
+from tessera.team.agents.turn_ending import Ending
 from tessera.worker import Context, Failed, Park, Release
 from tessera.worker.circuit_breaker import CircuitBreaker
 from tessera.worker.command_handler import CommandHandler
@@ -88,7 +88,7 @@ class ShellCommandHandler(TaskHandler):
             try:
                 start = partial(self._start, worktree, tools.access + granted.access + named)
                 command = handler.run(context.lease, context, f"{prompt}\n".encode(), start, _recorded)
-                answer = await run_within(share, context, command)
+                answer = await _run_within_budget(share, context, command)
             except Failed as failure:
                 await asyncio.to_thread(blockers.resolve, context)
                 self._hint_at_sandbox(str(failure))

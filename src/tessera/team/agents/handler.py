@@ -46,9 +46,10 @@ from tessera.repository.worker_spec import WorkerSpec
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.agents.agent_limits.claim_gate import AgentLimits
 from tessera.team.agents.agent_tools import tools_scope
+from tessera.team.agents.attempts import Attempts
+from tessera.team.agents.budgets import budget_of, request_for_more
 from tessera.team.agents.committing import results
 from tessera.team.agents.costs.shares import Share
-from tessera.team.agents.costs.spending import budget_of, request_for_more
 from tessera.team.agents.fallback import Chooser
 from tessera.team.agents.launching import missing_login
 from tessera.team.agents.launching.program_access import refresh_login
@@ -56,7 +57,6 @@ from tessera.team.agents.mailbox import Mailbox
 from tessera.team.agents.permissions.approvals import Approvals
 from tessera.team.agents.prompts import feedback, lessons, task_context, task_prompt
 from tessera.team.agents.starting import occupancy
-from tessera.team.agents.starting.attempts import Attempts
 from tessera.team.agents.watchdog import Watchdog
 from tessera.worker import Context, Failed, Park, Release, Stopped, Unfit
 from tessera.worker.patient_store import wait_out_outages
@@ -365,7 +365,7 @@ class TaskHandler(ABC):
         sections = [
             *task_context.earlier_rounds(context),
             "" if call_in(brief).is_read_only else task_context.other_tasks(context),
-            *lessons.sections(context.store, lease, _title(context)),
+            *lessons.related_work(context.store, lease, _title(context)),
         ]
         call = call_in(brief)
         repository = self._repository.toward(call.change)
@@ -445,14 +445,14 @@ class TaskHandler(ABC):
         has_fallback = cause is not None and limits.has_fallback(choice.scope_of(cause), choices)
         if cause and cause.remedy and not (cause.kind == "credit" and has_fallback):
             is_sandboxed = self._workspaces.sandbox is not None
-            advice = missing_login.advice(
+            advice = missing_login.repair_advice(
                 cause, saved.program, context.lease.queue, is_sandboxed=is_sandboxed
             )
             advice = recording.current().redact(advice)
             if self._settings.spec.is_supervised:
                 raise Blocked(Kind.PROGRAM, advice)
             raise Unfit(advice) from InvalidRequest(advice)
-        missing_login.resolve(context)
+        missing_login.close_problem(context)
         seconds = limits.accounts.pause_after(cause, context.lease.task_id, choice, saved.program)
         if not seconds:
             raise Failed(recording.current().redact(str(error)))

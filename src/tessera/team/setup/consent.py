@@ -23,7 +23,7 @@ from tessera.core.system.atomic_write import write_atomically
 from tessera.repository import config
 from tessera.repository.config import DEFAULT_DAY_TOKENS, DEFAULT_DAY_USD, FILE, Budget, TeamConfig
 from tessera.repository.workspace import included_files
-from tessera.team.agents.costs.allowance import is_subscription
+from tessera.team.agents.daily_budget import is_subscription
 from tessera.team.started.records import Consent, Records, Startable, team_id
 
 NAMES_SHOWN_MAX: Final = 5

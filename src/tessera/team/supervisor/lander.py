@@ -36,7 +36,7 @@ from tessera.repository.processes import known_secrets
 from tessera.repository.transcript import recording
 from tessera.repository.worker_spec import WorkerSpec
 from tessera.repository.workspace.workspaces import Workspaces
-from tessera.team.agents.reviewing.loader import review_stage
+from tessera.team.agents.review_setup import review_stage
 from tessera.worker import Context, Listener, Worker
 from tessera.worker.worker import survive_pauses, wake_on_arrival
 
@@ -130,9 +130,9 @@ def create_worker(
                 return called_checks.run(repository, lane_of(None).checker, context, say)
             change = call_in(store.task(lease.brief["task"]).brief).change if spec.addresses else None
             has_reviewer = spec.review.program or spec.review.command
-            return (has_reviewer and workflow_budget.pause(context)) or lane_of(change).pipeline(
-                lease, context
-            )
+            return (has_reviewer and workflow_budget.wait_for_workflow_budget(context)) or lane_of(
+                change
+            ).pipeline(lease, context)
 
     reconcile_at_us = 0
 

@@ -35,9 +35,9 @@ from tessera.repository.git.clone import SNAPSHOT_REFS
 from tessera.repository.git.repository import Repository
 from tessera.repository.worker_spec import WorkerSpec
 from tessera.team.agents.agent_limits.accounts import account_pauses
-from tessera.team.agents.agent_limits.approvals import Approvals
-from tessera.team.agents.costs.allowance import Allowance, is_subscription
+from tessera.team.agents.agent_limits.approvals import LimitApprovals
 from tessera.team.agents.costs.ledger import Ledger
+from tessera.team.agents.daily_budget import Allowance, is_subscription
 from tessera.team.agents.launching.choices import choices_of
 from tessera.team.setup import consent as consents
 from tessera.team.started.records import ANY, Consent, Records, SupervisorReport
@@ -71,7 +71,7 @@ class LeadTasks:
         root = Path(self._consent.root)
         allowance = Allowance(Ledger(root, self._runtime), settings.budget, False, 1, store, budgets)
         # This withdraws the question about a budget that has been raised, for which no worker would start.
-        Approvals(store, TEAM_QUEUE, lambda _: None, self._runtime).may_start(allowance, TEAM_QUEUE)
+        LimitApprovals(store, TEAM_QUEUE, lambda _: None, self._runtime).may_start(allowance, TEAM_QUEUE)
         block_names = {other_clones.worker_name(name, root): name for name in settings.named_blocks}
         joined = []
         for spec in specs:

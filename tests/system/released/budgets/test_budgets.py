@@ -9,7 +9,7 @@ import pytest
 import tessera
 from tessera.core.runtime import real_runtime
 from tessera.repository.config import Budget
-from tessera.team.agents.agent_limits.approvals import Approvals
+from tessera.team.agents.agent_limits.approvals import LimitApprovals
 from tests.system.released.fixtures import unpack
 
 
@@ -40,7 +40,10 @@ def test_budgets_of_each_kind_continue(store, world):
         settings = {"total": Budget(usd=5), "day": Budget(day_usd=5)}
         return [name for name, budget in settings.items() if approvals.may_spend(name, budget, has_work=True)]
 
-    approvals, asked = Approvals(store, "w", print, world.runtime()), store.questions(open=True).questions
+    approvals, asked = (
+        LimitApprovals(store, "w", print, world.runtime()),
+        store.questions(open=True).questions,
+    )
     assert store.check_budget("task", "task", usd=50).usd == 60
     assert open_queues() == []
     assert [(each.spent_usd, each.usd) for each in budgets()] == [(12, 11), (18, 15), (12, 10), (12, 10)]

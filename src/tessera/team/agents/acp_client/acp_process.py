@@ -20,7 +20,7 @@ from tessera.repository.transcript.text_buffer import WINDOW_CHARS
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.agents.acp_client.acp_sdk import SessionNotification, acp
 from tessera.team.agents.launching import named_programs
-from tessera.team.agents.launching.codex_key import key_environment
+from tessera.team.agents.launching.codex_key import codex_key_environment
 from tessera.team.agents.launching.program_access import program_access, user_environment
 from tessera.team.agents.launching.programs import Program
 
@@ -66,7 +66,7 @@ class AcpProcess:
             try:
                 granted = cleanup.enter_context(needs)
                 self._launcher = workspaces.launcher(worktree, granted.access + access + named)
-                key = key_environment(program, log.parent, user_environment(workspaces))
+                key = codex_key_environment(program, log.parent, user_environment(workspaces))
                 env = {**env, **granted.env, **program.env, **key}
                 self._child = self._launcher.start(argv, env=env, stdin=pipe, stdout=pipe, stderr=stderr)
             except OSError as error:

@@ -21,7 +21,7 @@ from tessera.team.agents.agent_limits.approvals import QUEUE
 from tessera.team.agents.launching.choices import Choice
 from tessera.team.agents.turns import outages
 
-_PREFIX: Final = "account:"
+_ACCOUNT_PREFIX: Final = "account:"
 
 
 class Accounts:
@@ -60,7 +60,7 @@ class Accounts:
         seconds = usage_limits.UNKNOWN_SECONDS
         if error.kind == "outage":
             seconds = self._outages.next_seconds(task_id)
-            reason = f"{outages.REASON}: {reason}"
+            reason = f"{outages.OUTAGE_REASON}: {reason}"
         elif reset_us := error.reset_us(now_us):
             seconds = (reset_us - now_us) / SECOND_US
         scope = choice.scope_of(error)
@@ -84,7 +84,7 @@ class Accounts:
         if remaining >= seconds:
             return False
         self._own_pauses[account] = self._runtime.now_us() + int(seconds * SECOND_US)
-        pause = partial(self._store.pause_starts, QUEUE, resource=_PREFIX + account, reason=reason)
+        pause = partial(self._store.pause_starts, QUEUE, resource=_ACCOUNT_PREFIX + account, reason=reason)
         with suppress(TesseraError):  # only this worker pauses
             try:
                 pause(seconds)
@@ -95,7 +95,7 @@ class Accounts:
 
 def end_command(account: str) -> str:
     """Return the command that ends an account's pause."""
-    return f"tessera limits pause {QUEUE} 0 --resource {shlex.quote(_PREFIX + account)}"
+    return f"tessera limits pause {QUEUE} 0 --resource {shlex.quote(_ACCOUNT_PREFIX + account)}"
 
 
 def account_pauses(store: Tessera) -> dict[str, tuple[int, str]]:
@@ -105,7 +105,7 @@ def account_pauses(store: Tessera) -> dict[str, tuple[int, str]]:
     """
     used = [usage for page in all_pages(store.limits, QUEUE) for usage in page.used]
     return {
-        limit.resource.removeprefix(_PREFIX): (instant_us(limit.paused_until), limit.reason or "")
+        limit.resource.removeprefix(_ACCOUNT_PREFIX): (instant_us(limit.paused_until), limit.reason or "")
         for limit in used
         if limit.resource and limit.paused_until
     }

@@ -20,14 +20,14 @@ from tessera.core.times.timestamps import instant_us, rfc3339
 from tessera.library import Tessera
 from tessera.repository.config import Budget
 from tessera.repository.permissions.rules import ALLOW, ANSWER_SCHEMA
-from tessera.team.agents.costs.allowance import Allowance
-from tessera.team.agents.costs.spending import queue_budgets, reached_limit
+from tessera.team.agents.budgets import queue_budgets, reached_limit
+from tessera.team.agents.daily_budget import Allowance
 
 QUEUE: Final = LIMITS_QUEUE
 _KIND: Final = "budget"
 
 
-class Approvals:
+class LimitApprovals:
     """Asks a person whether agents may continue when they exceed a budget or keep failing.
 
     Workers that need the same approval share one question.

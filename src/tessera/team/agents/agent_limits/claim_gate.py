@@ -13,9 +13,9 @@ from tessera.library import Tessera
 from tessera.repository.worker_spec import WorkerSpec
 from tessera.team.agents.agent_limits import failure_streak
 from tessera.team.agents.agent_limits.accounts import Accounts
-from tessera.team.agents.agent_limits.approvals import Approvals
-from tessera.team.agents.costs.allowance import Allowance, is_subscription
+from tessera.team.agents.agent_limits.approvals import LimitApprovals
 from tessera.team.agents.costs.shares import Share
+from tessera.team.agents.daily_budget import Allowance, is_subscription
 from tessera.team.agents.launching.choices import Choice, choices_of
 
 POLL_SECONDS: Final = 1.0  # how long a decision is reused, unless the worker polls more often
@@ -38,7 +38,7 @@ class AgentLimits:
         self.choices = choices_of(spec.agents, spec.argv)
         self.accounts = Accounts(store, say, runtime)
         self._runtime = runtime
-        self._approvals = Approvals(store, spec.name, say, runtime)
+        self._approvals = LimitApprovals(store, spec.name, say, runtime)
         self._failures = failure_streak.FailureStreak(self._approvals, runtime)
         self._allowance = cache(
             lambda choice: Allowance.of(

@@ -13,9 +13,9 @@ from tessera.core.errors import Forbidden, NotFound
 from tessera.core.failures.causes import cause_of, error_summary
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.team.agents.agent_limits.approvals import Approvals
+from tessera.team.agents.agent_limits.approvals import LimitApprovals
 
-QUESTION_PREFIX: Final = "failures:"  # of the task ids of its questions
+FAILURES_PREFIX: Final = "failures:"  # of the task ids of its questions
 SLOW_AFTER_TASKS: Final = 3
 STOP_AFTER_TASKS: Final = 5
 BACKOFF_SECONDS: Final = 2  # doubles with each further task
@@ -25,7 +25,7 @@ ERROR_CHARS_SHOWN: Final = 300
 class FailureStreak:
     """Slows down and then stops a worker when task after task fails with the same error."""
 
-    def __init__(self, approvals: Approvals, runtime: Runtime) -> None:
+    def __init__(self, approvals: LimitApprovals, runtime: Runtime) -> None:
         self._approvals = approvals
         self._runtime = runtime
         self._tasks: set[str] = set()
@@ -40,7 +40,7 @@ class FailureStreak:
         self._error = error
         self._tasks.add(task_id)
         if len(self._tasks) >= STOP_AFTER_TASKS:
-            self._question = self._question or self._runtime.new_id(QUESTION_PREFIX)
+            self._question = self._question or self._runtime.new_id(FAILURES_PREFIX)
         elif (doublings := len(self._tasks) - SLOW_AFTER_TASKS) >= 0:
             self._backoff_until_us = self._runtime.elapsed_us() + BACKOFF_SECONDS * 2**doublings * SECOND_US
 

@@ -163,7 +163,7 @@ class ToolRequests:
                 "this tool needs a task, and you have no task now", next="Wait until you are given a task."
             )
         try:
-            return tools_scope.run(context, operation, request)
+            return tools_scope.run_operation(context, operation, request)
         except Unavailable as error:  # the message may have the store's address
             raise Unavailable(
                 "the store is busy or unreachable: try again", definite=error.definite

@@ -59,7 +59,7 @@ _OWN_TASK_ONLY: Final = (
 )
 
 
-def run(context: Context, operation: str, request: Mapping[str, Any]) -> Any:
+def run_operation(context: Context, operation: str, request: Mapping[str, Any]) -> Any:
     """Run a store operation for an agent, while `context` holds the lease on its task.
 
     JSON values in the response, such as the task's input, are left encoded. Raise `Forbidden` if agents may

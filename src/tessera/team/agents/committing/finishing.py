@@ -37,7 +37,7 @@ _OWN_TRAILERS: Final = re.compile(
 )
 
 
-def stage_work(repository: Repository, worktree: Worktree, place: TaskBranch) -> None:
+def _stage_work(repository: Repository, worktree: Worktree, place: TaskBranch) -> None:
     """Stage the agent's changes. Raise `Failed` if it has left conflicts or a rebase unfinished."""
     _require_finished(repository, worktree, place)
     if undecided := markerless_conflicts.undecided(worktree):
@@ -50,7 +50,7 @@ def stage_work(repository: Repository, worktree: Worktree, place: TaskBranch) ->
         raise Failed(f"conflict markers are left in {_listed(marked)}")
 
 
-def commit_work(
+def _commit_work(
     repository: Repository,
     worktree: Worktree,
     saved: Checkpoint,
@@ -59,7 +59,7 @@ def commit_work(
     run: RunCommand,
     warn: Callable[[str], object],
 ) -> str:
-    """Commit what `stage_work` has staged, and run the commit checks.
+    """Commit what `_stage_work` has staged, and run the commit checks.
 
     Returns:
         The final commit message: `message`, with any edits by git hooks.
@@ -90,7 +90,7 @@ def commit_work(
     has_committed = worktree.commit(message, sign=repository.signs, is_staged=bool(files))
     if worktree.head() == place.base:
         return message
-    is_squashed = squashing.drop_unchecked_history(repository, worktree, saved, hooks.runs("pre-commit"))
+    is_squashed = squashing._squash_unchecked_commits(repository, worktree, saved, hooks.runs("pre-commit"))
     own_commits = ["--ignore-missing", "HEAD", "--not", place.base, *saved.other_bases]
     _reject_copied_files(worktree, own_commits)
     _reject_large_files(worktree, own_commits, place.base, repository.landing.max_file_mb)

@@ -89,7 +89,7 @@ def finish(
             worktree.git.run("reset", "--quiet", "--hard", place.base)
             worktree.git.run("clean", "--quiet", "-ffd")
         else:
-            finishing.stage_work(repository, worktree, place)
+            finishing._stage_work(repository, worktree, place)
             ignored = ignored_files.IgnoredFiles(worktree, place.base)
             if not saved.request and (request := ignored.request()):
                 saved.request = fitted(request, room // 2)
@@ -97,7 +97,7 @@ def finish(
                 saved.answer = None
                 say(f"sent back to its agent: {title}: git ignores files that look like source")
                 return
-            message = finishing.commit_work(repository, worktree, saved, context, message, run, warn)
+            message = finishing._commit_work(repository, worktree, saved, context, message, run, warn)
         commit = worktree.head()
         is_settled = saved.includes or commit == place.base
         if not is_settled and repository.checkout.git.is_ancestor(commit, HEADS + repository.branch):

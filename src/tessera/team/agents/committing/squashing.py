@@ -16,7 +16,7 @@ from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree
 
 
-def drop_unchecked_history(
+def _squash_unchecked_commits(
     repository: Repository, worktree: Worktree, saved: Checkpoint, has_hook: bool
 ) -> bool:
     """Squash a task's commits that the `pre-commit` hook may not have checked.

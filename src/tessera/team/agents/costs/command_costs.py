@@ -19,7 +19,7 @@ POLL_SECONDS_MAX: Final = 5.0
 BACKOFF: Final = 1.1  # so the delay is about a tenth of the time since the last report
 
 
-async def run_within(share: Share, context: Context, command: Coroutine[Any, Any, Any]) -> Any:
+async def _run_within_budget(share: Share, context: Context, command: Coroutine[Any, Any, Any]) -> Any:
     """Return the outcome of `command`, or `Release` if it was stopped for lack of budget."""
     running = asyncio.ensure_future(command)
     must_stop = False

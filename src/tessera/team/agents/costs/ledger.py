@@ -23,7 +23,7 @@ from tessera.core.system.file_lock import locked
 from tessera.core.times.timestamps import rfc3339
 from tessera.wake.reporting.presence import Process
 
-FILE: Final = "spending.json"
+LEDGER_FILE: Final = "spending.json"
 
 
 class Reservation(Struct):
@@ -57,7 +57,7 @@ class Ledger:
     def __init__(self, directory: Path, runtime: Runtime) -> None:
         repository = repository_of(directory)
         assert repository is not None
-        self._file = repository.state / FILE
+        self._file = repository.state / LEDGER_FILE
         self._runtime = runtime
         self.id = hashlib.sha256(os.fsencode(self._file.resolve())).hexdigest()[:12]
 

@@ -20,8 +20,8 @@ from tessera.core.errors import TesseraError
 from tessera.queue.jobs.token_counts import tokens_in
 from tessera.queue.limits.models import is_reached
 from tessera.repository.permissions.rules import Request
-from tessera.team.agents.costs.allowance import Allowance
 from tessera.team.agents.costs.ledger import Day, Reservation
+from tessera.team.agents.daily_budget import Allowance
 from tessera.team.agents.task_costs import price_of
 from tessera.wake.reporting.presence import this_process
 from tessera.worker.agent_runs import AgentRun

@@ -11,11 +11,13 @@ from tessera.agent_programs.codex import CODEX
 from tessera.repository.processes import program_settings
 from tessera.team.agents.launching.programs import Program
 
-_STORE: Final = "cli_auth_credentials_store"
-_LOG_IN: Final = {"DEFAULT_AUTH_REQUEST": '{"methodId": "api-key"}'}  # the adapter then reads the variable
+_CODEX_STORE: Final = "cli_auth_credentials_store"
+_CODEX_LOG_IN: Final = {
+    "DEFAULT_AUTH_REQUEST": '{"methodId": "api-key"}'
+}  # the adapter then reads the variable
 
 
-def key_environment(program: Program, scratch: Path, environ: Mapping[str, str]) -> dict[str, str]:
+def codex_key_environment(program: Program, scratch: Path, environ: Mapping[str, str]) -> dict[str, str]:
     """Return the variables with which Codex logs in with the user's key, unless it has another login.
 
     Codex would save the key in the user's `auth.json`. The adapter has no option that prevents this, so it
@@ -26,9 +28,11 @@ def key_environment(program: Program, scratch: Path, environ: Mapping[str, str])
     if variable not in program.env or not environ.get("CODEX_API_KEY"):
         return {}
     has_file = any((CODEX.config_directory(environ) / name).exists() for name in CODEX.config.logins)
-    if has_file or program_settings.read(CODEX, environ).get(_STORE) in ("keyring", "auto"):
+    if has_file or program_settings.read(CODEX, environ).get(_CODEX_STORE) in ("keyring", "auto"):
         return {}
     script = scratch / "codex-with-key"
-    script.write_text(f'#!/bin/sh\nexec {shlex.quote(program.env[variable])} -c {_STORE}=ephemeral "$@"\n')
+    script.write_text(
+        f'#!/bin/sh\nexec {shlex.quote(program.env[variable])} -c {_CODEX_STORE}=ephemeral "$@"\n'
+    )
     script.chmod(0o700)
-    return {**_LOG_IN, variable: str(script)}
+    return {**_CODEX_LOG_IN, variable: str(script)}

@@ -17,7 +17,7 @@ from tessera.repository.permissions import hosts
 from tessera.repository.permissions.hosts import AllowList
 from tessera.repository.processes import environment, program_settings
 from tessera.repository.sandbox import toolchains
-from tessera.team.agents.launching import login_kinds
+from tessera.team.agents.launching import logins
 
 _OWN_SERVER: Final = "tessera"  # started agents get Tessera's tools in another way
 _IN_PROJECT: Final = {"codex": (".codex/config.toml",), "opencode": ("opencode.json", "opencode.jsonc")}
@@ -63,7 +63,7 @@ def unmet(
 
 def _servers(program: AgentProgram, checkout: Checkout, environ: Mapping[str, str]) -> dict[str, Settings]:
     if program is CLAUDE:
-        state = login_kinds.claude_state(environ)
+        state = logins.claude_state(environ)
         projects = (
             table(state, "projects", str(each)) for each in (checkout.common_dir.parent, checkout.root)
         )

@@ -16,7 +16,7 @@ _IN_SANDBOX: Final = (
 )
 
 
-def advice(error: AccountError, program: str, queue: str, *, is_sandboxed: bool) -> str:
+def repair_advice(error: AccountError, program: str, queue: str, *, is_sandboxed: bool) -> str:
     """Describe an error that waiting does not end. A lead's agents have the lead's environment."""
     has_lead = queue == TEAM_QUEUE
     lines = [error.advice(program, "the lead" if has_lead else "Tessera")]
@@ -27,7 +27,7 @@ def advice(error: AccountError, program: str, queue: str, *, is_sandboxed: bool)
     return "\n".join(lines)
 
 
-def resolve(context: Context) -> None:
+def close_problem(context: Context) -> None:
     """Close the report that the task's agent program cannot work."""
     for asked in context.handover.questions:
         if asked.answered_at is None and blockers.kind_of(asked) is blockers.Kind.PROGRAM:

@@ -19,7 +19,7 @@ from tessera.repository.sandbox import package_settings, toolchains
 from tessera.repository.sandbox.launcher import SandboxLauncher
 from tessera.repository.sandbox.policy import NO_ACCESS, Access
 from tessera.repository.workspace.workspaces import Workspaces
-from tessera.team.agents.launching import login_kinds, login_refresh, program_state
+from tessera.team.agents.launching import login_refresh, logins, program_state
 
 
 @dataclass(frozen=True)
@@ -61,11 +61,11 @@ def program_access(
     program = PROGRAMS.get(name)
     launcher = workspaces.launcher(worktree)
     environ = user_environment(workspaces)
-    blanked = login_kinds.withheld(name, environ)
+    blanked = logins.withheld(name, environ)
     if program is None or not isinstance(launcher, SandboxLauncher):
         yield Granted(NO_ACCESS, blanked, program.config_directory(environ) if program else None)
         return
-    root = program_state.directory(workspaces.repository, conversation or worktree.name, name)
+    root = program_state.private_directory(workspaces.repository, conversation or worktree.name, name)
     readable = program_state.seed(root, program, environ, worktree.path)
     readable += [worktree.area / file for file in program.inherited_files]
     readable += [Path(environ[key]) for key in program.path_variables if os.path.isabs(environ.get(key, ""))]

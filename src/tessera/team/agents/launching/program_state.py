@@ -24,14 +24,14 @@ from tessera.repository.git.repository import Repository
 from tessera.repository.git.state_directory import remove_tree
 from tessera.repository.git.worktrees import name_of
 from tessera.repository.processes import program_settings
-from tessera.team.agents.launching import login_kinds
+from tessera.team.agents.launching import logins
 
 RETENTION_SECONDS: Final = 30 * 24 * 3600  # after the program's last start
 _CONVERSATIONS: Final = "conversations"
 _ABOUT_OTHER_PROJECTS: Final = ("projects", "githubRepoPaths")
 
 
-def directory(repository: Repository, worktree_name: str, program: str) -> Path:
+def private_directory(repository: Repository, worktree_name: str, program: str) -> Path:
     """Return the private directory that holds an agent program's state for one worktree.
 
     The directory exists only if the program has run in a sandbox.
@@ -99,7 +99,7 @@ def _seed_claude(root: Path, environ: Mapping[str, str], worktree: Path) -> None
     This also turns off Claude Code's start-up dialogs and its built-in sandbox.
     """
     private = Path(CLAUDE.config.default)
-    state = login_kinds.claude_state(environ)
+    state = logins.claude_state(environ)
     state = {key: value for key, value in state.items() if key not in _ABOUT_OTHER_PROJECTS}
     state["projects"] = {str(worktree): {"hasTrustDialogAccepted": True}}
     settings = program_settings.read(CLAUDE, environ)

@@ -42,7 +42,7 @@ class Program(Struct, frozen=True):
     settings: Settings = {}  # override the program's own for each session
 
 
-def program(given: str, say: Callable[[str], object]) -> Program:
+def find_program(given: str, say: Callable[[str], object]) -> Program:
     """Locate the agent program `given`: a known name such as "claude", or a custom command line.
 
     If the agent program needs an Agent Client Protocol adapter, install that adapter if it is missing. Raise
@@ -86,7 +86,7 @@ def program_for(choice: Choice, workspaces: Workspaces, say: Callable[[str], obj
     Inside Tessera's sandbox, the program's built-in sandbox is turned off. Without Tessera's sandbox, the
     program is made to ask for permission before it acts.
     """
-    found = program(choice.runs, say)
+    found = find_program(choice.runs, say)
     known = PROGRAMS.get(choice.runs)
     if workspaces.sandbox is not None and known is not None:
         found = replace(found, mode=known.sandbox_mode or found.mode, settings=known.sandbox_settings)

@@ -16,7 +16,7 @@ from tessera.wake.sessions import claude
 from tessera.wake.sessions.session import Session
 
 STATUS_LINE: Final = "status-line.json"
-_EXIT_CODE: Final = re.compile(r"Exit code (\d{1,3})\b\n?")
+_CLAUDE_EXIT_CODE: Final = re.compile(r"Exit code (\d{1,3})\b\n?")
 
 
 class Claude:
@@ -39,8 +39,8 @@ class Claude:
         activity.status = "unknown" if current is None else current.status
         for path in claude.transcripts(current or session):
             for line in self._lines.read(path):
-                _apply(line, activity)
-                _add_events(line, activity.events)
+                _apply_claude_line(line, activity)
+                _add_claude_events(line, activity.events)
                 self._count(line, activity)
             for subagent in path.with_suffix("").glob("subagents/*.jsonl"):
                 for line in self._lines.read(subagent):
@@ -58,7 +58,7 @@ class Claude:
                 self._counted[message] = tokens
 
 
-def _apply(line: Any, activity: Activity) -> None:
+def _apply_claude_line(line: Any, activity: Activity) -> None:
     match line:
         case {"type": "user", "message": {"content": content}}:
             activity.record_prompt(str(content))
@@ -78,7 +78,7 @@ def _apply(line: Any, activity: Activity) -> None:
                         activity.record_tool_call(name, arguments)
 
 
-def _add_events(line: Any, events: Events) -> None:
+def _add_claude_events(line: Any, events: Events) -> None:
     match line:
         case {"type": "user" | "assistant" as role, "message": {"content": str() | list() as content}}:
             for part in [{"type": "text", "text": content}] if isinstance(content, str) else content:
@@ -90,12 +90,12 @@ def _add_events(line: Any, events: Events) -> None:
                     case {"type": "tool_use", "name": str(name), "input": arguments}:
                         events.add_call(part.get("id"), name, arguments)
                     case {"type": "tool_result", "tool_use_id": call, "content": result}:
-                        _add_result(call, result, bool(part.get("is_error")), events)
+                        _add_claude_result(call, result, bool(part.get("is_error")), events)
 
 
-def _add_result(call: object, result: Any, is_error: bool, events: Events) -> None:
+def _add_claude_result(call: object, result: Any, is_error: bool, events: Events) -> None:
     """Add a tool call's result to `events`. For a failed command, also parse its exit code."""
-    if is_error and isinstance(result, str) and (code := _EXIT_CODE.match(result)):
+    if is_error and isinstance(result, str) and (code := _CLAUDE_EXIT_CODE.match(result)):
         events.add_result(call, result[code.end() :], int(code[1]))
     else:
         events.add_result(call, result, failed=is_error)

@@ -19,9 +19,9 @@ from tessera.team.agents.live.events import Events
 from tessera.wake.sessions import codex
 from tessera.wake.sessions.session import Session, Status
 
-_PROMPT_TITLE: Final = "Action Required"
-_COMMAND_HEADER: Final = re.compile(r"(?:Chunk ID|Exit code|Wall time):.*?\nOutput:\n?", re.DOTALL)
-_EXIT_CODE: Final = re.compile(r"(?:exited with code|Exit code:) (-?\d{1,3})")
+_CODEX_PROMPT_TITLE: Final = "Action Required"
+_CODEX_COMMAND_HEADER: Final = re.compile(r"(?:Chunk ID|Exit code|Wall time):.*?\nOutput:\n?", re.DOTALL)
+_CODEX_EXIT_CODE: Final = re.compile(r"(?:exited with code|Exit code:) (-?\d{1,3})")
 
 
 class Codex:
@@ -45,9 +45,9 @@ class Codex:
             return
         for line in self._lines.read(path):
             self._apply(name, line.get("payload"), activity)
-            _add_events(line.get("payload"), activity.events)
+            _add_codex_events(line.get("payload"), activity.events)
         activity.status = (
-            "blocked" if self._status == "busy" and _PROMPT_TITLE in screen.title() else self._status
+            "blocked" if self._status == "busy" and _CODEX_PROMPT_TITLE in screen.title() else self._status
         )
 
     def _apply(self, conversation: str, event: Any, activity: Activity) -> None:
@@ -77,7 +77,7 @@ class Codex:
                 activity.model = model
 
 
-def _add_events(event: Any, events: Events) -> None:
+def _add_codex_events(event: Any, events: Events) -> None:
     match event:
         case {"type": "message", "role": "user" | "assistant" as role, "content": content}:
             events.add("prompt" if role == "user" else "message", text_of(content))
@@ -91,7 +91,7 @@ def _add_events(event: Any, events: Events) -> None:
         case {"type": "function_call_output" | "custom_tool_call_output", "output": output}:
             text = text_of(output)
             code = None
-            if header := _COMMAND_HEADER.match(text):
+            if header := _CODEX_COMMAND_HEADER.match(text):
                 text = text[header.end() :]
-                code = _EXIT_CODE.search(header[0])
+                code = _CODEX_EXIT_CODE.search(header[0])
             events.add_result(event.get("call_id"), text, int(code[1]) if code else None)

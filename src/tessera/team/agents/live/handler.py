@@ -20,15 +20,15 @@ from tessera.queue.limits.models import Budget
 from tessera.repository.git.command import GitError
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.permissions.rules import Request
+from tessera.team.agents.budgets import request_for_more
 from tessera.team.agents.costs.shares import Share
-from tessera.team.agents.costs.spending import request_for_more
 from tessera.team.agents.handler import Settings, TaskHandler
 from tessera.team.agents.launching import missing_login
 from tessera.team.agents.live.session import LiveSession
 from tessera.team.agents.live.task import POLL_SECONDS, RESPONSE_SECONDS, SCREEN_LINES, LiveTask
 from tessera.team.agents.permissions.approvals import Approvals
 from tessera.team.agents.prompts import task_prompt
-from tessera.team.agents.turns.ending import Ending
+from tessera.team.agents.turn_ending import Ending
 from tessera.worker import Context
 
 EXPIRY_SECONDS: Final = 60  # between empty claims, which make the store process expired leases and timers
@@ -171,7 +171,7 @@ class LiveHandler(TaskHandler):
                 answer = await task.poll()
                 if not has_reached_model and (answer or task.run.usage):
                     has_reached_model = True
-                    await asyncio.to_thread(missing_login.resolve, context)
+                    await asyncio.to_thread(missing_login.close_problem, context)
                 if answer is not None:
                     saved.model = session.activity.model or saved.model
                     return answer

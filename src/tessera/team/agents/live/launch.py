@@ -57,7 +57,7 @@ def _claude(options: LaunchOptions) -> Command:
     The hook approves the actions that the user has listed in `options.allow`.
     """
     if options.is_sandboxed:  # the user's `ask` rules apply in every mode, so the hook is still needed
-        python = own_modules.command(claude_hook.__name__)
+        python = own_modules.module_command(claude_hook.__name__)
         mode = options.mode or "bypassPermissions"
     else:
         python = [sys.executable, "-P", "-m", claude_hook.__name__]

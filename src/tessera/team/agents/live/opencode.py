@@ -13,7 +13,7 @@ from tessera.team.agents.live.events import Events
 from tessera.wake.sessions import opencode
 from tessera.wake.sessions.session import Session
 
-RETRIES: Final = 2  # an error from the model is reported after this many retries
+OPENCODE_RETRIES: Final = 2  # an error from the model is reported after this many retries
 
 
 class Opencode:
@@ -36,11 +36,11 @@ class Opencode:
                     activity.record_prompt(str(parts))
                     self._add_events(parts, "prompt", activity.events)
                 case {"info": dict(info), "parts": list(parts)}:
-                    _apply(info, parts, activity)
+                    _apply_opencode_message(info, parts, activity)
                     self._count(info, activity)
                     self._add_events(parts, "message", activity.events)
         if activity.status == "busy":  # opencode retries forever
-            activity.error = opencode.retried_error(session, RETRIES)
+            activity.error = opencode.retried_error(session, OPENCODE_RETRIES)
             activity.error_code = ""
 
     def _add_events(self, parts: list[Any], kind: EntryKind, events: Events) -> None:
@@ -78,7 +78,7 @@ class Opencode:
                 activity.usd = (activity.usd or 0) + info["cost"]
 
 
-def _apply(info: dict[str, Any], parts: list[Any], activity: Activity) -> None:
+def _apply_opencode_message(info: dict[str, Any], parts: list[Any], activity: Activity) -> None:
     activity.model = info.get("modelID", "")
     for part in parts:
         match part:

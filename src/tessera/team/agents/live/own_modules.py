@@ -26,13 +26,13 @@ _RUN: Final = (
     " runpy.run_module(sys.argv.pop(1), run_name='__main__')"
 )
 
-ACCESS: Final = Access(read=(Path(PYTHON[0]), Path(sys.base_prefix), *_SEARCH_PATH))
+MODULE_ACCESS: Final = Access(read=(Path(PYTHON[0]), Path(sys.base_prefix), *_SEARCH_PATH))
 
 
-def command(module: str) -> list[str]:
+def module_command(module: str) -> list[str]:
     """Return a command that runs one of Tessera's modules in a sandbox, like `python -m module`.
 
     The sandbox must have read access to Python and to Tessera's packages. Those paths are listed in this
-    module's `ACCESS`.
+    module's `MODULE_ACCESS`.
     """
     return [*PYTHON, "-c", _RUN, os.pathsep.join(map(str, _SEARCH_PATH)), module]

@@ -63,7 +63,7 @@ class RelayClient:
 
     def command(self, program: str, output: Path, argv: Sequence[str]) -> list[str]:
         """Return the command that starts the relay (Tessera's helper in the sandbox), which runs `argv`."""
-        return [*own_modules.command(relay.__name__), str(self._address), str(output), program, *argv]
+        return [*own_modules.module_command(relay.__name__), str(self._address), str(output), program, *argv]
 
     def poll(self, screen: Screen, search: bool) -> Activity:
         """Return the agent's current activity. Raise `RelayError` if the relay process fails."""

@@ -242,7 +242,7 @@ class LiveSession:
         granted = self._run.enter_context(
             program_access(settings.workspaces, self.worktree, self.program, model=options.model)
         )
-        access = own_modules.ACCESS + Access(read=(self.scratch,), write=(options.output,))
+        access = own_modules.MODULE_ACCESS + Access(read=(self.scratch,), write=(options.output,))
         launcher = settings.workspaces.launcher(self.worktree, granted.access + self.tools.access + access)
         (program, *arguments), program_env = COMMANDS[self.program](options)
         env = {**env, **granted.env, **program_env, **self.tools.environment(launcher, settings.store_env)}

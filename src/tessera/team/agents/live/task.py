@@ -18,7 +18,7 @@ from tessera.team.agents.live.session import LiveSession
 from tessera.team.agents.mailbox import Mailbox
 from tessera.team.agents.prompts import task_prompt
 from tessera.team.agents.task_costs import ModelJob
-from tessera.team.agents.turns.ending import Ending
+from tessera.team.agents.turn_ending import Ending
 from tessera.wake.message_text import mentioned
 from tessera.worker import Context
 from tessera.worker.agent_runs import AgentRun

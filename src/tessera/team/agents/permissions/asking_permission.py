@@ -126,7 +126,11 @@ class Asker:
         if decision := self._approvals.decision(request):
             return decision
         context = self._context
-        return ALLOW if standing.granted(context.store, context.lease.queue, request.subject) else None
+        return (
+            ALLOW
+            if standing.standing_approvals(context.store, context.lease.queue, request.subject)
+            else None
+        )
 
     async def _ask(self, request: Request) -> str | None:
         self._context.progress("waiting for an answer")

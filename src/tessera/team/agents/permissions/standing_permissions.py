@@ -17,7 +17,9 @@ from tessera.queue.models import Question
 from tessera.repository.permissions.rules import ALWAYS
 
 
-def granted(store: Tessera, queue: str | None = None, subject: Subject | None = None) -> list[Question]:
+def standing_approvals(
+    store: Tessera, queue: str | None = None, subject: Subject | None = None
+) -> list[Question]:
     """Return the permission questions that were answered with "always" and have not been revoked.
 
     If `subject` is given, return only the questions with exactly that subject.
@@ -43,7 +45,7 @@ def revoke(store: Tessera, question_id: str) -> list[Question]:
             f'nothing to revoke: question {question_id} was not answered with "{ALWAYS}".'
             " To list the approvals that you can revoke, run `tessera questions always`"
         )
-    revoked = granted(store, given.queue, given.subject)
+    revoked = standing_approvals(store, given.queue, given.subject)
     for question in revoked:
         text = f'The answer "always" to question {question.question_id} is revoked.'
         store.note(text, question.task_id, kind="revocation", subject=question.question_id)

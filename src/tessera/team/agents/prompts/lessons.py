@@ -18,7 +18,7 @@ from tessera.queue.models import Lease
 _ADVICE: Final = "For a whole entry, use the `read_noun` tool or `tessera documents read REF`."
 
 
-def sections(store: Tessera, lease: Lease, title: str) -> list[str]:
+def related_work(store: Tessera, lease: Lease, title: str) -> list[str]:
     """Return both sections for a leased task. One that has nothing to say is an empty string."""
     failed: list[failures.Failure] = []
     rivals: list[str] = []
@@ -28,11 +28,13 @@ def sections(store: Tessera, lease: Lease, title: str) -> list[str]:
     omitted = [*failed, failures.Failure("a competing attempt", rivals, "")]
     return [
         _headed("Why related tasks failed", failures.quoted(failed)),
-        section(store, lease.queue, *lessons.subject_of(title, lease.kind, lease.brief), known=omitted),
+        lessons_section(
+            store, lease.queue, *lessons.subject_of(title, lease.kind, lease.brief), known=omitted
+        ),
     ]
 
 
-def section(
+def lessons_section(
     store: Tessera, queue: str, title: str, text: str, *, known: Sequence[failures.Failure] = ()
 ) -> str:
     """Return the lessons for a task of `queue`, or an empty string if only the `known` failures match."""

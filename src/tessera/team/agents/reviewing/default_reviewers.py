@@ -9,10 +9,12 @@ from collections.abc import Iterable, Mapping
 
 from tessera.changes.stored import Checkpoint
 from tessera.repository.config import Agents
-from tessera.team.agents.launching.login_kinds import login_of
+from tessera.team.agents.launching.logins import login_of
 
 
-def choose(blocks: Iterable[Agents], author: Checkpoint, environ: Mapping[str, str]) -> list[Agents]:
+def default_reviewers(
+    blocks: Iterable[Agents], author: Checkpoint, environ: Mapping[str, str]
+) -> list[Agents]:
     """Return one block for each program that may review the work of `author`, in the order of preference.
 
     Other programs that are logged in come first, and the author's program last. A command cannot review,
@@ -25,7 +27,7 @@ def choose(blocks: Iterable[Agents], author: Checkpoint, environ: Mapping[str, s
     return [*others, *own[:1]] or programs[:1]
 
 
-def describe(blocks: Iterable[Agents], environ: Mapping[str, str]) -> str:
+def describe_default_review(blocks: Iterable[Agents], environ: Mapping[str, str]) -> str:
     """Return one line on who reviews the changes of `blocks`."""
     programs = [block for block in blocks if block.program]
     if not programs:

@@ -50,7 +50,7 @@ class _Answer(msgspec.Struct, frozen=True):
     comments: tuple[Comment, ...] = ()
 
 
-def first(
+def first_prompt(
     review_id: str,
     review: Review,
     diff: Diff,
@@ -102,7 +102,7 @@ def reason_for(returned: Returned) -> str:
     return f"The change went back to its author, because {REASONS[returned.cause]}: {headline}"
 
 
-def correction(review_id: str, problem: str) -> str:
+def correction_prompt(review_id: str, problem: str) -> str:
     """Return the prompt that tells the reviewer agent to resend a verdict that could not be parsed."""
     return f"Your verdict could not be read: {problem}.\n\n{_FORMAT.format(review_id=review_id)}"
 

@@ -16,7 +16,7 @@ from typing import Final
 from tessera.core.system.file_lock import try_lock
 
 VACATE_SECONDS_MAX: Final = 30.0  # for a worker to notice the loss and stop its agent
-POLL_SECONDS: Final = 0.1
+VACATE_POLL_SECONDS: Final = 0.1
 
 
 @contextmanager
@@ -33,9 +33,9 @@ def occupying(worktree: Path) -> Iterator[bool]:
 
 async def wait_until_vacant(worktree: Path) -> bool:
     """Wait until no attempt uses a worktree. Return False if one stays, as when its worker is stopped."""
-    for _ in range(round(VACATE_SECONDS_MAX / POLL_SECONDS)):
+    for _ in range(round(VACATE_SECONDS_MAX / VACATE_POLL_SECONDS)):
         with occupying(worktree) as is_vacant:
             if is_vacant:
                 return True
-        await asyncio.sleep(POLL_SECONDS)
+        await asyncio.sleep(VACATE_POLL_SECONDS)
     return False

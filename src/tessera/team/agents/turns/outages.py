@@ -4,5 +4,5 @@ from __future__ import annotations
 
 from typing import Final
 
-REASON: Final = "provider outage"  # begins the reason of an account's pause
+OUTAGE_REASON: Final = "provider outage"  # begins the reason of an account's pause
 RETRYING: Final = "the provider is unavailable; the agent program is retrying"

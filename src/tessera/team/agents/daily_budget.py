@@ -19,9 +19,9 @@ from tessera.queue.limits.models import CEILING_TOKENS_PER_USD, Budget, counted_
 from tessera.repository import config
 from tessera.repository.config import DEFAULT_DAY_TOKENS, DEFAULT_DAY_USD
 from tessera.repository.worker_spec import WorkerSpec
+from tessera.team.agents.budgets import queue_budgets, reached_limit
 from tessera.team.agents.costs.ledger import Day, Ledger
-from tessera.team.agents.costs.spending import queue_budgets, reached_limit
-from tessera.team.agents.launching.login_kinds import login_of
+from tessera.team.agents.launching.logins import login_of
 
 SMALLEST_SHARE: Final = 0.1  # of an equal part of the whole budget; each new share interrupts the agent
 _ROUNDING_USD: Final = 1e-9

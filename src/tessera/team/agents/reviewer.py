@@ -28,10 +28,10 @@ from tessera.repository.transcript import recording
 from tessera.repository.worker_spec import WorkerSpec
 from tessera.repository.workspace.workspaces import SCRATCH_PREFIX, Workspaces
 from tessera.team.agents.agent_limits.accounts import Accounts
-from tessera.team.agents.agent_limits.approvals import Approvals
-from tessera.team.agents.costs.allowance import Allowance, is_subscription
+from tessera.team.agents.agent_limits.approvals import LimitApprovals
+from tessera.team.agents.budgets import budget_of, request_for_more
 from tessera.team.agents.costs.shares import Share
-from tessera.team.agents.costs.spending import budget_of, request_for_more
+from tessera.team.agents.daily_budget import Allowance, is_subscription
 from tessera.team.agents.handler import PROGRESS_CHARS_MAX
 from tessera.team.agents.launching import missing_login
 from tessera.team.agents.launching.choices import choices_of
@@ -74,7 +74,7 @@ class AgentReviewer:
         self._workspaces = workspaces
         self._runtime = runtime
         self._accounts = Accounts(store, say, runtime)
-        self._approvals = Approvals(store, spec.name, say, runtime)
+        self._approvals = LimitApprovals(store, spec.name, say, runtime)
         is_included = is_subscription(choice.name, choice.model)
         self._allowance = Allowance.of(spec, store, runtime, is_included=is_included)
 
@@ -142,7 +142,7 @@ class AgentReviewer:
         if call_in(brief).change:  # its lead may have corrected the task
             messages = issue_messages.all_messages(store, (task.task_id for task in lineage))
             comments = [*(note.text for note in messages), *(returned.requests if returned else ())]
-        return prompt.first(
+        return prompt.first_prompt(
             review_id,
             preview.review,
             preview.diff,
@@ -216,7 +216,7 @@ class AgentReviewer:
         cause = error.account_error
         if cause and cause.remedy:
             is_sandboxed = self._workspaces.sandbox is not None
-            advice = missing_login.advice(
+            advice = missing_login.repair_advice(
                 cause, self._choice.name, context.lease.queue, is_sandboxed=is_sandboxed
             )
             raise Blocked(Kind.PROGRAM, f"the reviewer cannot start: {advice}") from error
@@ -245,5 +245,5 @@ async def _converse(agent: Agent, review_id: str, request: str) -> Verdict:
             return prompt.verdict_in(review_id, recording.current().redact(agent.answer))
         except ValueError as error:
             problem = str(error)
-            request = prompt.correction(review_id, problem)
+            request = prompt.correction_prompt(review_id, problem)
     raise GaveUp(f"The reviewer gave no readable verdict in {ANSWERS_MAX} answers: {problem}.")

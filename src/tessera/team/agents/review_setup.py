@@ -63,7 +63,7 @@ def review_stage(
         with loading:
             if (settings, blocks) not in loaded:
                 from tessera.landing.review.stage import ReviewStage
-                from tessera.team.agents.reviewing.reviewer import AgentReviewer
+                from tessera.team.agents.reviewer import AgentReviewer
 
                 own = replace(spec, review=settings)
                 reviewers = [AgentReviewer(block, own, store, workspaces, say, runtime) for block in blocks]
@@ -84,7 +84,7 @@ def _reviewers(spec: WorkerSpec, candidate: Candidate, change: Change | None) ->
     elif spec.review.by_default and change.has_default_review:
         saved = candidate.context.store.handover(candidate.task.task_id).checkpoint
         author = lenient.convert(saved, Checkpoint) or Checkpoint()
-        blocks = default_reviewers.choose(spec.reviewers.values(), author, os.environ)
+        blocks = default_reviewers.default_reviewers(spec.reviewers.values(), author, os.environ)
     else:
         blocks = []
     return tuple(Agents(**{name: getattr(block, name) for name in _OF_BLOCK}) for block in blocks)
