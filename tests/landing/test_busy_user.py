@@ -13,7 +13,7 @@ from tessera.landing.lifecycle import tasks
 from tessera.landing.merging.destinations import Destination
 from tessera.repository.checks.checker import Checker
 from tessera.repository.git.checkout import Checkout
-from tessera.team.agents.committing import finishing
+from tessera.team.agents.committing import results
 from tessera.team.supervisor import report
 from tessera.team.supervisor.target_check import Target
 from tests.support.long_runs import cases, costly_after
@@ -73,7 +73,7 @@ def user(project, seed, monkeypatch):
     def interrupted(function):
         return lambda *args, **kwargs: user.act() or function(*args, **kwargs)
 
-    for owner, name in (finishing, "commit_work"), (Checker, "run"), (Destination, "advance"):
+    for owner, name in (results, "commit_work"), (Checker, "run"), (Destination, "advance"):
         monkeypatch.setattr(owner, name, interrupted(getattr(owner, name)))
     return user
 

@@ -7,7 +7,7 @@ import pytest
 from tessera.changes.stored import Checkpoint
 from tessera.landing.review import unchecked
 from tessera.repository.config import Agents, Forge, Landing, PullRequests
-from tessera.team.agents.reviewing import default_reviewers
+from tessera.team.agents import review_setup
 from tests.support.team.project import AGENT
 from tests.support.team.scripted_reviewer import APPROVE, Reviewer
 from tests.support.team.started_team import SCRIPTED
@@ -95,7 +95,7 @@ def test_commands_have_no_reviewer(team):
 def test_the_order_of_preference(tmp_path, author, keys, expected):
     environ = {"HOME": str(tmp_path), **dict.fromkeys(keys, "a-key")}
 
-    assert default_reviewers.default_reviewers(BLOCKS, author, environ) == [BLOCKS[at] for at in expected]
+    assert review_setup.default_reviewers(BLOCKS, author, environ) == [BLOCKS[at] for at in expected]
 
 
 @pytest.mark.parametrize("remedy", ["approve", "true", "test -e a"])

@@ -12,7 +12,7 @@ from tessera.changes.reviews import diffs
 from tessera.changes.reviews.verdicts import Review, Revision
 from tessera.landing.review import preview
 from tessera.landing.review.preview import CONTENT_CHARS_MAX
-from tessera.team.agents.reviewing import prompt
+from tessera.team.agents import reviewer
 
 pytestmark = pytest.mark.costly
 
@@ -52,15 +52,17 @@ def test_the_context_of_a_later_review_shares_the_room_of_the_diff(monkeypatch: 
 
 def test_only_the_verdict_at_the_end_counts() -> None:
     rejection = '{"review": "rv_1", "decision": "request-changes", "comment": "Use {\\"a\\": 1}."}'
-    assert prompt.verdict_in("rv_1", f"{APPROVAL}\n```json\n{rejection}\n```\n").decision == "request-changes"
+    assert (
+        reviewer.verdict_in("rv_1", f"{APPROVAL}\n```json\n{rejection}\n```\n").decision == "request-changes"
+    )
     for message in (
         "",
-        prompt.correction_prompt("rv_1", "a command that repeats its prompt"),
+        reviewer.correction_prompt("rv_1", "a command that repeats its prompt"),
         f'{{"quoted": {APPROVAL}}}',
         APPROVAL.replace("approve", "reject"),
         APPROVAL.replace("approve", "request-changes"),
         APPROVAL.replace("}", ', "comment": "\\ud800"}'),
-        APPROVAL.replace("}", f', "comment": "{"x" * prompt.VERDICT_BYTES_MAX}"}}'),
+        APPROVAL.replace("}", f', "comment": "{"x" * reviewer.VERDICT_BYTES_MAX}"}}'),
     ):
         with pytest.raises(ValueError, match=r"."):
-            prompt.verdict_in("rv_1", message)
+            reviewer.verdict_in("rv_1", message)

@@ -95,7 +95,7 @@ def test_a_shell_job_is_unfinished_work_and_a_helper_is_not(tmp_path: Path) -> N
 import os, pathlib, subprocess
 from tessera.core.runtime import real_runtime
 from tessera.repository.processes import strays
-from tessera.team.agents.turns.background import Background
+from tessera.team.agents.turn_ending import Background
 
 def start(script):
     env = os.environ | strays.marks(worktree)

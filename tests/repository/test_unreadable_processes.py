@@ -16,7 +16,7 @@ import pytest
 from tessera.repository.git import stale_locks
 from tessera.repository.processes import strays
 from tessera.repository.sandbox import launcher
-from tessera.team.agents.turns.background import Background
+from tessera.team.agents.turn_ending import Background
 from tessera.team.joined import joining
 from tessera.wake.sessions import codex, codex_hook, running_programs
 from tessera.wake.system import process_table

@@ -93,7 +93,7 @@ def _sandboxed_workspaces(repository: Repository, saved: Checkpoint) -> Workspac
     """
     from tessera.repository.sandbox.sandbox import Sandbox
     from tessera.repository.workspace.workspaces import Workspaces
-    from tessera.team.agents.launching import program_state
+    from tessera.team.agents.launching import program_access as program_state
 
     file = repository.root / config.FILE
     ran_inside = program_state.private_directory(

@@ -27,8 +27,7 @@ from tessera.repository.git.worktree import Worktree
 from tessera.repository.git.worktrees import PLAN_WORKTREE
 from tessera.repository.workspace import workspaces
 from tessera.repository.workspace.workspaces import SCRATCH_PREFIX, SetupFailed, Workspaces
-from tessera.team.agents.costs.shares import Share
-from tessera.team.agents.daily_budget import Allowance
+from tessera.team.agents.daily_budget import Allowance, Share
 from tessera.team.agents.read_only import starting
 from tessera.team.agents.read_only.agent import Agent, AgentError, OverBudget, ShareUsedUp
 from tessera.team.supervisor import validation

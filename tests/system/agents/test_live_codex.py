@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from tessera.team.agents.live.task import POLL_SECONDS, STABLE_POLLS
+from tessera.team.agents.live.handler import POLL_SECONDS, STABLE_POLLS
 from tests.system.agents.live_scenes import LiveScenes, Workers
 from tests.system.agents.scripts import say
 from tests.system.agents.terminals import Terminal

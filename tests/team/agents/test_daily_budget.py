@@ -16,9 +16,7 @@ from tessera.core.limits import DAY_SECONDS
 from tessera.core.runtime import real_runtime
 from tessera.repository.config import Agents, Budget, DailyBudget
 from tessera.team.agents.agent_limits.approvals import LimitApprovals
-from tessera.team.agents.costs.ledger import Ledger
-from tessera.team.agents.costs.shares import Share
-from tessera.team.agents.daily_budget import Allowance, daily_limits
+from tessera.team.agents.daily_budget import Allowance, Ledger, Share, daily_limits
 from tessera.testing import World
 from tests.support.team.in_process import draining, invoke
 from tests.support.team.project import AGENT, Project

@@ -9,9 +9,8 @@ from typing import Any
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Report
 from tessera.queue.models import Lease
 from tessera.repository.git.worktrees import TaskBranch
-from tessera.team.agents.live.activity import Activity
-from tessera.team.agents.live.events import Event
-from tessera.team.agents.live.task import STABLE_POLLS, LiveTask
+from tessera.team.agents.live.activity import Activity, Event
+from tessera.team.agents.live.handler import STABLE_POLLS, LiveTask
 from tessera.team.agents.turn_ending import Ending
 from tessera.worker import Context, Worker
 from tests.support.team.project import Project

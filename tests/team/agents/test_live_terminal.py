@@ -18,7 +18,7 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import real_runtime
 from tessera.core.system.temporary_directories import TemporaryDirectory
 from tessera.repository.sandbox.policy import Access
-from tessera.team.agents.live import own_modules, relay_client, session
+from tessera.team.agents.live import launch, relay_client, session
 from tessera.team.agents.live.relay import Poll
 from tessera.team.agents.live.relay_client import RelayClient, RelayError
 from tessera.team.agents.live.terminal import Terminal
@@ -53,7 +53,7 @@ def test_a_confined_program_has_a_working_terminal_and_dies_with_it(project, scr
     monkeypatch.setenv("WITHHELD", "leaked")
     workspaces, worktree = prepared(project)
     shutil.copy(shutil.which("sleep"), worktree.path / "codex")
-    launcher = workspaces.launcher(worktree, own_modules.MODULE_ACCESS + Access(read=(scratch,)))
+    launcher = workspaces.launcher(worktree, launch.MODULE_ACCESS + Access(read=(scratch,)))
     terminal = Terminal(scratch, real_runtime(), is_sandboxed=True)
     tmux = ["tmux", "-S", terminal.socket]
     try:

@@ -7,7 +7,7 @@ import pytest
 from tessera.agent_programs.opencode import INLINE_SETTINGS, OPENCODE
 from tessera.errors import InvalidRequest
 from tessera.repository.processes.program_settings import asking_opencode
-from tessera.team.agents.launching import program_state
+from tessera.team.agents.launching import program_access
 from tessera.team.agents.live import session
 from tests.support import opencode_version
 
@@ -63,7 +63,7 @@ def test_the_users_denials_of_other_tools_do_not_become_questions(tmp_path):
 def test_a_sandbox_cannot_read_the_password_of_the_shared_server(tmp_path):
     rules(tmp_path, {OWN: {}, ".config/opencode/service.json": {"password": "sesame"}})
 
-    readable = program_state.seed(tmp_path / "private", OPENCODE, {"HOME": str(tmp_path)}, tmp_path)
+    readable = program_access.seed(tmp_path / "private", OPENCODE, {"HOME": str(tmp_path)}, tmp_path)
 
     assert readable == [tmp_path / OWN]
 

@@ -16,7 +16,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import real_runtime
 from tessera.core.times.timestamps import instant_us
 from tessera.repository.config import Agents
-from tessera.team.agents.starting import occupancy
+from tessera.team.agents import attempts
 from tessera.team.supervisor.queues import define_queues
 from tests.support.team.in_process import draining
 from tests.support.team.project import AGENT, Project
@@ -81,7 +81,7 @@ def test_another_worker_takes_over(
     project: Project, flags: Path, monkeypatch: pytest.MonkeyPatch, stays_stopped: bool
 ) -> None:
     """It gets the edits, and also the conversation if the stale worker leaves the worktree."""
-    monkeypatch.setattr(occupancy, "VACATE_SECONDS_MAX", 0.2 if stays_stopped else 300)
+    monkeypatch.setattr(attempts, "VACATE_SECONDS_MAX", 0.2 if stays_stopped else 300)
     define_queues(project.store, ["fixes"])
     log = f"log {flags}/log"
     edit = "sh touch edit-$TESSERA_WORKER"

@@ -12,7 +12,7 @@ from tessera.repository import config
 from tessera.repository.git.repository import Repository
 from tessera.repository.sandbox.sandbox import Sandbox
 from tessera.repository.workspace.workspaces import Workspaces
-from tessera.team.agents.launching import program_state
+from tessera.team.agents.launching import program_access as program_state
 from tessera.team.agents.launching.program_access import program_access, refresh_login
 from tessera.worker import Unfit
 from tests.support.team.in_process import draining, worker_for

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tessera.repository.permissions.tool_calls import ToolCall
-from tessera.team.agents.acp_client.activity import activity_of
+from tessera.team.agents.acp_client.acp_updates import activity_of
 from tessera.team.agents.launching.programs import TESSERA
 from tests.support.team.agent_dialogue import prompts
 from tests.support.team.started_team import SCRIPTED

@@ -24,9 +24,9 @@ from tessera.repository.processes import environment
 from tessera.repository.sandbox import allowed_hosts
 from tessera.repository.sandbox.sandbox import Sandbox
 from tessera.repository.workspace import included_files
+from tessera.team.agents import review_setup
 from tessera.team.agents.daily_budget import daily_limits, is_subscription
 from tessera.team.agents.launching import logins as login_kinds
-from tessera.team.agents.reviewing import default_reviewers
 from tessera.team.agents.task_costs import spent_on
 from tessera.team.started.records import Records
 
@@ -172,7 +172,7 @@ def _review(team_config: TeamConfig, blocks: list[Agents]) -> str:
         return f"every change, by {team_config.review.agent.runs}{person}"
     if not team_config.review.by_default:
         return f"by no agent, unless you ask for one{person}"
-    return default_reviewers.describe_default_review(blocks, os.environ) + person
+    return review_setup.describe_default_review(blocks, os.environ) + person
 
 
 def _sandbox(sandbox: Sandbox | None) -> str:

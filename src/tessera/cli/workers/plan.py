@@ -81,8 +81,7 @@ def plan(
     from tessera.repository import config
     from tessera.repository.git.checkout import Checkout
     from tessera.team import planning
-    from tessera.team.agents.costs.ledger import Ledger
-    from tessera.team.agents.daily_budget import Allowance, is_subscription
+    from tessera.team.agents.daily_budget import Allowance, Ledger, is_subscription
     from tessera.team.agents.launching.choices import choices_of
     from tessera.team.planning import Planner
     from tessera.team.supervisor.progress import say

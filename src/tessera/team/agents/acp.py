@@ -26,22 +26,20 @@ from tessera.repository.git.worktree import Worktree
 from tessera.repository.permissions.rules import ALL, READ_ONLY_MODES, Request, Rules
 from tessera.repository.sandbox.policy import Access
 from tessera.repository.workspace.workspaces import SCRATCH_PREFIX
+from tessera.team.agents import attempts
 from tessera.team.agents.acp_client.acp_process import AcpProcess, CannotStart
 from tessera.team.agents.acp_client.conversation import Conversation, Turn
 from tessera.team.agents.acp_client.turn_usage import TurnUsage
-from tessera.team.agents.agent_tools.tools import ToolSocket
+from tessera.team.agents.agent_tools.tools_requests import ToolSocket
 from tessera.team.agents.budgets import request_for_more
-from tessera.team.agents.costs.shares import USED_UP, Share
+from tessera.team.agents.daily_budget import USED_UP, Share
 from tessera.team.agents.handler import Settings, TaskHandler, progress_line
-from tessera.team.agents.launching import missing_login
+from tessera.team.agents.launching import logins
 from tessera.team.agents.launching.choices import Choice, choices_of
-from tessera.team.agents.launching.codex_tools import with_codex_tools
-from tessera.team.agents.launching.opencode_usage import with_usage_plugin
-from tessera.team.agents.launching.programs import Program, program_for
+from tessera.team.agents.launching.programs import Program, program_for, with_codex_tools, with_usage_plugin
 from tessera.team.agents.mailbox import Mailbox
-from tessera.team.agents.permissions.approvals import Approvals
-from tessera.team.agents.permissions.asking_permission import Asker
-from tessera.team.agents.prompts import feedback, task_prompt
+from tessera.team.agents.permissions.asking_permission import Approvals, Asker
+from tessera.team.agents.prompts import task_prompt
 from tessera.team.agents.task_costs import ModelJob
 from tessera.team.agents.turn_ending import Ending
 from tessera.worker import Context, Failed, Park, Unfit
@@ -187,7 +185,7 @@ class AcpHandler(TaskHandler):
                     await asyncio.to_thread(_record_end, conversation, job, share, turn)
         except CannotStart as error:  # a set-up problem, not the task's fault
             raise Unfit(str(error)) from InvalidRequest(str(error))
-        await asyncio.to_thread(missing_login.close_problem, context)
+        await asyncio.to_thread(logins.close_problem, context)
         if step is USED_UP or (turn is not None and turn.over_budget is USED_UP):
             return None
         if turn is not None and turn.over_budget is not None:
@@ -215,7 +213,7 @@ class AcpHandler(TaskHandler):
     ) -> bool:
         """Open and configure the agent's session. Return True if an earlier session was resumed."""
         session = saved.session or saved.continues
-        session_usd = await asyncio.to_thread(feedback.session_usd, context, session)
+        session_usd = await asyncio.to_thread(attempts.session_usd, context, session)
         await conversation.start()
         is_resumed = await conversation.open(
             Path(saved.worktree.path),
@@ -255,7 +253,7 @@ async def _run_turn(
 
 async def _resolve_login(conversation: Conversation, context: Context) -> None:
     await conversation.reached_model.wait()
-    await asyncio.to_thread(missing_login.close_problem, context)
+    await asyncio.to_thread(logins.close_problem, context)
 
 
 async def _keep_recording(conversation: Conversation, job: ModelJob, share: Share) -> None:

@@ -1,9 +1,19 @@
-"""Start, resume and clean up attempts at a task. Each has a branch, a worktree and a checkpoint."""
+"""Start, resume and clean up attempts at a task. Each has a branch, a worktree and a checkpoint.
+
+After a pause, a worker can claim a task whose previous worker has yet to learn that it lost the lease. That
+worker's agent may still edit files, and its cleanup would end the new agent.
+
+Agent programs look up conversations by working directory. To resume the conversation, the agent needs a
+worktree at the same path as the one in which it wrote the code.
+"""
 
 from __future__ import annotations
 
+import asyncio
+import os
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -11,11 +21,14 @@ from typing import Final
 import msgspec
 
 from tessera.changes.calls import CALL_KIND, call_in
+from tessera.changes.usage import used_by
 from tessera.core.credentials.redaction import redact
 from tessera.core.errors import NotFound
 from tessera.core.locations.repository_store import repository_of
+from tessera.core.system.file_lock import try_lock
 from tessera.landing.dependencies import earlier_work
-from tessera.landing.lifecycle import call_branches, issue_messages
+from tessera.landing.lifecycle import agent_checkpoint, call_branches, issue_messages
+from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.landing.lifecycle.agent_checkpoint import ALREADY_LANDED, Checkpoint
 from tessera.landing.lifecycle.prompt_text import quoted
 from tessera.landing.lifecycle.work import Cause, Work, split_brief
@@ -44,6 +57,8 @@ from tessera.worker.command_handler import lease_environment
 SETUP_RETRY_SECONDS: Final = 10.0
 BY_HAND: Final = (Cause.TAKE_OVER, Cause.HAND_BACK)
 FINISHED_BY_HAND: Final = "A person took over this task and finished it."
+VACATE_SECONDS_MAX: Final = 30.0  # for a worker to notice the loss and stop its agent
+VACATE_POLL_SECONDS: Final = 0.1
 
 
 @dataclass(frozen=True)
@@ -356,3 +371,65 @@ def _rejected_work(previous: Checkpoint | None, last: TaskView) -> Work | None:
 def _work_of(saved: Checkpoint, commit: str) -> Work:
     place = saved.worktree
     return Work(place.branch, commit, place.base, tuple(saved.other_bases), tuple(saved.includes))
+
+
+@contextmanager
+def occupying(worktree: Path) -> Iterator[bool]:
+    """Context manager that marks a worktree as in use. It yields False if another attempt has done so."""
+    with ExitStack() as cleanup:
+        is_vacant = True
+        with suppress(OSError):  # the worktree is gone, or its file system cannot lock a directory
+            descriptor = os.open(worktree, os.O_RDONLY | os.O_DIRECTORY)
+            cleanup.callback(os.close, descriptor)
+            is_vacant = try_lock(descriptor)
+        yield is_vacant
+
+
+async def wait_until_vacant(worktree: Path) -> bool:
+    """Wait until no attempt uses a worktree. Return False if one stays, as when its worker is stopped."""
+    for _ in range(round(VACATE_SECONDS_MAX / VACATE_POLL_SECONDS)):
+        with occupying(worktree) as is_vacant:
+            if is_vacant:
+                return True
+        await asyncio.sleep(VACATE_POLL_SECONDS)
+    return False
+
+
+def author_of(context: Context, repository: Repository) -> agent_checkpoint.Checkpoint | None:
+    """Return the saved state of the attempt that wrote the code which this task must revise.
+
+    The agent can then read the review comments in its original conversation. Return None, to start a new
+    conversation, if:
+
+    - the task was not created by a reviewer's request for changes or a workflow's follow-up,
+    - the task has already failed once, or has been moved to another agent, or
+    - the conversation is not on this machine, or another follow-up has continued it.
+    """
+    store = context.store
+    lease = context.lease
+    returned = split_brief(lease.brief)[1]
+    repairs = Cause.MERGE_QUEUE, Cause.CONFLICT
+    has_author = returned.cause not in repairs if returned else bool(call_in(lease.brief).earlier)
+    if not has_author or lease.failures or (returned and returned.is_moved):
+        return None
+    with suppress(NotFound):  # deleted after its retention period
+        earlier = store.task(
+            [*call_in(lease.brief).earlier, *landing_tasks.attempts_of(store.task(lease.task_id))][-2],
+            follow=True,
+        )
+        if lease.kind == CALL_KIND and not call_branches.may_continue(
+            repository, earlier.task_id, lease.task_id
+        ):
+            return None
+        author = agent_checkpoint.read(store.handover(earlier.task_id).checkpoint)
+        if author is not None and author.session:
+            path = Path(author.worktree.path)
+            return author if path.parent in [area / "worktrees" for area in repository.clone.areas] else None
+    return None
+
+
+def session_usd(context: Context, session: str) -> float:
+    """Return an agent session's total cost in USD, across this task and its earlier review rounds."""
+    store = context.store
+    members = landing_tasks.lineage_of(store, store.task(context.lease.task_id)) if session else []
+    return used_by(store, *(member.task_id for member in members), session=session).usd

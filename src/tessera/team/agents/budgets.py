@@ -1,4 +1,4 @@
-"""Compare what an agent spends with a budget from the store."""
+"""Compare what an agent spends with the budget of its task, its queue or its workflow."""
 
 from __future__ import annotations
 
@@ -17,8 +17,9 @@ from tessera.repository import config
 from tessera.repository.config import Agents
 from tessera.repository.permissions.rules import Request
 from tessera.team.agents.task_costs import price_of
-from tessera.worker import Context
+from tessera.worker import Context, reports
 from tessera.worker.agent_runs import AgentRun
+from tessera.worker.outcomes import Suspend
 
 
 def budget_of(context: Context, block: Agents, *, is_shared: bool = False) -> Budget:
@@ -107,3 +108,14 @@ def _outermost(store: Tessera, task: TaskView) -> TaskView:
                 break
             task = parent
     return task
+
+
+def wait_for_workflow_budget(context: Context) -> Suspend | None:
+    """Return the outcome that makes a task wait for more budget, or None if it may spend."""
+    lease = context.lease
+    if (
+        lease.has_budget is True
+        and context.store.start_step(lease.task_id, lease.fencing_token).is_over_budget
+    ):
+        return Suspend({"await_budget": True, "wake_in": None}, reports.RELEASED, "waiting for more budget")
+    return None

@@ -1,30 +1,55 @@
-"""Work out what an agent may spend under its repository's daily budget and its queue's budget.
+"""Share a repository's daily budget, and each queue's budget, among the agents that are running.
+
+The ledger is a file, because started agents, `tessera up` and the planner may use different stores.
+
+Most programs report as they go, and stop at the first report after which nothing is left. Claude Code reports
+its cost only after a turn, so a part of what remains is reserved for it, at which it stops by itself.
 
 Why: docs/decisions/coding-agents.md#one-daily-budget
 """
 
 from __future__ import annotations
 
+import hashlib
 import os
-from collections.abc import Mapping
+import threading
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from math import inf
 from pathlib import Path
 from typing import Final
 
+import msgspec
+from msgspec import Struct
+
+from tessera.agent_programs.claude import CLAUDE
+from tessera.core.canonical_json import json_text
+from tessera.core.documents import lenient
+from tessera.core.errors import TesseraError
+from tessera.core.locations.repository_store import repository_of
 from tessera.core.purposes import Subject
 from tessera.core.runtime import Runtime
+from tessera.core.system.atomic_write import write_atomically
+from tessera.core.system.file_lock import locked
+from tessera.core.times.timestamps import rfc3339
 from tessera.library import Tessera
-from tessera.queue.limits.models import CEILING_TOKENS_PER_USD, Budget, counted_usd
+from tessera.queue.jobs.token_counts import tokens_in
+from tessera.queue.limits.models import CEILING_TOKENS_PER_USD, Budget, counted_usd, is_reached
 from tessera.repository import config
 from tessera.repository.config import DEFAULT_DAY_TOKENS, DEFAULT_DAY_USD
+from tessera.repository.permissions.rules import Request
 from tessera.repository.worker_spec import WorkerSpec
 from tessera.team.agents.budgets import queue_budgets, reached_limit
-from tessera.team.agents.costs.ledger import Day, Ledger
 from tessera.team.agents.launching.logins import login_of
+from tessera.team.agents.task_costs import price_of
+from tessera.wake.reporting.presence import Process, this_process
+from tessera.worker.agent_runs import AgentRun
 
 SMALLEST_SHARE: Final = 0.1  # of an equal part of the whole budget; each new share interrupts the agent
 _ROUNDING_USD: Final = 1e-9
+LEDGER_FILE: Final = "spending.json"
+USED_UP: Final = Request("spend", "more than its share")  # stops a turn, but is never put to a person
 
 
 def is_subscription(executable: str, model: str | None) -> bool:
@@ -107,3 +132,130 @@ class Allowance:
                 )
                 share = min(share, free, max(free / parts, SMALLEST_SHARE * budget.usd / self.slots))
         return share if share > _ROUNDING_USD else 0
+
+
+class Reservation(Struct):
+    """The unspent dollars of a running agent's share, and the process that holds them."""
+
+    usd: float
+    queue: str
+    is_included: bool
+    process: Process
+
+
+class Day(Struct):
+    """The spending of one day (UTC). An approval grants what was spent until then."""
+
+    date: str
+    usd: float = 0
+    included_usd: float = 0  # the list price of what subscriptions include
+    tokens: int = 0
+    granted_usd: float = 0
+    granted_tokens: int = 0
+    reservations: dict[str, Reservation] = {}
+
+
+class Ledger:
+    """The ledger of the repository that contains `directory`, which all of its worktrees share.
+
+    Attributes:
+        id: Identifies the repository in a store that others use too.
+    """
+
+    def __init__(self, directory: Path, runtime: Runtime) -> None:
+        repository = repository_of(directory)
+        assert repository is not None
+        self._file = repository.state / LEDGER_FILE
+        self._runtime = runtime
+        self.id = hashlib.sha256(os.fsencode(self._file.resolve())).hexdigest()[:12]
+
+    def read(self) -> Day:
+        """Return today's spending, without the reservations of processes that have ended."""
+        today = rfc3339(self._runtime.now_us())[:10]
+        saved = lenient.read(self._file, Day) or Day(today)
+        day = saved if saved.date == today else Day(today)
+        day.reservations = {
+            key: each for key, each in saved.reservations.items() if each.process.is_running()
+        }
+        return day
+
+    @contextmanager
+    def changing(self) -> Iterator[Day]:
+        """Yield today's spending under a lock, and save it afterwards."""
+        self._file.parent.mkdir(parents=True, exist_ok=True)
+        with locked(self._file.with_suffix(".lock")):
+            day = self.read()
+            yield day
+            write_atomically(self._file, msgspec.json.encode(day))
+
+
+class Share:
+    """What one run may spend. Close it when the run ends.
+
+    Attributes:
+        usd: The most that the run may spend, or None. It is 0 if the run must not start.
+        charged: The dollars and tokens that the run has reported so far.
+    """
+
+    def __init__(self, allowance: Allowance, queue: str, program: str | None, *, can_resume: bool) -> None:
+        """Take a share for an agent `program`. A run that cannot resume gets half of what is free."""
+        self._allowance = allowance
+        self._queue = queue
+        self._key = f"{os.getpid()}-{id(self)}"
+        self._lock = threading.Lock()
+        self.charged = (0.0, 0)
+        self._is_reserved = False
+        own = allowance.of_queue(queue)
+        usd = allowance.share_usd(queue, allowance.ledger.read(), own)
+        if program == CLAUDE.name and 0 < usd < inf:
+            with suppress(OSError), allowance.ledger.changing() as day:  # a full disk is reported elsewhere
+                parts = (
+                    max(1, allowance.slots - len(day.reservations)) if can_resume else min(2, allowance.slots)
+                )
+                usd = allowance.share_usd(queue, day, allowance.of_queue(queue), parts)
+                self._reserve(day, usd)
+        self.usd = None if usd == inf else usd
+
+    def cap(self, usd: float | None) -> float | None:
+        """Return the smaller of the share and another limit in dollars, or None without either."""
+        return min((each for each in (self.usd, usd) if each is not None), default=None)
+
+    def exceeded_by(self, run: AgentRun) -> Request | None:
+        """Return `USED_UP` if `run` has reported the whole share as its cost. This does not block."""
+        return USED_UP if is_reached(self.usd, run.cost_usd or 0) else None
+
+    def report_run(self, run: AgentRun) -> bool:
+        """Like `report`, with the totals of `run`."""
+        return self.report(price_of(run) or 0, tokens_in(json_text(run.usage)))
+
+    def report(self, usd: float, tokens: int) -> bool:
+        """Charge the run's totals so far. Return True if they have changed, and the run must stop."""
+        allowance = self._allowance
+        with self._lock, suppress(OSError, TesseraError):  # the next report makes up for this one
+            if (usd, tokens) == self.charged:
+                return False
+            with allowance.ledger.changing() as day:
+                more = usd - self.charged[0]
+                day.included_usd = max(0, day.included_usd + (more if allowance.is_included else 0))
+                day.usd = max(0, day.usd + (0 if allowance.is_included else more))
+                day.tokens = max(0, day.tokens + tokens - self.charged[1])
+                if self._is_reserved:
+                    self._reserve(day, max(0, (self.usd or 0) - usd))
+            self.charged = usd, tokens
+            day.reservations.pop(self._key, None)
+            return not allowance.share_usd(self._queue, day, allowance.of_queue(self._queue))
+        return False
+
+    def close(self) -> None:
+        """Return the unspent part of the share to the other agents."""
+        with self._lock, suppress(OSError):
+            if self._is_reserved:
+                self._is_reserved = False
+                with self._allowance.ledger.changing() as day:
+                    day.reservations.pop(self._key, None)
+
+    def _reserve(self, day: Day, usd: float) -> None:
+        day.reservations[self._key] = Reservation(
+            usd, self._queue, self._allowance.is_included, this_process()
+        )
+        self._is_reserved = True

@@ -44,19 +44,19 @@ from tessera.repository.transcript import recording
 from tessera.repository.transcript.text_buffer import MARGIN_CHARS
 from tessera.repository.worker_spec import WorkerSpec
 from tessera.repository.workspace.workspaces import Workspaces
-from tessera.team.agents.agent_limits.claim_gate import AgentLimits
-from tessera.team.agents.agent_tools import tools_scope
+from tessera.team.agents import attempts
+from tessera.team.agents.agent_limits.approvals import AgentLimits
+from tessera.team.agents.agent_tools import tools_requests
 from tessera.team.agents.attempts import Attempts
 from tessera.team.agents.budgets import budget_of, request_for_more
 from tessera.team.agents.committing import results
-from tessera.team.agents.costs.shares import Share
+from tessera.team.agents.daily_budget import Share
 from tessera.team.agents.fallback import Chooser
-from tessera.team.agents.launching import missing_login
+from tessera.team.agents.launching import logins
 from tessera.team.agents.launching.program_access import refresh_login
 from tessera.team.agents.mailbox import Mailbox
-from tessera.team.agents.permissions.approvals import Approvals
-from tessera.team.agents.prompts import feedback, lessons, task_context, task_prompt
-from tessera.team.agents.starting import occupancy
+from tessera.team.agents.permissions.asking_permission import Approvals
+from tessera.team.agents.prompts import task_prompt
 from tessera.team.agents.watchdog import Watchdog
 from tessera.worker import Context, Failed, Park, Release, Stopped, Unfit
 from tessera.worker.patient_store import wait_out_outages
@@ -202,7 +202,7 @@ class TaskHandler(ABC):
         kept = None
         is_vacant = True
         if previous is not None and self._may_continue(previous):
-            is_vacant = await occupancy.wait_until_vacant(Path(previous.worktree.path))
+            is_vacant = await attempts.wait_until_vacant(Path(previous.worktree.path))
             if is_vacant:
                 kept = await asyncio.to_thread(self._attempts.resume, previous, lease, news)
         choose = partial(self._chooser.choose, context, title=_title(context))
@@ -215,7 +215,7 @@ class TaskHandler(ABC):
                 return while_paused
             saved.awaits_fallback = False
         else:
-            author = await asyncio.to_thread(feedback.author_of, context, self._repository)
+            author = await asyncio.to_thread(attempts.author_of, context, self._repository)
             author = author if author and is_vacant and self._can_resume(author) else None
             choice = await asyncio.to_thread(choose, author)
             if not choice:
@@ -223,7 +223,7 @@ class TaskHandler(ABC):
             saved, worktree, news = await asyncio.to_thread(
                 self._attempts.begin, context, previous, choice, author
             )
-        with occupancy.occupying(worktree.path):
+        with attempts.occupying(worktree.path):
             return await self._work_in(
                 context, saved, worktree, news, is_resumed=kept is not None, awaited_answer=awaited_answer
             )
@@ -352,7 +352,7 @@ class TaskHandler(ABC):
             saved.sent = saved.heard = []  # a new conversation needs every message
             situation = [*situation, *Mailbox(context, saved).take()]
         results = resolution.results(context.store, context.lease)
-        dependencies = [task_context.with_all_commits(context.store, each) for each in results]
+        dependencies = [task_prompt.with_all_commits(context.store, each) for each in results]
         brief = context.lease.brief
         if saved.continues:  # the feedback follows this prompt
             brief = split_brief(brief)[0]
@@ -363,9 +363,9 @@ class TaskHandler(ABC):
             )
         spec = self._settings.spec
         sections = [
-            *task_context.earlier_rounds(context),
-            "" if call_in(brief).is_read_only else task_context.other_tasks(context),
-            *lessons.related_work(context.store, lease, _title(context)),
+            *task_prompt.earlier_rounds(context),
+            "" if call_in(brief).is_read_only else task_prompt.other_tasks(context),
+            *task_prompt.related_work(context.store, lease, _title(context)),
         ]
         call = call_in(brief)
         repository = self._repository.toward(call.change)
@@ -380,7 +380,7 @@ class TaskHandler(ABC):
             situation,
             sections,
             failing,
-            tools_scope.has_searches(context),
+            tools_requests.has_searches(context),
         )
 
     # After the agent has run
@@ -445,14 +445,14 @@ class TaskHandler(ABC):
         has_fallback = cause is not None and limits.has_fallback(choice.scope_of(cause), choices)
         if cause and cause.remedy and not (cause.kind == "credit" and has_fallback):
             is_sandboxed = self._workspaces.sandbox is not None
-            advice = missing_login.repair_advice(
+            advice = logins.repair_advice(
                 cause, saved.program, context.lease.queue, is_sandboxed=is_sandboxed
             )
             advice = recording.current().redact(advice)
             if self._settings.spec.is_supervised:
                 raise Blocked(Kind.PROGRAM, advice)
             raise Unfit(advice) from InvalidRequest(advice)
-        missing_login.close_problem(context)
+        logins.close_problem(context)
         seconds = limits.accounts.pause_after(cause, context.lease.task_id, choice, saved.program)
         if not seconds:
             raise Failed(recording.current().redact(str(error)))

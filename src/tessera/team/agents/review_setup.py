@@ -1,10 +1,13 @@
-"""Import the review code lazily, when a branch first needs a review."""
+"""Choose who reviews each change, and give those reviewer agents to the review stage.
+
+Why: docs/decisions/team.md#a-lead-starts-the-teams-agents
+"""
 
 from __future__ import annotations
 
 import os
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
@@ -16,7 +19,7 @@ from tessera.core.documents import lenient
 from tessera.landing.lifecycle import checkpoint
 from tessera.landing.review import unchecked
 from tessera.repository.config import Agents
-from tessera.team.agents.reviewing import default_reviewers
+from tessera.team.agents.launching.logins import login_of
 
 if TYPE_CHECKING:
     from tessera.core.runtime import Runtime
@@ -84,7 +87,7 @@ def _reviewers(spec: WorkerSpec, candidate: Candidate, change: Change | None) ->
     elif spec.review.by_default and change.has_default_review:
         saved = candidate.context.store.handover(candidate.task.task_id).checkpoint
         author = lenient.convert(saved, Checkpoint) or Checkpoint()
-        blocks = default_reviewers.default_reviewers(spec.reviewers.values(), author, os.environ)
+        blocks = default_reviewers(spec.reviewers.values(), author, os.environ)
     else:
         blocks = []
     return tuple(Agents(**{name: getattr(block, name) for name in _OF_BLOCK}) for block in blocks)
@@ -96,3 +99,39 @@ def _why_unreviewed(spec: WorkerSpec, change: Change) -> str:
     if not spec.review.by_default:
         return "swarm.toml turns the default review off."
     return "The team has only commands, and so no reviewer."
+
+
+def default_reviewers(
+    blocks: Iterable[Agents], author: Checkpoint, environ: Mapping[str, str]
+) -> list[Agents]:
+    """Return one block for each program that may review the work of `author`, in the order of preference.
+
+    Other programs that are logged in come first, and the author's program last. A command cannot review,
+    because it is written for another prompt.
+    """
+    programs = [block for block in blocks if block.program]
+    others = _logged_in((block for block in programs if block.executable != author.program), environ)
+    own = [block for block in programs if block.executable == author.program]
+    own.sort(key=lambda block: block.model != author.model)
+    return [*others, *own[:1]] or programs[:1]
+
+
+def describe_default_review(blocks: Iterable[Agents], environ: Mapping[str, str]) -> str:
+    """Return one line on who reviews the changes of `blocks`."""
+    programs = [block for block in blocks if block.program]
+    if not programs:
+        return "by no agent, because only commands are set up"
+    names = [block.executable for block in _logged_in(programs, environ)]
+    if len(names) > 1:
+        return f"every change, by a program other than its author ({' or '.join(names)})"
+    return f"every change, by {names[0] if names else 'its own program'} in a fresh conversation"
+
+
+def _logged_in(blocks: Iterable[Agents], environ: Mapping[str, str]) -> list[Agents]:
+    """Return a block of each program that may be logged in. Those that certainly are come first."""
+    kinds = {block: login_of(block.executable, environ, block.model).kind for block in blocks}
+    first: dict[str, Agents] = {}
+    for block in sorted(kinds, key=lambda block: kinds[block] == "other"):
+        if kinds[block] != "none":
+            first.setdefault(block.executable, block)
+    return list(first.values())

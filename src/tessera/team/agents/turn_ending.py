@@ -5,20 +5,28 @@ Why: docs/decisions/coding-agents.md#an-agent-reports-its-outcome
 
 from __future__ import annotations
 
+import os
 import re
+import shutil
+import subprocess
+from contextlib import suppress
+from pathlib import Path
 from typing import Final
+
+import psutil
 
 from tessera.api.briefing.sections import bullets
 from tessera.changes.calls import call_in
 from tessera.core.purposes import FOR_PERSON
+from tessera.core.system.process_errors import PROCESS_ERRORS
 from tessera.landing.lifecycle.agent_checkpoint import ACCEPT, Checkpoint, Outcome, Report
 from tessera.landing.lifecycle.tasks import is_held
 from tessera.landing.lifecycle.work import fitted
 from tessera.queue.models import Handover, Question
 from tessera.repository.git.worktree import Worktree
+from tessera.repository.processes import strays
 from tessera.repository.transcript import recording
 from tessera.team.agents.prompts import task_prompt
-from tessera.team.agents.turns.background import Background
 from tessera.worker import Context, Park
 
 MESSAGE_BYTES_MAX: Final = 4_000  # of an agent's message in a question
@@ -31,7 +39,6 @@ _STALE: Final = "Files changed after the outcome was reported."
 _CHANGED: Final = "The report says that no change is needed, but files have changed."
 _RUNNING: Final = "The turn ended while background commands were running, so files may be incomplete."
 _GIVEN_UP: Final = "The changes are the same as those that an earlier attempt gave up on."
-
 _LINE_START: Final = r"(?:^|\r)[ \t*`_#\u2600-\u27bf\ufe0f\U0001f300-\U0001faff]*"  # Markdown and emoji
 # In order of precedence. Each pattern captures the report's message, and allows Markdown around the marker.
 _UNFINISHED: Final[dict[Outcome, str]] = {
@@ -42,6 +49,8 @@ _FINISHED: Final[dict[Outcome, str]] = {
     "done": r"\A(.*)^[ *`_#]*DONE[\s*`_.]*\Z",
     "no_change": r"\A(.*)^[ *`_#]*NO CHANGE[\s*`_.]*\Z",
 }
+COMMAND_CHARS_MAX: Final = 200
+_LISTENING: Final = "0A"  # a socket's state in /proc/net/tcp
 
 
 class Ending:
@@ -212,3 +221,55 @@ def marked_in(message: str, *, success: bool) -> Report | None:
         if found := re.search(pattern, message, re.MULTILINE | re.DOTALL):
             return Report(outcome, found[1].strip() if success else found[1].strip(" *\n"))
     return None
+
+
+class Background:
+    """Tells an agent's commands from its own processes. Create it before the agent gets its prompt.
+
+    Agent programs start each command in a new Unix session, and a shell's `&` redirects stdin from /dev/null.
+    Neither applies to helpers such as MCP servers and language servers.
+    """
+
+    def __init__(self, worktree: Path) -> None:
+        self._worktree = worktree
+        self._own = self._sessions()
+
+    def commands(self, *, servers: bool = True, group: int | None = None) -> list[str]:
+        """Return the running command lines. Without `servers`, omit programs that listen on a TCP port.
+
+        With the process `group` of a plain command, return only what its shell started with `&`.
+        """
+        found = {}
+        omitted = set(self._own)
+        for process, session in self._sessions().items():
+            with suppress(*PROCESS_ERRORS):  # the process has exited
+                is_job = group in (None, os.getpgid(process.pid)) and _has_null_input(process.pid)
+                if process not in omitted and (is_job or (not group and session not in self._own.values())):
+                    found[process] = " ".join(process.cmdline())[-COMMAND_CHARS_MAX:]
+                    if not servers and _listens(process):
+                        omitted.update([process], process.parents(), process.children(recursive=True))
+        return [line for process, line in found.items() if process not in omitted]
+
+    def _sessions(self) -> dict[psutil.Process, int]:
+        sessions = {}
+        for pid in (int(identity.partition(":")[0]) for identity in strays.in_scope(self._worktree, "")):
+            with suppress(*PROCESS_ERRORS):
+                sessions[psutil.Process(pid)] = os.getsid(pid)
+        return sessions
+
+
+def _has_null_input(pid: int) -> bool:
+    if psutil.LINUX:
+        return os.path.realpath(f"/proc/{pid}/fd/0") == os.devnull
+    # psutil lists only regular files. macOS includes lsof, though not on every PATH.
+    command = [shutil.which("lsof") or "/usr/sbin/lsof", "-nPa", "-d0", f"-p{pid}", "-Fn"]
+    return b"n/dev/null" in subprocess.run(command, capture_output=True, check=False).stdout.splitlines()  # noqa: S603
+
+
+def _listens(process: psutil.Process) -> bool:
+    if not psutil.LINUX:
+        return any(each.status == psutil.CONN_LISTEN for each in process.net_connections())
+    proc = Path(f"/proc/{process.pid}")  # psutil does not see into a sandbox's network namespace
+    files = {file.resolve().name for file in (proc / "fd").iterdir()}
+    rows = (line.split() for table in proc.glob("net/tcp*") for line in table.read_text().splitlines())
+    return any(row[3] == _LISTENING and f"socket:[{row[9]}]" in files for row in rows)

@@ -15,7 +15,7 @@ from tessera.changes.calls import CHECK_KIND, Change, call_in
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.landing.lifecycle import other_clones, tasks, workflow_budget
+from tessera.landing.lifecycle import other_clones, tasks
 from tessera.landing.lifecycle.outcomes import Outcome
 from tessera.landing.merging import approvals, called_checks, destinations
 from tessera.landing.merging.approvals import FetchWork
@@ -36,6 +36,7 @@ from tessera.repository.processes import known_secrets
 from tessera.repository.transcript import recording
 from tessera.repository.worker_spec import WorkerSpec
 from tessera.repository.workspace.workspaces import Workspaces
+from tessera.team.agents import budgets
 from tessera.team.agents.review_setup import review_stage
 from tessera.worker import Context, Listener, Worker
 from tessera.worker.worker import survive_pauses, wake_on_arrival
@@ -130,9 +131,9 @@ def create_worker(
                 return called_checks.run(repository, lane_of(None).checker, context, say)
             change = call_in(store.task(lease.brief["task"]).brief).change if spec.addresses else None
             has_reviewer = spec.review.program or spec.review.command
-            return (has_reviewer and workflow_budget.wait_for_workflow_budget(context)) or lane_of(
-                change
-            ).pipeline(lease, context)
+            return (has_reviewer and budgets.wait_for_workflow_budget(context)) or lane_of(change).pipeline(
+                lease, context
+            )
 
     reconcile_at_us = 0
 

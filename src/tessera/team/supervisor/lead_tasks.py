@@ -34,10 +34,8 @@ from tessera.repository.config import Agents, Provenance, TeamConfig
 from tessera.repository.git.clone import SNAPSHOT_REFS
 from tessera.repository.git.repository import Repository
 from tessera.repository.worker_spec import WorkerSpec
-from tessera.team.agents.agent_limits.accounts import account_pauses
-from tessera.team.agents.agent_limits.approvals import LimitApprovals
-from tessera.team.agents.costs.ledger import Ledger
-from tessera.team.agents.daily_budget import Allowance, is_subscription
+from tessera.team.agents.agent_limits.approvals import LimitApprovals, account_pauses
+from tessera.team.agents.daily_budget import Allowance, Ledger, is_subscription
 from tessera.team.agents.launching.choices import choices_of
 from tessera.team.setup import consent as consents
 from tessera.team.started.records import ANY, Consent, Records, SupervisorReport

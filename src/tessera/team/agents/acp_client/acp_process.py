@@ -20,9 +20,8 @@ from tessera.repository.transcript.text_buffer import WINDOW_CHARS
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.agents.acp_client.acp_sdk import SessionNotification, acp
 from tessera.team.agents.launching import named_programs
-from tessera.team.agents.launching.codex_key import codex_key_environment
 from tessera.team.agents.launching.program_access import program_access, user_environment
-from tessera.team.agents.launching.programs import Program
+from tessera.team.agents.launching.programs import Program, codex_key_environment
 
 START_SECONDS: Final = 120.0  # for each set-up request; some programs load slowly on a busy machine
 GRACE_SECONDS: Final = 3.0  # between SIGTERM and SIGKILL

@@ -1,10 +1,11 @@
-"""Record an Agent Client Protocol (ACP) conversation in a task's transcript."""
+"""Turn an Agent Client Protocol (ACP) conversation into a task's transcript and progress messages."""
 
 from __future__ import annotations
 
 import difflib
 import re
 from dataclasses import dataclass, field
+from pathlib import PurePath
 from typing import Any, Final
 
 from tessera.queue.transcripts.models import EntryKind
@@ -21,6 +22,11 @@ _TEXT_KINDS: Final[dict[str, EntryKind]] = {
     "agent_thought_chunk": "thought",
 }
 _FENCED: Final = re.compile(r"(`{3,})\w*\n(.*)\n\1\s*", re.DOTALL)
+_VERBS: Final = {"read": "reading", "edit": "editing", "delete": "deleting", "move": "moving"}
+# A program and its subcommands, after any `cd` and variables.
+_PROGRAM: Final = re.compile(
+    r"\s*(?:cd \S+ *(?:&&|;)\s*|\w+=\S* +)*(?:\S*/)?([\w.+-]+(?: [a-z][\w:-]*(?!\S)){0,2})"
+)
 
 
 @dataclass
@@ -168,3 +174,18 @@ def _result(update: Any) -> str:
         case {"exit_code": _}:
             return text
     return text or tool_calls.text_of(update.raw_output)
+
+
+def activity_of(call: ToolCall) -> str:
+    """Return a phrase such as "running npm test". The transcript has the whole command."""
+    if call.name.startswith("mcp__"):
+        return f"using the tool {call.name.rpartition('__')[2]}"
+    if call.kind == "execute":
+        description = call.raw_input.get("description")
+        if isinstance(description, str) and description.strip():
+            return " ".join(description.split())
+        program = _PROGRAM.match(call.command or call.title)
+        return f"running {program[1] if program else 'a command'}"
+    if call.kind in _VERBS and (paths := [*call.locations, *(path for path, _ in call.diffs)]):
+        return f"{_VERBS[call.kind]} {PurePath(paths[0]).name}"
+    return "searching" if call.kind == "search" else call.title

@@ -1,30 +1,217 @@
-"""Ask a person whether agents may continue after they exceed a budget or keep failing.
+"""Stop agents from claiming tasks after a provider's usage limit, a spent budget or repeated failures.
 
 Only tasks can ask questions, so each question gets its own task in the `agent-limits` queue. That task is
 parked (waiting for input) until a person answers.
+
+Such failures are unlikely to be the tasks' fault. If the worker kept going, every task in the queue would run
+out of retries.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+import asyncio
+import shlex
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from functools import cache, partial
 from typing import Any, Final
 
 from tessera import models
 from tessera.changes.names import LIMITS_QUEUE
-from tessera.core.errors import Forbidden, InvalidState, NotFound, ScopeDenied
-from tessera.core.limits import DAY_SECONDS, SECOND_US, TITLE_CHARS_MAX
+from tessera.core.errors import Forbidden, InvalidState, NotFound, ScopeDenied, TesseraError
+from tessera.core.failures import provider_outages, usage_limits
+from tessera.core.failures.account_errors import AccountError
+from tessera.core.failures.causes import cause_of, error_summary
+from tessera.core.limits import DAY_SECONDS, SECOND_US, TITLE_CHARS_MAX, WORKER_PAUSE_SECONDS_MAX
+from tessera.core.operations.paging import all_pages
 from tessera.core.purposes import Subject
 from tessera.core.runtime import Runtime
 from tessera.core.times.timestamps import instant_us, rfc3339
 from tessera.library import Tessera
 from tessera.repository.config import Budget
 from tessera.repository.permissions.rules import ALLOW, ANSWER_SCHEMA
+from tessera.repository.transcript import recording
+from tessera.repository.worker_spec import WorkerSpec
 from tessera.team.agents.budgets import queue_budgets, reached_limit
-from tessera.team.agents.daily_budget import Allowance
+from tessera.team.agents.daily_budget import Allowance, Share, is_subscription
+from tessera.team.agents.launching.choices import Choice, choices_of
 
+POLL_SECONDS: Final = 1.0  # how long a decision is reused, unless the worker polls more often
+_ACCOUNT_PREFIX: Final = "account:"
 QUEUE: Final = LIMITS_QUEUE
 _KIND: Final = "budget"
+FAILURES_PREFIX: Final = "failures:"  # of the task ids of its questions
+SLOW_AFTER_TASKS: Final = 3
+STOP_AFTER_TASKS: Final = 5
+BACKOFF_SECONDS: Final = 2  # doubles with each further task
+ERROR_CHARS_SHOWN: Final = 300
+OUTAGE_REASON: Final = "provider outage"  # begins the reason of an account's pause
+RETRYING: Final = "the provider is unavailable; the agent program is retrying"
+
+
+class AgentLimits:
+    """Decides which queues a worker may claim from, given LLM usage limits, budgets and failures.
+
+    Attributes:
+        queues: All of the worker's queues.
+        choices: The agent programs and models that the worker may use, in order of preference.
+        accounts: Tracks which LLM provider accounts are paused.
+    """
+
+    def __init__(
+        self, store: Tessera, spec: WorkerSpec, say: Callable[[str], object], runtime: Runtime
+    ) -> None:
+        assert spec.agents is not None
+        self.queues = list(spec.queues)
+        self.choices = choices_of(spec.agents, spec.argv)
+        self.accounts = Accounts(store, say, runtime)
+        self._runtime = runtime
+        self._approvals = LimitApprovals(store, spec.name, say, runtime)
+        self._failures = FailureStreak(self._approvals, runtime)
+        self._allowance = cache(
+            lambda choice: Allowance.of(
+                spec, store, runtime, is_included=is_subscription(choice.name, choice.model)
+            )
+        )
+        self._is_capped = spec.agents.program is not None and not spec.agents.live
+        self._poll_seconds = min(POLL_SECONDS, spec.poll_seconds)
+        self._lock = asyncio.Lock()
+        self._open_queues: list[str] = []
+        self._valid_until_us = 0
+        self._generation = 0  # detects an invalidation during a poll
+
+    async def may_claim(self) -> float | list[str]:
+        """Return the queues from which a task may be claimed, or the seconds to wait if there are none."""
+        async with self._lock:  # the agents of one worker share a poll
+            if self._runtime.elapsed_us() >= self._valid_until_us:
+                generation = self._generation
+                self._open_queues = await asyncio.to_thread(self._poll)
+                if generation == self._generation:
+                    self._valid_until_us = self._runtime.elapsed_us() + int(self._poll_seconds * SECOND_US)
+        return self._open_queues or self._poll_seconds
+
+    def invalidate(self) -> None:
+        """Discard the cached result of `may_claim`. Call this after an agent spends money or tokens."""
+        self._generation += 1
+        self._valid_until_us = 0
+
+    def share(self, queue: str, choice: Choice) -> Share | None:
+        """Return what an agent may spend on a task of `queue`. Without room, ask for more and return None."""
+        allowance = self._allowance(choice)
+        if not self._approvals.may_start(allowance, queue, has_work=True):
+            return None
+        share = Share(allowance, queue, choice.name if self._is_capped else None, can_resume=True)
+        if share.usd == 0:  # another agent was faster
+            share.close()
+            return None
+        return share
+
+    def has_fallback(self, scope: str, choices: Sequence[Choice]) -> bool:
+        """Return True if one of `choices` could take over now from the account or model `scope`."""
+        paused = self.accounts.paused()
+        return any(scope not in each.scopes and not each.wait_seconds(paused) for each in choices)
+
+    def failed(self, task_id: str, error: str) -> None:
+        """Record a failed attempt."""
+        self._failures.add(task_id, error)
+
+    def succeeded(self) -> None:
+        """Record a completed task, which resets the count of consecutive failures."""
+        self._failures.reset()
+
+    def _poll(self) -> list[str]:
+        paused = self.accounts.paused()
+        choice = next((each for each in self.choices if not each.wait_seconds(paused)), None)
+        if choice is None or self._failures.blocks_claims():
+            return []
+        return [queue for queue in self.queues if self._approvals.may_start(self._allowance(choice), queue)]
+
+
+class Accounts:
+    """Pauses LLM provider accounts and reports which are paused. Pauses apply to all workers."""
+
+    def __init__(self, store: Tessera, say: Callable[[str], object], runtime: Runtime) -> None:
+        self._store = store
+        self._say = say
+        self._outages = provider_outages.Backoff()
+        self._runtime = runtime
+        self._own_pauses: dict[str, int] = {}  # used if the API key cannot access the shared pauses
+
+    def paused(self) -> dict[str, float]:
+        """Return the accounts that are paused now, each with the seconds until its pause ends."""
+        try:
+            pauses = {account: end_us for account, (end_us, _) in account_pauses(self._store).items()}
+        except (Forbidden, NotFound):
+            pauses = dict(self._own_pauses)
+        now_us = self._runtime.now_us()
+        return {
+            account: (end_us - now_us) / SECOND_US for account, end_us in pauses.items() if end_us > now_us
+        }
+
+    def pause_after(self, error: AccountError | None, task_id: str, choice: Choice, agent: str) -> float:
+        """Pause the account of `choice` after `agent` has failed, or only its model, and report it.
+
+        Return the pause in seconds. It is 0 if the failure counts against the task: `error` is None, or the
+        task has met outages for hours.
+        """
+        if error is None:
+            self._outages.reset(task_id)
+            return 0
+        now_us = self._runtime.now_us()
+        reason = recording.current().redact(error.advice(agent) if error.remedy else error.message)
+        state = "has reached its account's usage limit" if error.kind == "limit" else "is paused"
+        seconds = usage_limits.UNKNOWN_SECONDS
+        if error.kind == "outage":
+            seconds = self._outages.next_seconds(task_id)
+            reason = f"{OUTAGE_REASON}: {reason}"
+        elif reset_us := error.reset_us(now_us):
+            seconds = (reset_us - now_us) / SECOND_US
+        scope = choice.scope_of(error)
+        if error.is_for_model:
+            reason += "\nAgents with other models continue."
+        reason += f"\nTo end the pause sooner, run: {end_command(scope)}"
+        if seconds and self.pause(scope, seconds, reason):
+            until = rfc3339(now_us + round(seconds * SECOND_US))[:16]
+            self._say(
+                f"{agent} {state}: {reason}\n"
+                f"It takes no tasks until {until} UTC. This does not count as a failure."
+            )
+        return seconds
+
+    def pause(self, account: str, seconds: float, reason: str) -> bool:
+        """Pause an account for `seconds`. Return True if it was not already paused.
+
+        An existing pause is never shortened.
+        """
+        remaining = self.paused().get(account, 0)
+        if remaining >= seconds:
+            return False
+        self._own_pauses[account] = self._runtime.now_us() + int(seconds * SECOND_US)
+        pause = partial(self._store.pause_starts, QUEUE, resource=_ACCOUNT_PREFIX + account, reason=reason)
+        with suppress(TesseraError):  # only this worker pauses
+            try:
+                pause(seconds)
+            except ScopeDenied:  # a worker's key may only pause briefly; the limit is then detected again
+                pause(WORKER_PAUSE_SECONDS_MAX)
+        return not remaining
+
+
+def end_command(account: str) -> str:
+    """Return the command that ends an account's pause."""
+    return f"tessera limits pause {QUEUE} 0 --resource {shlex.quote(_ACCOUNT_PREFIX + account)}"
+
+
+def account_pauses(store: Tessera) -> dict[str, tuple[int, str]]:
+    """Map each paused LLM provider account to the time when agents may use it again, and the reason.
+
+    Times are in microseconds since the epoch, and may be in the past.
+    """
+    used = [usage for page in all_pages(store.limits, QUEUE) for usage in page.used]
+    return {
+        limit.resource.removeprefix(_ACCOUNT_PREFIX): (instant_us(limit.paused_until), limit.reason or "")
+        for limit in used
+        if limit.resource and limit.paused_until
+    }
 
 
 class LimitApprovals:
@@ -196,3 +383,48 @@ def _next_id(task_id: str) -> str:
     """Increment the numeric suffix of a task id: `ID` becomes `ID:2`, and `ID:2` becomes `ID:3`."""
     stem, _, number = task_id.rpartition(":")
     return f"{stem}:{int(number) + 1}" if number.isdigit() else f"{task_id}:2"
+
+
+class FailureStreak:
+    """Slows down and then stops a worker when task after task fails with the same error."""
+
+    def __init__(self, approvals: LimitApprovals, runtime: Runtime) -> None:
+        self._approvals = approvals
+        self._runtime = runtime
+        self._tasks: set[str] = set()
+        self._error = ""
+        self._backoff_until_us = 0
+        self._question: str | None = None  # the id of the task that asks a person for approval to continue
+
+    def add(self, task_id: str, error: str) -> None:
+        """Record that a task failed with `error`. A different cause of failure restarts the count."""
+        if cause_of(error) != cause_of(self._error):
+            self._tasks.clear()
+        self._error = error
+        self._tasks.add(task_id)
+        if len(self._tasks) >= STOP_AFTER_TASKS:
+            self._question = self._question or self._runtime.new_id(FAILURES_PREFIX)
+        elif (doublings := len(self._tasks) - SLOW_AFTER_TASKS) >= 0:
+            self._backoff_until_us = self._runtime.elapsed_us() + BACKOFF_SECONDS * 2**doublings * SECOND_US
+
+    def reset(self) -> None:
+        """Reset the count of consecutive failures."""
+        self._tasks.clear()
+
+    def blocks_claims(self) -> bool:
+        """Return True if the worker must not claim tasks now, because too many have failed in a row.
+
+        After 3 failures the worker backs off briefly. After 5 failures, this method posts a question that
+        asks a person whether to continue, and returns True until they agree.
+        """
+        if self._question is not None:
+            text = (
+                f"May the agents of {self._approvals.worker} continue? {STOP_AFTER_TASKS} tasks in a row have"
+                f" failed with: {error_summary(self._error)[:ERROR_CHARS_SHOWN]}"
+            )
+            with suppress(Forbidden, NotFound):  # this API key cannot ask questions
+                if not self._approvals.is_allowed(self._question, text, {}):
+                    return True
+            self._question = None
+            self.reset()
+        return self._runtime.elapsed_us() < self._backoff_until_us

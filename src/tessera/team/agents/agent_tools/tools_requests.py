@@ -1,24 +1,56 @@
-"""Handle an agent's requests: MCP tool calls, `tessera` commands and pre-commit file checks."""
+"""Serve Tessera's MCP tools to one agent on a Unix socket, so that the agent needs no key and no store.
+
+Each socket is tied to one lease. A process that connects to the socket can act only on that lease's task.
+
+The operations use the worker's connection, which often has full access to the store. This module therefore
+allows only a fixed list of operations and fields.
+
+Why: docs/decisions/coding-agents.md#an-agents-authority-is-its-own-task
+"""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+import os
+import shutil
+import socket
+import sys
+import threading
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from functools import cache
-from typing import TYPE_CHECKING, Any, Final, get_args
+from importlib import import_module
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, Self, get_args
 
 import msgspec
+from msgspec import structs
 
-from tessera.changes.calls import call_in
+from tessera import models
+from tessera.changes.calls import CALL, call_in
+from tessera.changes.competing_attempts import rivals_of
+from tessera.changes.names import RETURNED
 from tessera.client import task_socket
-from tessera.core.errors import InvalidState, TesseraError, Unavailable
+from tessera.core.canonical_json import request_json
+from tessera.core.errors import Forbidden, InvalidState, NotFound, StaleLease, TesseraError, Unavailable
+from tessera.core.locations.store_urls import TASK_SCHEME
 from tessera.core.loggers import get_logger
+from tessera.core.names import TOMBSTONES
+from tessera.core.system.socket_paths import socket_address
 from tessera.landing.lifecycle import agent_checkpoint
+from tessera.landing.lifecycle.agent_checkpoint import Report
+from tessera.landing.lifecycle.origin import ORIGIN
+from tessera.landing.lifecycle.tasks import is_held
 from tessera.mcp import held_tools, tool_server
 from tessera.mcp.declarations import Caller, Declaration, Offer, Result, by_name, find, listing
 from tessera.mcp.tool_schemas import shortened
+from tessera.plans.identity import SOURCE
 from tessera.repository.git.command import GitError
-from tessera.team.agents.agent_tools import tools_scope
+from tessera.repository.processes.launcher import Launcher
+from tessera.repository.sandbox.launcher import SandboxLauncher
+from tessera.repository.sandbox.policy import Access
+from tessera.repository.transcript import recording
+from tessera.team.agents import tools_relay
 from tessera.team.agents.committing import path_locks
 from tessera.worker import Context
 
@@ -26,6 +58,8 @@ if TYPE_CHECKING:
     from tessera.mcp.sdk_server import ToolServer
     from tessera.mcp.tool_catalog import Tool
 
+CONNECTIONS_MAX: Final = 32
+MESSAGE_BYTES_MAX: Final = 8 * 2**20
 _INSTRUCTIONS: Final = (
     "You are working on one Tessera task. Before you end your turn, call `report` with its outcome, or with"
     " your question for a person."
@@ -72,6 +106,171 @@ _REPORT: Final = Declaration(
     is_always_loaded=True,
 )
 log = get_logger("tessera.mcp")
+_TASK: Final = ("task_id",)
+_LEASE: Final = ("task_id", "fencing_token")
+_PAGE: Final = ("limit", "after")
+_DOCUMENT: Final = ("place", "key", "home")
+# For each operation: the fields that the worker fills in, and those that the agent may set.
+_OPERATIONS: Final[Mapping[str, tuple[tuple[str, ...], tuple[str, ...]]]] = {
+    "ask": (_LEASE, ("question", "answer_schema")),
+    "handover": (_TASK, ()),
+    "heartbeat": (_LEASE, ("progress", "fraction")),
+    "note": ((*_TASK, "worker"), ("text",)),
+    "notes": (_TASK, _PAGE),
+    "overview": (("queue",), ("state", "kind", *_PAGE)),
+    "park": (_LEASE, ("reason", "input_schema", "resume_within")),
+    "question": ((), ("question_id",)),
+    "questions": (_TASK, ("open", *_PAGE)),
+    "read_lease": (_LEASE, ("part", "first", "length")),
+    "split": (_LEASE, ("children",)),
+    "task": (_TASK, ()),
+    # These only read, and the store refuses them if the worker's key lacks the `store` scope.
+    "match_reflex": ((), ("query", "limit")),
+    "noun": ((), _DOCUMENT),
+    "read_noun": ((), (*_DOCUMENT, "version", "first", "length")),
+    "search_nouns": ((), ("query", "store", "bucket", "limit")),
+}
+# The worker manages the lease, and an agent's questions and notes are always ordinary ones.
+_IGNORED: Final = frozenset(("fencing_token", "renew", "worker", "kind", "purpose", "subject"))
+_CHILD_FIELDS: Final = frozenset(("brief", "title", "after"))
+_OWN_TASK_ONLY: Final = (
+    "An agent can read its own task, report progress, add notes, ask, park and split."
+    " It can also search and read stored documents, with `tessera documents` and `tessera reflex match`."
+    " Its final message is submitted as the result."
+)
+
+
+class ToolSocket:
+    """Serves Tessera's MCP tools to one agent, on a Unix socket in a background thread.
+
+    Call `close` when done.
+
+    Attributes:
+        path: The socket's path.
+        access: Read access to the socket's directory, to be granted to the agent's sandbox.
+        requests: Handles what the agent sends.
+    """
+
+    def __init__(self, scratch: Path) -> None:
+        """Listen on a socket under `scratch`, which must be private and not writable from any sandbox."""
+        directory = scratch / "tools"
+        directory.mkdir()
+        self.path = directory / "socket"
+        self.access = Access(read=(directory,))
+        relay = shutil.copyfile(tools_relay.__file__, directory / "relay.py")
+        self._relay = [os.path.realpath(sys.executable), "-I", "-S", str(relay), str(self.path)]
+        self.requests = ToolRequests()
+        self._connections = 0
+        self._closed = asyncio.Event()
+        self._listener = socket.socket(socket.AF_UNIX)
+        with socket_address(self.path) as address:
+            self._listener.bind(address)
+        self._listener.listen()
+        self._loop = asyncio.new_event_loop()
+        self._thread = threading.Thread(target=self._run, name="tessera-tools", daemon=True)
+        self._thread.start()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    @property
+    def command(self) -> list[str]:
+        """What an agent program runs as its MCP server: a script that forwards stdio to the socket."""
+        import_module("tessera.mcp.sdk_server")  # now, because the program's first turn would not wait for it
+        return self._relay
+
+    @contextmanager
+    def serving(self, context: Context, on_report: Callable[[Report], None] | None = None) -> Iterator[None]:
+        """Context manager that lets the agent's tools act on the lease in `context`.
+
+        Outside the `with` block, the tools are still listed, but every call is refused. `on_report`
+        receives the calls of the `report` tool.
+        """
+        self.requests.context = context
+        self.requests.on_report = on_report
+        try:
+            yield
+        finally:
+            self.requests.context = self.requests.on_report = None
+
+    def environment(self, launcher: Launcher, store_env: Mapping[str, str]) -> dict[str, str]:
+        """Return the environment variables that an agent's `tessera` and `git` commands need.
+
+        Without a sandbox, `tessera` commands reach the store through `store_env`. In a sandbox, they use this
+        socket. The git variables enable a pre-commit hook that enforces the tasks' file locks.
+        """
+        if isinstance(launcher, SandboxLauncher):
+            store_env = {"TESSERA_STORE": f"{TASK_SCHEME}{self.path}"}
+        hooks = self.path.with_name("hooks")
+        check = [*self._relay, "paths"]
+        return {
+            **store_env,
+            **path_locks.environment(launcher.worktree, hooks, check, launcher.environment()),
+        }
+
+    def close(self) -> None:
+        """Stop listening and close all connections. A request that has reached the store may still finish."""
+        self.requests.context = None
+        with suppress(RuntimeError):  # already closed
+            self._loop.call_soon_threadsafe(self._closed.set)
+
+    def _run(self) -> None:
+        with asyncio.Runner(loop_factory=lambda: self._loop) as runner:  # cancels the connections on exit
+            runner.run(self._listen())
+
+    async def _listen(self) -> None:
+        # From Python 3.13, `start_unix_server` would inspect the address, which may be an expired alias.
+        server = await asyncio.start_server(self._serve, sock=self._listener, limit=MESSAGE_BYTES_MAX)
+        await self._closed.wait()
+        server.close()
+
+    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Respond to one connection. An oversized message ends the connection."""
+        self._connections += 1
+        try:
+            with suppress(OSError, ValueError, asyncio.CancelledError):
+                if self._connections <= CONNECTIONS_MAX and (line := await reader.readline()):
+                    await self._respond(line, reader, writer)
+                writer.close()
+                await writer.wait_closed()
+        finally:
+            self._connections -= 1
+            writer.transport.abort()
+
+    async def _respond(self, line: bytes, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Respond to a command's only request, or else serve the MCP client that has sent this first line."""
+        try:
+            request = msgspec.json.decode(line, type=Operation | CheckPaths)
+        except (ValueError, RecursionError):
+            connection = _McpConnection(line, reader, writer)
+            await self.requests.mcp_server().serve(connection, connection)
+        else:
+            writer.write(await self.requests.respond(request) + b"\n")
+
+
+class _McpConnection:
+    """A socket as the text file that the MCP SDK reads and writes. A failure ends it like end of file."""
+
+    def __init__(self, first: bytes, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self._first = first
+        self._reader = reader
+        self._writer = writer
+
+    async def __aiter__(self) -> AsyncIterator[str]:
+        yield self._first.decode(errors="replace")
+        with suppress(OSError, ValueError):
+            async for line in self._reader:
+                yield line.decode(errors="replace")
+
+    async def write(self, text: str) -> None:
+        self._writer.write(text.encode())
+
+    async def flush(self) -> None:
+        with suppress(OSError):
+            await self._writer.drain()
 
 
 class Operation(msgspec.Struct, frozen=True, tag="operation"):
@@ -120,7 +319,7 @@ class ToolRequests:
         context = self.context
         call = call_in(context and context.lease.brief)
         hidden = _NOT_ON_SNAPSHOTS if call.snapshot else ("split",) if call.change else ()
-        useless = () if context is None or tools_scope.has_searches(context) else _SEARCH_TOOLS
+        useless = () if context is None or has_searches(context) else _SEARCH_TOOLS
         return listing({name: tool for name, tool in _tools().items() if name not in (*hidden, *useless)})
 
     async def _call_tool(self, _: Caller, name: str, arguments: dict[str, Any]) -> Result:
@@ -163,7 +362,7 @@ class ToolRequests:
                 "this tool needs a task, and you have no task now", next="Wait until you are given a task."
             )
         try:
-            return tools_scope.run_operation(context, operation, request)
+            return run_operation(context, operation, request)
         except Unavailable as error:  # the message may have the store's address
             raise Unavailable(
                 "the store is busy or unreachable: try again", definite=error.definite
@@ -208,3 +407,120 @@ def _tools() -> dict[str, Declaration]:
         if name in _SEARCH_TOOLS
     )
     return by_name(*tools.values(), *searches, _REPORT)
+
+
+def run_operation(context: Context, operation: str, request: Mapping[str, Any]) -> Any:
+    """Run a store operation for an agent, while `context` holds the lease on its task.
+
+    JSON values in the response, such as the task's input, are left encoded. Raise `Forbidden` if agents may
+    not make this request, and `StaleLease` if the lease has ended.
+    """
+    if operation not in _OPERATIONS:
+        raise Forbidden("this operation is not available to an agent", next=_OWN_TASK_ONLY)
+    if operation == "split" and call_in(context.lease.brief).has_lead:
+        raise Forbidden(
+            "an agent that was started for a task cannot start others", next="Do the work yourself."
+        )
+    fields = _checked(context.lease, operation, request)
+    if context.lost or not is_held(context):
+        raise StaleLease
+    if operation in ("ask", "note", "park", "release", "split", "submit"):  # keeps the order of events
+        recording.of(context).flush()
+    try:
+        response = context.store.door.call(operation, request_json(operation, fields))
+    except StaleLease:
+        if is_held(context):
+            raise Unavailable(definite=True) from None  # the worker has just renewed the lease
+        raise
+    return _without_rivals(context, _visible_part(context.lease, response))
+
+
+def has_searches(context: Context) -> bool:
+    """Return False for a lead's agent if the store has no document, lesson or failed task to find."""
+    if not call_in(context.lease.brief).has_lead:
+        return True
+    try:
+        store = context.store
+        return bool(store.stores_page(limit=1).stores) or any(bucket.objects for bucket in store.buckets())
+    except TesseraError:  # such as for a key without the `store` scope, which cannot search either
+        return False
+
+
+def _checked(lease: models.Lease, operation: str, request: Mapping[str, Any]) -> dict[str, Any]:
+    """Return an agent's request, with fields such as `task_id` filled in from `lease`.
+
+    Raise `Forbidden` if the request sets a field that agents may not set.
+    """
+    held_tools.check(operation, request)
+    filled, allowed = _OPERATIONS[operation]
+    fields = {name: getattr(lease, name) for name in filled}
+    for name, value in request.items():
+        if name in allowed:
+            fields[name] = value
+        elif name in ("task_id", "queue") and value not in (None, fields.get(name)):
+            raise Forbidden(f"{name}: an agent cannot act on another task or queue", next=f"Omit {name}.")
+        elif name not in (*_IGNORED, *filled) and value:  # clients also send defaults
+            raise Forbidden(
+                "the request sets an option that is not available to an agent. Allowed options:"
+                f" {', '.join(sorted(allowed)) or 'none'}",
+                next=_OWN_TASK_ONLY,
+            )
+    children = fields.get("children")
+    if isinstance(children, list):
+        for index, child in enumerate(children):
+            _check_child(lease, child, f"children[{index}]")
+    return fields
+
+
+def _check_child(lease: models.Lease, child: Any, place: str) -> None:
+    """Raise `Forbidden` if an agent's subtask sets anything but its input, title and dependencies.
+
+    A subtask inherits its parent's queue, kind, priority and locks. Its id is generated, so that an agent
+    cannot take an id that Tessera will need for one of its own tasks, such as a merge task.
+    """
+    if not isinstance(child, dict):
+        return  # the operation rejects it
+    inherited = {name: getattr(lease, name) for name in ("queue", "kind", "effect_class", "priority")}
+    if any(child[name] not in (None, inherited.get(name)) for name in child.keys() - _CHILD_FIELDS):
+        raise Forbidden(
+            f"{place}: an agent cannot set a subtask's id, queue, kind, priority or locks. The id is"
+            " generated, and the rest is inherited from the parent task",
+            next="Set only `brief`, `title` and `after`.",
+        )
+    for name in (RETURNED, SOURCE, ORIGIN, CALL):  # the lander acts on these outside the sandbox
+        if isinstance(child.get("brief"), dict) and name in child["brief"]:
+            raise Forbidden(
+                f"{place}.brief: a subtask's input cannot have a field named `{name}`, which is reserved",
+                next="Rename the field.",
+            )
+
+
+def _without_rivals(context: Context, response: Any) -> Any:
+    """Remove the attempts that compete with the agent's own from a list of tasks or of search results."""
+    if not isinstance(response, models.Overview | models.Recalled | models.Nouns):
+        return response
+    rivals = rivals_of(context.store, context.lease)
+    if isinstance(response, models.Overview):
+        return structs.replace(response, tasks=[t for t in response.tasks if t.task_id not in rivals])
+    if isinstance(response, models.Recalled):
+        return structs.replace(response, warnings=[w for w in response.warnings if w.task_id not in rivals])
+    failures = {f"{TOMBSTONES}/{task_id}" for task_id in rivals}
+    return structs.replace(response, nouns=[each for each in response.nouns if each.ref not in failures])
+
+
+def _visible_part(lease: models.Lease, response: Any) -> Any:
+    """Remove other tasks' details from a store operation's `response` before an agent sees it.
+
+    In a list of tasks, the notes, progress, questions and errors of the other tasks are cleared. If the
+    response is a question that another task asked, raise `NotFound` instead.
+    """
+    if isinstance(response, models.Question) and response.task_id != lease.task_id:
+        raise NotFound("the question does not exist")
+    if isinstance(response, models.Overview):
+        private = dict.fromkeys(("progress", "last_note", "open_question", "question_id", "last_error"))
+        tasks = [
+            task if task.task_id == lease.task_id else structs.replace(task, **private)
+            for task in response.tasks
+        ]
+        return structs.replace(response, tasks=tasks)
+    return response

@@ -1,8 +1,14 @@
-"""Commit an agent's finished work, push it for other machines, and build the task's output."""
+"""Commit an agent's finished work, push it for other machines, and build the task's output.
+
+Tessera runs the repository's `pre-commit` hook once, on the task's combined diff. The hook would miss a
+secret that one commit adds and a later commit deletes. Squashing those commits removes the secret.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import os
+import re
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
@@ -12,10 +18,18 @@ import msgspec
 from tessera.changes.calls import call_in
 from tessera.changes.stored import REMOVES_FILES, WARNINGS
 from tessera.core.limits import CHECKPOINT_BYTES_MAX
+from tessera.core.text.safe_text import visible
 from tessera.landing.gates.inspection import Inspection
 from tessera.landing.lifecycle import commit_message, delivery, other_clones
 from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Finished
+from tessera.landing.lifecycle.commit_message import (
+    INTERIM_SUBJECTS,
+    subjects_in,
+    trailers_of,
+    with_trailers,
+    without_ci_markers,
+)
 from tessera.landing.lifecycle.origin import origin_in
 from tessera.landing.lifecycle.work import (
     Returned,
@@ -31,22 +45,33 @@ from tessera.landing.lifecycle.work import (
 from tessera.plans.identity import source_in
 from tessera.repository import blockers
 from tessera.repository.blockers import Blocked, Kind
-from tessera.repository.git import side_work
-from tessera.repository.git.checkout import HEADS
+from tessera.repository.git import markerless_conflicts, side_work, submodules
+from tessera.repository.git.checkout import HEADS, TASK_BRANCHES
 from tessera.repository.git.checkout_files import changes_between
+from tessera.repository.git.clone import content_of
 from tessera.repository.git.command import GitError
+from tessera.repository.git.provenance import automatic_merge_message
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree
+from tessera.repository.git.worktrees import TaskBranch
 from tessera.repository.transcript import recording
-from tessera.team.agents.committing import finishing, ignored_files, path_locks
-from tessera.team.agents.committing.commit_hooks import Rejected, RunCommand
-from tessera.worker import Context
+from tessera.team.agents.committing import ignored_files, path_locks
+from tessera.team.agents.committing.commit_hooks import CommitHooks, Rejected, RunCommand
+from tessera.worker import Context, Failed
 
 WARNINGS_MAX: Final = 4
 WARNING_BYTES_MAX: Final = 1_000
 CHECKPOINT_RESERVE_BYTES: Final = (
     1_000 + WARNINGS_MAX * WARNING_BYTES_MAX
 )  # for the fields that finishing adds
+MEGABYTE: Final = 1_000_000
+FILES_SHOWN_MAX: Final = 20
+SUBJECTS_TRIED_MAX: Final = 10
+# Tessera and CI act on these, so an agent's commit must not supply them.
+_OWN_TRAILERS: Final = re.compile(
+    "Task|Agent|Model|Continued-By|Repaired-By|Source-Commit|Merged-Tree|Behavior-Change|skip-checks",
+    re.IGNORECASE,
+)
 
 
 def finish(
@@ -89,7 +114,7 @@ def finish(
             worktree.git.run("reset", "--quiet", "--hard", place.base)
             worktree.git.run("clean", "--quiet", "-ffd")
         else:
-            finishing._stage_work(repository, worktree, place)
+            _stage_work(repository, worktree, place)
             ignored = ignored_files.IgnoredFiles(worktree, place.base)
             if not saved.request and (request := ignored.request()):
                 saved.request = fitted(request, room // 2)
@@ -97,7 +122,7 @@ def finish(
                 saved.answer = None
                 say(f"sent back to its agent: {title}: git ignores files that look like source")
                 return
-            message = finishing._commit_work(repository, worktree, saved, context, message, run, warn)
+            message = _commit_work(repository, worktree, saved, context, message, run, warn)
         commit = worktree.head()
         is_settled = saved.includes or commit == place.base
         if not is_settled and repository.checkout.git.is_ancestor(commit, HEADS + repository.branch):
@@ -230,3 +255,244 @@ def _share(
             say(
                 f"warning: only this machine can land '{title}', because the push of its work failed: {error}"
             )
+
+
+def _stage_work(repository: Repository, worktree: Worktree, place: TaskBranch) -> None:
+    """Stage the agent's changes. Raise `Failed` if it has left conflicts or a rebase unfinished."""
+    _require_finished(repository, worktree, place)
+    if undecided := markerless_conflicts.undecided(worktree):
+        raise Failed(
+            f"conflicts without markers are left undecided in {_listed(undecided)}. The agent must edit,"
+            " replace or delete each file, or run `touch` or `git add` on it to keep it as it is"
+        )
+    worktree.stage()
+    if marked := worktree.files_with_conflict_markers(place.base):
+        raise Failed(f"conflict markers are left in {_listed(marked)}")
+
+
+def _commit_work(
+    repository: Repository,
+    worktree: Worktree,
+    saved: Checkpoint,
+    context: Context,
+    message: str,
+    run: RunCommand,
+    warn: Callable[[str], object],
+) -> str:
+    """Commit what `_stage_work` has staged, and run the commit checks.
+
+    Returns:
+        The final commit message: `message`, with any edits by git hooks.
+
+    Raises:
+        Failed: The agent has changed files that its task may not change, or left its work elsewhere.
+        Rejected: A hook rejected the work, or it adds a very large file or a private file such as `.env`.
+        Blocked: A hook is broken.
+    """
+    place = saved.worktree
+    lease = context.lease
+    files = [] if worktree.is_merging() else worktree.staged_files()
+    if why := path_locks.refusal(context.store, lease.queue, lease.task_id, files, at_end=True):
+        raise Failed(f"the agent changed files that this task may not change: {why}")
+    if left := list(side_work.save(worktree, place.branch, repository.branches)):
+        where = "; ".join(map(_describe_side_work, left))
+        if side_work.is_unchanged(worktree, place.branch):
+            raise Failed(
+                f"the agent changed nothing on the task's branch, and left its work {where}."
+                " The agent must not switch branches or use `git stash`"
+            )
+        warn(f"the result does not include the work that the agent left {where}")
+    hooks = CommitHooks(repository, worktree, place, run)
+    earlier = _earlier_messages(worktree, saved, context)
+    subjects = [each.partition("\n")[0] for each in earlier[:SUBJECTS_TRIED_MAX]]
+    subjects += subjects_in(saved.answer or "")[-1:]
+    message = without_ci_markers(with_trailers(message, _users_trailers(repository, message, earlier)))
+    has_committed = worktree.commit(message, sign=repository.signs, is_staged=bool(files))
+    if worktree.head() == place.base:
+        return message
+    is_squashed = _squash_unchecked_commits(repository, worktree, saved, hooks.runs("pre-commit"))
+    own_commits = ["--ignore-missing", "HEAD", "--not", place.base, *saved.other_bases]
+    _reject_copied_files(worktree, own_commits)
+    _reject_large_files(worktree, own_commits, place.base, repository.landing.max_file_mb)
+    final = hooks.run(message, subjects)
+    if is_squashed or final != message or (hooks.has_any() and worktree.staged_files()):
+        worktree.commit(final, sign=repository.signs, amend=has_committed or is_squashed)
+    return final
+
+
+def _earlier_messages(worktree: Worktree, saved: Checkpoint, context: Context) -> list[str]:
+    """Return the commit messages that agents have given this change, starting with its earlier round's."""
+    options = ("-z", "--reverse", "--ignore-missing", "--no-merges", "--first-parent", "--format=%B")
+    excluded = (f"^{commit}" for commit in (saved.worktree.base, *saved.includes, *saved.other_bases))
+    own = worktree.git.fields("log", *options, "HEAD", *excluded, "--")
+    messages = (commit_message.earlier_message(context, saved), *own)
+    return [each for each in messages if each and not each.startswith(INTERIM_SUBJECTS)]
+
+
+def _users_trailers(repository: Repository, message: str, earlier: list[str]) -> list[tuple[str, str]]:
+    """Return the trailers of the `earlier` messages, and a sign-off if the user's git settings add one."""
+    trailers = [
+        each for text in earlier for each in trailers_of(text) if not _OWN_TRAILERS.fullmatch(each[0])
+    ]
+    ids = [each for each in (*trailers_of(message), *trailers) if each[0] == "Change-Id"]
+    trailers = [each for each in trailers if each not in ids or each == ids[0]]  # a change has only one
+    clone = repository.clone
+    settings = dict(clone.user_settings)
+    template = content_of(repository.root / os.path.expanduser(settings.get("commit.template") or ""))
+    is_set = "format.signoff" in settings and repository.checkout.git.is_enabled("format.signOff")
+    if is_set or re.search(rb"(?m)^Signed-off-by:", template):
+        env = clone.git.env
+        trailers.append(("Signed-off-by", f"{env['GIT_COMMITTER_NAME']} <{env['GIT_COMMITTER_EMAIL']}>"))
+    return trailers
+
+
+def _require_finished(repository: Repository, worktree: Worktree, place: TaskBranch) -> None:
+    """Raise `Failed` if the agent left its worktree in a state that cannot be committed.
+
+    Examples are an unfinished rebase, a rewritten starting commit, or a switch to an unrelated branch.
+    """
+    if worktree.is_empty():
+        raise Failed("the agent deleted its whole worktree, so there is nothing to commit")
+    worktree.repair_link()
+    worktree.recover_head()
+    if operation := worktree.unfinished_operation():
+        raise Failed(
+            f"the agent stopped in the middle of a git {operation}, so its work cannot be committed."
+            f" The agent must finish or abort the {operation} before it ends its turn"
+        )
+    branch = worktree.branch()
+    if branch != place.branch:
+        _return_to_branch(repository, worktree, place, branch)
+    if not worktree.git.is_ancestor(place.base, worktree.git.resolve("HEAD") or "HEAD"):
+        raise Failed(
+            f"the task's starting commit {place.base[:12]} is no longer on its branch, because the agent"
+            " amended, rebased or reset it. The agent must not rewrite existing commits. If it needs to"
+            " undo one, it can use `git revert`"
+        )
+    if why := submodules.why_files_cannot_land(worktree):
+        raise Failed(why)
+
+
+def _return_to_branch(
+    repository: Repository, worktree: Worktree, place: TaskBranch, other: str | None
+) -> None:
+    """Move the task's branch to HEAD and check it out. `other` is the branch that the agent switched to."""
+    git = worktree.git
+    ref = HEADS + place.branch
+    own = git.resolve(ref) or place.base
+    if not git.is_ancestor(own, "HEAD"):
+        raise Failed(
+            f"the agent switched away from the task's branch {place.branch} and left some commits"
+            " behind. The agent must not switch branches"
+        )
+    users = repository.checkout.git.resolve(HEADS + other) if other else None
+    is_earlier_attempt = (other or "").rpartition("/")[0] == place.branch.rpartition("/")[0]
+    if users is not None and not is_earlier_attempt and not git.is_ancestor(users, own):
+        raise Failed(
+            f"the agent switched to {other}, which has commits that are not part of this task, so its work"
+            " cannot be merged. The agent must not switch branches"
+        )
+    git.run("update-ref", ref, worktree.head())
+    git.run("symbolic-ref", "HEAD", ref)
+    if other and users is None and not repository.branches.is_task_branch(other):
+        worktree.agent.delete_branch(other)  # the next agent may choose the same name
+
+
+def _describe_side_work(work: side_work.SideWork) -> str:
+    """Say where an agent left some work, where it is saved, and how to restore it."""
+    place = f"on the branch {work.branch}" if work.branch else "in the stash"
+    # A short hash may have only digits, which `git stash` takes for a position in the stash.
+    command = f"merge {work.commit[:12]}" if work.branch else f"stash apply {work.commit}"
+    return visible(f"{place} (saved as {work.saved_as}; `git {command}` restores it)")
+
+
+def _reject_copied_files(worktree: Worktree, revisions: list[str]) -> None:
+    """Raise `Rejected` if the agent committed one of the user's local files, such as `.env`.
+
+    Tessera copies these files into each worktree, and they may contain secrets.
+    """
+    if copied := worktree.copied_files():
+        options = ("-z", "--format=", "--name-only", "--no-renames", "--diff-filter=A", "-c")
+        if added := copied.intersection(worktree.git.fields("log", *options, *revisions, "--")):
+            raise Rejected(
+                "the change adds files that may contain secrets, which Tessera copied from the user's"
+                f" checkout: {_listed(added)}. Take them out of the change with `git rm --cached`"
+            )
+
+
+def _reject_large_files(worktree: Worktree, revisions: list[str], base: str, limit_mb: float) -> None:
+    """Raise `Rejected` if a commit in `revisions` has a file larger than `limit_mb`.
+
+    Files that were already over the limit in `base` are allowed.
+    """
+    git = worktree.git
+    limit = limit_mb * MEGABYTE
+    objects = git.run("rev-list", "--objects", *revisions, "--")
+    lines = git.text("cat-file", "--batch-check=%(objecttype) %(objectsize) %(rest)", stdin=objects)
+    large = [
+        f"{name} ({int(size) / MEGABYTE:.1f} MB)"
+        for kind, size, name in (line.split(" ", 2) for line in lines.split("\n") if line)
+        if kind == "blob"
+        and int(size) > limit
+        and int(git.text("cat-file", "-s", f"{base}:{name}", exit_codes=(0, 128)) or 0) <= limit
+    ]
+    if large:
+        raise Rejected(
+            f"the change adds files over the limit of {limit_mb:g} MB: {_listed(large)}."
+            " Remove them, or ask a person to raise `max_file_mb` under [landing]"
+        )
+
+
+def _listed(names: Iterable[str]) -> str:
+    """Return the first few file names, comma-separated, with any invalid UTF-8 replaced."""
+    return os.fsencode(", ".join(sorted(names)[:FILES_SHOWN_MAX])).decode(errors="replace")
+
+
+def _squash_unchecked_commits(
+    repository: Repository, worktree: Worktree, saved: Checkpoint, has_hook: bool
+) -> bool:
+    """Squash a task's commits that the `pre-commit` hook may not have checked.
+
+    With the `squash` merge strategy, all commits made for this task are squashed. With other strategies,
+    squashing starts at Tessera's first work-in-progress commit, and happens only if `has_hook` is True.
+
+    Return True if anything was squashed. The new commit has a placeholder message.
+    """
+    squash_all = repository.landing.strategy == "squash"
+    if not (squash_all or has_hook):
+        return False
+    replaced: dict[str, list[str]] = {}  # the parents of each commit
+    for commit, tree, parents, message in _own_commits(repository, worktree, saved):
+        # An automatic merge of other tasks' work stays, because landing needs it as a merge base.
+        is_automatic = message.rstrip() == automatic_merge_message(message.partition("\n")[0], tree)
+        is_unchecked = (squash_all and not is_automatic) or message.startswith(INTERIM_SUBJECTS)
+        if is_unchecked or replaced.keys() & parents:
+            replaced[commit] = parents
+    if len(replaced) < 2:
+        return False
+    git = worktree.git
+    branch = saved.worktree.branch
+    kept = [parent for parents in replaced.values() for parent in parents if parent not in replaced]
+    options = [f"-p{parent}" for parent in git.text("merge-base", "--independent", *kept).split()]
+    squashed = git.text("commit-tree", "--no-gpg-sign", *options, "-m", "Unfinished: squashed", "HEAD^{tree}")
+    git.run("update-ref", "HEAD", squashed)
+    for earlier, commit in repository.branches.of_task(branch.split("/")[-2]).items():
+        if earlier != branch and commit in replaced:  # landing would no longer recognize it as merged
+            repository.branches.delete(earlier, if_part_of=commit)
+    return True
+
+
+def _own_commits(
+    repository: Repository, worktree: Worktree, saved: Checkpoint
+) -> Iterator[tuple[str, str, list[str], str]]:
+    """Yield the id, tree, parents and message of each commit that this task made, oldest first."""
+    refs = repository.checkout.git.refs("refs/heads", "refs/remotes")
+    users = (commit for ref, commit in refs.items() if not ref.startswith(TASK_BRANCHES))
+    excluded = "".join(
+        f"^{commit}\n" for commit in (saved.worktree.base, *saved.other_bases, *saved.includes, *users)
+    )
+    options = ("-z", "--reverse", "--topo-order", "--format=%H %T %P%n%B", "--ignore-missing", "--stdin")
+    for entry in worktree.git.fields("log", *options, "HEAD", "--", stdin=excluded.encode()):
+        ids, _, message = entry.partition("\n")
+        commit, tree, *parents = ids.split()
+        yield commit, tree, parents, message

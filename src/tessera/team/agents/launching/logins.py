@@ -1,4 +1,4 @@
-"""Find out which of the user's logins a started agent program will use, and so who pays for its work."""
+"""Find out which login an agent program will use, and so who pays, and report one that does not work."""
 
 from __future__ import annotations
 
@@ -9,10 +9,19 @@ from tessera.agent_programs import PROGRAMS, claude, opencode
 from tessera.agent_programs.claude import CLAUDE
 from tessera.agent_programs.codex import CODEX
 from tessera.agent_programs.record import Settings, is_on, table
+from tessera.changes.names import TEAM_QUEUE
+from tessera.core.failures.account_errors import AccountError
+from tessera.repository import blockers
 from tessera.repository.processes import program_settings
+from tessera.repository.sandbox.sandbox import DENIAL_HINT
+from tessera.worker import Context
 
 _KEY: Final = "ANTHROPIC_API_KEY"
 _KEY_END_CHARS: Final = 20  # by which Claude Code remembers a key
+_IN_SANDBOX: Final = (
+    f"{DENIAL_HINT} With a cloud provider, a proxy or the macOS Keychain, follow the warning that `{{command}}`"
+    " prints."
+)
 
 
 class Login(NamedTuple):
@@ -91,3 +100,21 @@ def _of_opencode(settings: Settings, environ: Mapping[str, str], model: str | No
     if table(saved, provider).get("type") == "oauth":
         return Login("subscription", f"your subscription with {provider}")
     return Login("other", f"the provider {provider}" if provider else "its default provider")
+
+
+def repair_advice(error: AccountError, program: str, queue: str, *, is_sandboxed: bool) -> str:
+    """Describe an error that waiting does not end. A lead's agents have the lead's environment."""
+    has_lead = queue == TEAM_QUEUE
+    lines = [error.advice(program, "the lead" if has_lead else "Tessera")]
+    if is_sandboxed and error.kind == "login":
+        lines.append(_IN_SANDBOX.format(command="tessera team" if has_lead else "tessera up"))
+    if has_lead:
+        lines.append("A fix can take two minutes to apply.")
+    return "\n".join(lines)
+
+
+def close_problem(context: Context) -> None:
+    """Close the report that the task's agent program cannot work."""
+    for asked in context.handover.questions:
+        if asked.answered_at is None and blockers.kind_of(asked) is blockers.Kind.PROGRAM:
+            blockers.withdraw(context.store, asked)

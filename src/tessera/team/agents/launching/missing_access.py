@@ -1,28 +1,40 @@
-"""Report what a sandboxed agent program needs to reach its model and its MCP servers."""
+"""Warn about what the sandbox hides from agent programs."""
 
 from __future__ import annotations
 
 import json
 import os
+import re
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from tessera.agent_programs import PROGRAMS, claude, opencode
+from tessera.agent_programs.claude import CLAUDE
+from tessera.agent_programs.record import AgentProgram, Settings, table
 from tessera.core.text.safe_text import visible
 from tessera.repository.config import FILE, TeamConfig
 from tessera.repository.git.checkout import Checkout
+from tessera.repository.git.state_directory import homes
+from tessera.repository.permissions import hosts
 from tessera.repository.permissions.hosts import AllowList
-from tessera.repository.processes import program_settings
+from tessera.repository.processes import environment, program_settings
 from tessera.repository.sandbox import allowed_hosts, package_settings, toolchains
-from tessera.team.agents.launching import mcp_servers
+from tessera.team.agents.launching import logins
 
 _PROXIES: Final = ("HTTPS_PROXY", "HTTP_PROXY", "https_proxy", "http_proxy")  # hidden if they have a password
 _AWS: Final = (
     *("AWS_PROFILE", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_ROLE_ARN"),
     *("AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE", "AWS_WEB_IDENTITY_TOKEN_FILE"),
 )
+_OWN_SERVER: Final = "tessera"  # started agents get Tessera's tools in another way
+_IN_PROJECT: Final = {"codex": (".codex/config.toml",), "opencode": ("opencode.json", "opencode.jsonc")}
+# These download the server when it starts.
+_RUNNERS: Final = {
+    **dict.fromkeys(("npx", "pnpx", "bunx"), ("registry.npmjs.org:443",)),
+    **dict.fromkeys(("uvx", "pipx"), ("pypi.org:443", "files.pythonhosted.org:443")),
+}
 
 
 def all_warnings(team_config: TeamConfig, checkout: Checkout, environ: Mapping[str, str]) -> list[str]:
@@ -72,7 +84,7 @@ def of_mcp_servers(team_config: TeamConfig, checkout: Checkout, environ: Mapping
     detected = allowed_hosts.preview(checkout, team_config.workspace) if sandbox.network == "packages" else ()
     allowed = None if sandbox.network == "open" else AllowList.of([*detected, *sandbox.listed_hosts])
     granted = [checkout.root / os.path.expanduser(path) for path in (*sandbox.read, *sandbox.write)]
-    if needs := list(mcp_servers.unmet(_executables(team_config), checkout, environ, granted, allowed)):
+    if needs := list(unmet(_executables(team_config), checkout, environ, granted, allowed)):
         names = ", ".join(dict.fromkeys(visible(each.server) for each in needs))
         lines = _line("read", sandbox.read, [path for each in needs for path in each.paths])
         lines += _line("hosts", sandbox.hosts, [host for each in needs for host in each.hosts])
@@ -121,3 +133,84 @@ def _cloud_credentials(team_config: TeamConfig, environ: Mapping[str, str]) -> t
                 names.append("GOOGLE_APPLICATION_CREDENTIALS")
                 paths.append(seen.get("GOOGLE_APPLICATION_CREDENTIALS", "~/.config/gcloud"))
     return names, paths
+
+
+class Needs(NamedTuple):
+    """The paths and allow list entries without which an MCP server does not work in the sandbox."""
+
+    server: str
+    paths: list[str]
+    hosts: list[str]
+
+
+def unmet(
+    programs: Collection[str],
+    checkout: Checkout,
+    environ: Mapping[str, str],
+    granted: Collection[Path],
+    allowed: AllowList | None,
+) -> Iterator[Needs]:
+    """Yield what the servers of `programs` lack.
+
+    `granted` has the paths that `[sandbox]` adds. `allowed` is None if the network is open.
+    """
+    tools = [*granted, *toolchains.find(environ, Path.home(), *homes())]
+    for program in (PROGRAMS[name] for name in sorted(programs) if name in PROGRAMS):
+        readable = [*tools, *_linked(program, environ)]
+        for name, server in _servers(program, checkout, environ).items():
+            if name == _OWN_SERVER or server.get("enabled") is False or server.get("disabled"):
+                continue
+            words = [environment.expand(word, environ) for word in _words(server)]
+            files = (file for word in words if (file := _hidden_file(word, checkout)))
+            paths = [_shown(file) for file in files if not any(map(file.is_relative_to, readable))]
+            entries = [each for each in _entries(words) if allowed and not _allows(allowed, each)]
+            if paths or entries:
+                yield Needs(name, paths, entries)
+
+
+def _servers(program: AgentProgram, checkout: Checkout, environ: Mapping[str, str]) -> dict[str, Settings]:
+    if program is CLAUDE:
+        state = logins.claude_state(environ)
+        projects = (
+            table(state, "projects", str(each)) for each in (checkout.common_dir.parent, checkout.root)
+        )
+        layers = [state, program_settings.read_file(checkout.root / ".mcp.json"), *projects]
+    else:
+        own = (program_settings.read_file(checkout.root / name) for name in _IN_PROJECT.get(program.name, ()))
+        layers = [program_settings.read(program, environ), *own]
+    places = (("mcpServers",), ("mcp_servers",), ("mcp",), ("mcp", "servers"))
+    found = (table(layer, *keys) for layer in layers for keys in places)
+    return {name: table(server) for servers in found for name, server in servers.items()}
+
+
+def _words(server: Settings) -> Iterator[str]:
+    for key in ("command", "args", "url", "httpUrl", "cwd"):
+        value = server.get(key)
+        yield from (each for each in (value if isinstance(value, list) else [value]) if isinstance(each, str))
+
+
+def _hidden_file(word: str, checkout: Checkout) -> Path | None:
+    """Return the absolute path that an argument names, unless it is the whole home directory or checkout."""
+    path = Path(os.path.expanduser(re.sub(r"^--?[\w-]+=", "", word)))
+    if not path.is_absolute() or not os.path.exists(path) or Path.home().is_relative_to(path):
+        return None
+    return None if path == checkout.root else toolchains.of_program(path, Path.home())[-1]
+
+
+def _linked(program: AgentProgram, environ: Mapping[str, str]) -> Iterator[Path]:
+    for part in program.directories:
+        yield from (path for pattern in part.linked for path in part.path(environ).absolute().glob(pattern))
+
+
+def _entries(words: list[str]) -> Iterator[str]:
+    yield from _RUNNERS.get(Path(words[0]).name, ()) if words else ()
+    yield from filter(None, (hosts.entry_for_url(word) for word in words if "://" in word))
+
+
+def _allows(allowed: AllowList, entry: str) -> bool:
+    target = hosts.endpoint(entry)
+    return target is None or allowed.allows(target)
+
+
+def _shown(path: Path) -> str:
+    return f"~/{path.relative_to(Path.home())}" if path.is_relative_to(Path.home()) else str(path)

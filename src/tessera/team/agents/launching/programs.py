@@ -1,12 +1,22 @@
-"""Build the command that starts an agent program."""
+"""Build the command and the environment that start an agent program as an Agent Client Protocol server.
+
+By default, opencode reports too little: only the last LLM request for each prompt, and nothing when the
+provider's usage limit is reached. Tessera therefore loads a plugin that reports every request and every usage
+limit error.
+
+The plugin reports over the existing Agent Client Protocol connection. This works in any sandbox, and the
+worker does not have to read opencode's files. In version 2 a plugin runs in another process, so it reports
+on stderr instead.
+"""
 
 from __future__ import annotations
 
+import json
 import re
 import shlex
 import shutil
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -14,7 +24,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera.agent_programs import PROGRAMS
-from tessera.agent_programs.opencode import OPENCODE
+from tessera.agent_programs.codex import CODEX, LOADED_TOOLS
+from tessera.agent_programs.opencode import INLINE_SETTINGS, OPENCODE, is_version_2, stored_logins
 from tessera.agent_programs.record import Adapter, Settings
 from tessera.core.errors import InvalidRequest
 from tessera.repository.permissions.rules import TOOL_SERVER
@@ -25,6 +36,17 @@ from tessera.team.agents.launching.program_access import user_environment
 
 # -P keeps modules in the working directory from shadowing Tessera's own.
 TESSERA: Final = (sys.executable, "-P", "-m", "tessera.cli.main")
+_CODEX_STORE: Final = "cli_auth_credentials_store"
+_CODEX_LOG_IN: Final = {
+    "DEFAULT_AUTH_REQUEST": '{"methodId": "api-key"}'
+}  # the adapter then reads the variable
+_CODEX_SETTINGS: Final = "CODEX_CONFIG"  # JSON that the adapter applies to each session
+_PLUGIN: Final = Path(__file__).with_suffix(".js")
+_PLUGIN_2: Final = _PLUGIN.with_name("opencode2_usage.js")
+_PASSES_ON_STDERR: Final = {"OPENCODE_PRINT_LOGS": "1", "OPENCODE_LOG_LEVEL": "ERROR"}
+# Before it loads any plugin, opencode tries to install an npm package that this one does not need. Without a
+# network, the retries take minutes.
+_NO_RETRIES: Final = {"npm_config_fetch_retries": "0"}
 
 
 class Program(Struct, frozen=True):
@@ -113,3 +135,74 @@ def install_adapter(adapter: Adapter, say: Callable[[str], object]) -> tuple[str
     node = npm_packages.node(say)
     modules = npm_packages.install(adapter.package, adapter.version, say, node)
     return node, str(modules / ".bin" / adapter.command)
+
+
+def codex_key_environment(program: Program, scratch: Path, environ: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables with which Codex logs in with the user's key, unless it has another login.
+
+    Codex would save the key in the user's `auth.json`. The adapter has no option that prevents this, so it
+    gets a script in `scratch` that starts Codex with one.
+    """
+    assert CODEX.adapter is not None
+    variable = CODEX.adapter.path_variable
+    if variable not in program.env or not environ.get("CODEX_API_KEY"):
+        return {}
+    has_file = any((CODEX.config_directory(environ) / name).exists() for name in CODEX.config.logins)
+    if has_file or program_settings.read(CODEX, environ).get(_CODEX_STORE) in ("keyring", "auto"):
+        return {}
+    script = scratch / "codex-with-key"
+    script.write_text(
+        f'#!/bin/sh\nexec {shlex.quote(program.env[variable])} -c {_CODEX_STORE}=ephemeral "$@"\n'
+    )
+    script.chmod(0o700)
+    return {**_CODEX_LOG_IN, variable: str(script)}
+
+
+def with_codex_tools(program: Program, tools: Sequence[str], environ: Mapping[str, str]) -> Program:
+    """Configure Codex with the MCP server that the command `tools` starts. Other programs are unchanged.
+
+    The Agent Client Protocol has no field for this option. The adapter prefers a configured server to the
+    one of the same name that a session requests. `environ` is the environment that the program will get.
+    """
+    if program.name != CODEX.name:
+        return program
+    server = {"command": tools[0], "args": tools[1:], **LOADED_TOOLS}
+    own = program_settings.parse(environ.get(_CODEX_SETTINGS, ""))
+    settings = program_settings.merged(own, {"mcp_servers": {TOOL_SERVER: server}})
+    return replace(program, env={**program.env, _CODEX_SETTINGS: json.dumps(settings)})
+
+
+def with_usage_plugin(program: Program, scratch: Path, workspaces: Workspaces) -> Program:
+    """If `program` is opencode, return a copy that loads Tessera's usage-reporting plugin.
+
+    The plugin's file is copied to `scratch`. Other agent programs are returned unchanged.
+    """
+    if program.name != OPENCODE.name:
+        return program
+    environ = user_environment(workspaces)
+    settings = program_settings.parse({**environ, **program.env}.get(INLINE_SETTINGS, ""))
+    if is_version_2(program.command[0]):
+        keys = _api_keys(stored_logins(environ), scratch) if workspaces.sandbox else {}
+        # Without `execute`, the tools of MCP servers are offered directly instead of through JavaScript.
+        settings = program_settings.merged({"tools": {"execute": False}}, keys, settings)
+        directory = scratch / "plugin"
+        directory.mkdir(exist_ok=True)
+        shutil.copy(_PLUGIN_2, directory / "index.js")
+        settings["plugins"] = [*settings.get("plugins", ()), str(directory)]
+        return replace(
+            program, env={**program.env, **_PASSES_ON_STDERR, INLINE_SETTINGS: json.dumps(settings)}
+        )
+    plugin = Path(shutil.copy(_PLUGIN, scratch))
+    settings["plugin"] = [*settings.get("plugin", ()), plugin.as_uri()]
+    return replace(program, env={**program.env, **_NO_RETRIES, INLINE_SETTINGS: json.dumps(settings)})
+
+
+def _api_keys(logins: dict[str, Settings], scratch: Path) -> Settings:
+    """Return settings that give a sandbox the stored API keys. Files keep them out of its environment."""
+    providers = {}
+    for number, (name, login) in enumerate(logins.items()):
+        if login["type"] == "key":
+            file = scratch / f"key-{number}"
+            file.write_text(login["key"])
+            providers[name] = {"options": {"apiKey": f"{{file:{file}}}"}}
+    return {"provider": providers}

@@ -1,16 +1,23 @@
-"""Build the command line that starts an agent program, such as Claude Code, interactively in tmux."""
+"""Build the command lines that start an agent program interactively in tmux, and its helper processes.
+
+The sandbox does not have the user's home directory or `PYTHONPATH`, so the import path is passed explicitly.
+"""
 
 from __future__ import annotations
 
 import json
 import os
 import shlex
+import site
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+import msgspec
+
+import tessera
 from tessera.agent_programs.claude import CLAUDE
 from tessera.agent_programs.codex import CODEX
 from tessera.agent_programs.opencode import INLINE_SETTINGS, OPENCODE
@@ -19,9 +26,11 @@ from tessera.repository.git.checkout import Checkout
 from tessera.repository.permissions.paths import PROTECTED
 from tessera.repository.permissions.rules import TOOL_SERVER
 from tessera.repository.processes import program_settings
+from tessera.repository.sandbox.backend import PYTHON
+from tessera.repository.sandbox.policy import Access
 from tessera.repository.workspace import agent_settings
-from tessera.team.agents.live import claude_hook, own_modules
-from tessera.team.agents.live.claude import STATUS_LINE
+from tessera.team.agents.live import claude_hook
+from tessera.team.agents.live.inbox import STATUS_LINE
 from tessera.wake.sessions.opencode_server import SERVER_KEY
 
 GREETING: Final = (
@@ -30,8 +39,16 @@ GREETING: Final = (
 )
 _CODEX_SANDBOX: Final = "workspace-write"
 _OPENCODE_EDITS: Final = "edit *"  # a rule of `asking_opencode`
-
 Command = tuple[list[str], dict[str, str]]  # a command line and its additional environment variables
+_SEARCH_PATH: Final = (
+    *(Path(file).parents[1] for file in (tessera.__file__, msgspec.__file__)),  # editable or per-user
+    *map(Path, site.getsitepackages()),
+)
+_RUN: Final = (
+    "import runpy, sys; sys.path += sys.argv.pop(1).split(':');"
+    " runpy.run_module(sys.argv.pop(1), run_name='__main__')"
+)
+MODULE_ACCESS: Final = Access(read=(Path(PYTHON[0]), Path(sys.base_prefix), *_SEARCH_PATH))
 
 
 @dataclass(frozen=True)
@@ -57,7 +74,7 @@ def _claude(options: LaunchOptions) -> Command:
     The hook approves the actions that the user has listed in `options.allow`.
     """
     if options.is_sandboxed:  # the user's `ask` rules apply in every mode, so the hook is still needed
-        python = own_modules.module_command(claude_hook.__name__)
+        python = module_command(claude_hook.__name__)
         mode = options.mode or "bypassPermissions"
     else:
         python = [sys.executable, "-P", "-m", claude_hook.__name__]
@@ -166,3 +183,12 @@ COMMANDS: Final[Mapping[str, Callable[[LaunchOptions], Command]]] = {
     CODEX.name: _codex,
     OPENCODE.name: _opencode,
 }
+
+
+def module_command(module: str) -> list[str]:
+    """Return a command that runs one of Tessera's modules in a sandbox, like `python -m module`.
+
+    The sandbox must have read access to Python and to Tessera's packages. Those paths are listed in this
+    module's `MODULE_ACCESS`.
+    """
+    return [*PYTHON, "-c", _RUN, os.pathsep.join(map(str, _SEARCH_PATH)), module]

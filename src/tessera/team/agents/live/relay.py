@@ -22,7 +22,7 @@ from typing import Annotated
 import msgspec
 
 from tessera.core.system.socket_paths import socket_address
-from tessera.team.agents.live.events import Event
+from tessera.team.agents.live.activity import Event
 from tessera.team.agents.live.inbox import Inbox
 from tessera.wake.sessions.session import Status
 

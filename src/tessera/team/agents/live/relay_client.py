@@ -22,9 +22,8 @@ import msgspec
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.system.socket_paths import socket_address
-from tessera.team.agents.live import own_modules, relay
-from tessera.team.agents.live.activity import Activity, Screen
-from tessera.team.agents.live.events import Events
+from tessera.team.agents.live import launch, relay
+from tessera.team.agents.live.activity import Activity, Events, Screen
 from tessera.team.agents.live.inbox import NO_CONVERSATION
 
 RESPONSE_SECONDS: Final = 60.0
@@ -63,7 +62,7 @@ class RelayClient:
 
     def command(self, program: str, output: Path, argv: Sequence[str]) -> list[str]:
         """Return the command that starts the relay (Tessera's helper in the sandbox), which runs `argv`."""
-        return [*own_modules.module_command(relay.__name__), str(self._address), str(output), program, *argv]
+        return [*launch.module_command(relay.__name__), str(self._address), str(output), program, *argv]
 
     def poll(self, screen: Screen, search: bool) -> Activity:
         """Return the agent's current activity. Raise `RelayError` if the relay process fails."""

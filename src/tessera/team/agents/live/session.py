@@ -23,12 +23,11 @@ from tessera.repository.processes import caches, strays
 from tessera.repository.sandbox.policy import Access
 from tessera.repository.sandbox.sandbox import Sandbox
 from tessera.repository.workspace.workspaces import SCRATCH_PREFIX, SetupFailed
-from tessera.team.agents.agent_tools.tools import ToolSocket
+from tessera.team.agents.agent_tools.tools_requests import ToolSocket
 from tessera.team.agents.handler import Settings
 from tessera.team.agents.launching.program_access import program_access, user_environment
-from tessera.team.agents.live import listing, own_modules
-from tessera.team.agents.live.activity import Activity
-from tessera.team.agents.live.events import Event
+from tessera.team.agents.live import launch, listing
+from tessera.team.agents.live.activity import Activity, Event
 from tessera.team.agents.live.inbox import Inbox
 from tessera.team.agents.live.launch import COMMANDS, LaunchOptions
 from tessera.team.agents.live.relay_client import RelayClient, RelayError
@@ -242,7 +241,7 @@ class LiveSession:
         granted = self._run.enter_context(
             program_access(settings.workspaces, self.worktree, self.program, model=options.model)
         )
-        access = own_modules.MODULE_ACCESS + Access(read=(self.scratch,), write=(options.output,))
+        access = launch.MODULE_ACCESS + Access(read=(self.scratch,), write=(options.output,))
         launcher = settings.workspaces.launcher(self.worktree, granted.access + self.tools.access + access)
         (program, *arguments), program_env = COMMANDS[self.program](options)
         env = {**env, **granted.env, **program_env, **self.tools.environment(launcher, settings.store_env)}

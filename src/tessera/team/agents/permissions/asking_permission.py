@@ -1,31 +1,45 @@
-"""Decide an agent's permission requests during one lease, and wait briefly for a person's answer.
+"""Decide an agent's permission requests: by rules, by people's earlier answers, or by asking a person.
 
 The worker keeps its lease while it waits, so after a quick answer the agent simply continues its turn. If no
 answer arrives in time, the agent is stopped and the task is parked (waiting for input) with the same
 question. A later answer resumes the conversation under a new lease.
+
+When an agent needs permission to run a tool or exceed its budget, Tessera asks a person. Approvals are looked
+up by the subject of that question, so an answer allows only what the person read.
+
+An agent must not be able to approve its own requests. Its tools can neither ask nor answer approval
+questions. Approvals are never read from data that the agent can write, such as the task's saved state.
+
+A standing approval covers one queue. It lasts until the user revokes it or the task that asked is deleted.
+
+To revoke an approval, Tessera adds a note to that task which marks the answer as revoked. The answer itself
+cannot be changed.
 """
 
 from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from tessera.core.errors import TesseraError
+from tessera.core.canonical_json import json_text
+from tessera.core.errors import Forbidden, InvalidRequest, NotFound, ScopeDenied, TesseraError
 from tessera.core.limits import PAGE_MAX, REASON_BYTES_MAX
+from tessera.core.operations.paging import all_pages
+from tessera.core.purposes import Subject
 from tessera.landing.lifecycle.tasks import is_held
+from tessera.library import Tessera
 from tessera.queue.models import Question
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.permissions.rules import ALLOW, ALWAYS, REFUSE, Request, Rules
 from tessera.repository.transcript import recording
-from tessera.team.agents.permissions import standing_permissions as standing
-from tessera.team.agents.permissions.approvals import Approvals
 from tessera.worker import Context
 
 POLL_SECONDS: Final = 0.25
+_UNREADABLE: Final = (Forbidden, NotFound, ScopeDenied)  # removed by retention, or hidden from this key
 
 
 class Asker:
@@ -126,11 +140,7 @@ class Asker:
         if decision := self._approvals.decision(request):
             return decision
         context = self._context
-        return (
-            ALLOW
-            if standing.standing_approvals(context.store, context.lease.queue, request.subject)
-            else None
-        )
+        return ALLOW if standing_approvals(context.store, context.lease.queue, request.subject) else None
 
     async def _ask(self, request: Request) -> str | None:
         self._context.progress("waiting for an answer")
@@ -167,3 +177,100 @@ class Asker:
         )
         self._announce(request)
         return question
+
+
+class Approvals:
+    """The answers that people have given to one task's permission and spending requests.
+
+    The constructor and `refresh` query the store. A task created by a requeue inherits the original task's
+    granted permissions, but not its refusals or spending approvals.
+    """
+
+    def __init__(self, store: Tessera, task_id: str) -> None:
+        self._store = store
+        self._task_id = task_id
+        self._inherited = [
+            asked for other in _predecessors(store, task_id) for asked in _allowed(store, other)
+        ]
+        self.refresh()
+
+    def refresh(self) -> None:
+        """Reload the answers to this task's questions from the store."""
+        self._decided = self._inherited + _decided(self._store, self._task_id)
+
+    def decision(self, request: Request) -> str | None:
+        """Return the latest answer to `request` (`ALLOW` or `REFUSE`), or None if it has no answer."""
+        wanted = request.purpose, request.subject
+        for asked in reversed(self._decided):
+            if (asked.purpose, asked.subject) == wanted:
+                return REFUSE if asked.answer == REFUSE else ALLOW
+        return None
+
+
+def _predecessors(store: Tessera, task_id: str) -> Iterator[str]:
+    with suppress(*_UNREADABLE):
+        while (earlier := store.task(task_id).requeued_from) is not None:
+            task_id = earlier
+            yield task_id
+
+
+def _allowed(store: Tessera, task_id: str) -> list[Question]:
+    """Return a task's permission requests whose latest answer allows them."""
+    with suppress(*_UNREADABLE):
+        latest = {
+            json_text(asked.subject): asked
+            for asked in _decided(store, task_id)
+            if asked.purpose == "permission"
+        }
+        return [asked for asked in latest.values() if asked.answer != REFUSE]
+    return []
+
+
+def _decided(store: Tessera, task_id: str) -> list[Question]:
+    """Return the questions of a task that a person has allowed or refused, oldest first."""
+    pages = all_pages(store.questions, task_id, limit=PAGE_MAX)
+    return [asked for page in pages for asked in page.questions if asked.answer in (ALLOW, ALWAYS, REFUSE)]
+
+
+def standing_approvals(
+    store: Tessera, queue: str | None = None, subject: Subject | None = None
+) -> list[Question]:
+    """Return the permission questions that were answered with "always" and have not been revoked.
+
+    If `subject` is given, return only the questions with exactly that subject.
+    """
+    return [
+        question
+        for page in all_pages(store.questions, queue=queue, limit=PAGE_MAX)
+        for question in page.questions
+        if (question.purpose, question.answer) == ("permission", ALWAYS)
+        and subject in (None, question.subject)
+        and not _is_revoked(store, question)
+    ]
+
+
+def revoke(store: Tessera, question_id: str) -> list[Question]:
+    """Revoke a standing approval, which a person gave by answering "always" to a permission request.
+
+    Identical approvals in the same queue are revoked too. Return the questions whose answers were revoked.
+    """
+    given = store.question(question_id)
+    if (given.purpose, given.answer) != ("permission", ALWAYS):
+        raise InvalidRequest(
+            f'nothing to revoke: question {question_id} was not answered with "{ALWAYS}".'
+            " To list the approvals that you can revoke, run `tessera questions always`"
+        )
+    revoked = standing_approvals(store, given.queue, given.subject)
+    for question in revoked:
+        text = f'The answer "always" to question {question.question_id} is revoked.'
+        store.note(text, question.task_id, kind="revocation", subject=question.question_id)
+    return revoked
+
+
+def _is_revoked(store: Tessera, question: Question) -> bool:
+    pages = all_pages(store.notes, question.task_id, limit=PAGE_MAX)
+    return any(
+        (note.kind, note.subject) == ("revocation", question.question_id)
+        for page in pages
+        for note in page.notes
+    )

@@ -21,10 +21,9 @@ from tessera.team.agents.acp_client.acp_process import AcpProcess, CannotStart
 from tessera.team.agents.acp_client.conversation import Conversation
 from tessera.team.agents.acp_client.turn_usage import TurnUsage
 from tessera.team.agents.budgets import request_for_more
-from tessera.team.agents.costs.shares import USED_UP, Share
+from tessera.team.agents.daily_budget import USED_UP, Share
 from tessera.team.agents.launching.choices import Choice
-from tessera.team.agents.launching.opencode_usage import with_usage_plugin
-from tessera.team.agents.launching.programs import Program, program_for
+from tessera.team.agents.launching.programs import Program, program_for, with_usage_plugin
 from tessera.team.agents.read_only.agent import AgentError, CannotRun, OverBudget, ShareUsedUp
 from tessera.worker.agent_runs import AgentRun
 

@@ -10,7 +10,7 @@ from tessera.repository.config import Agents
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.processes.launcher import NO_VARIABLES
 from tessera.repository.workspace.workspaces import Workspaces
-from tessera.team.agents.costs.shares import Share
+from tessera.team.agents.daily_budget import Share
 from tessera.team.agents.launching.choices import choices_of
 from tessera.team.agents.read_only.agent import Agent, CommandAgent
 

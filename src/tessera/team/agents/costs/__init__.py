@@ -1,1 +1,0 @@
-"""Count what an agent spends, and compare it with budgets."""

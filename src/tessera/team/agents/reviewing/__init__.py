@@ -1,1 +1,0 @@
-"""Ask a reviewer agent for its verdict on a change."""

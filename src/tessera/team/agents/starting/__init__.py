@@ -1,1 +1,0 @@
-"""Decide whether a task may start, and prepare its worktree."""

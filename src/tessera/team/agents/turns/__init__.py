@@ -1,1 +1,0 @@
-"""Watch an agent's turn, and decide how it ended."""
