@@ -11,7 +11,7 @@ from tessera.core.failures.causes import cause_of
 from tessera.library import Tessera
 from tessera.repository.config import Agents
 from tessera.repository.worker_spec import WorkerSpec
-from tessera.team.agents.agent_limits.approvals import AgentLimits
+from tessera.team.agents.agent_limits import AgentLimits
 from tessera.testing import World
 from tessera.worker import Failed, Worker
 from tessera.worker.circuit_breaker import CircuitBreaker

@@ -18,8 +18,8 @@ from tessera.mcp import tool_server
 from tessera.mcp.tool_catalog import Tool
 from tessera.models import Question
 from tessera.repository.permissions.rules import ANSWER_SCHEMA, Request
-from tessera.team.agents.permissions import asking_permission
-from tessera.team.agents.permissions.asking_permission import Approvals
+from tessera.team.agents import permissions
+from tessera.team.agents.permissions import Approvals
 from tessera.team.joined.tools import tool_sets
 from tests.system.released.questions.scenario import landing_outcomes
 
@@ -56,9 +56,9 @@ def test_reworded_permissions_and_revocations_hold(store: Tessera, monkeypatch: 
     given = store.answer(ask_permission(store, other.question).question_id, "always")
     monkeypatch.setattr(Request, "question", "Is this fine?")
     assert list(map(Approvals(store, "t").decision, [MAKE, other])) == ["allow", None]
-    assert asking_permission.standing_approvals(store, "q", MAKE.subject) == [given]
+    assert permissions.standing_approvals(store, "q", MAKE.subject) == [given]
     store.note("Not any more.", "t", kind="revocation", subject=given.question_id)
-    assert asking_permission.standing_approvals(store) == []
+    assert permissions.standing_approvals(store) == []
 
 
 def test_reworded_landing_approvals_hold(store: Tessera, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -103,7 +103,7 @@ def test_the_wording_of_a_raw_park_or_note_means_nothing(store: Tessera, tmp_pat
 def test_an_authors_name_withdraws_nothing_and_a_sentence_revokes_nothing(store: Tessera) -> None:
     given = store.answer(ask_permission(store).question_id, "always", worker="Tessera (no longer needed)")
     store.note(f'The answer "always" to question {given.question_id} is revoked.', "t")
-    assert (given.withdrawn_at, asking_permission.standing_approvals(store)) == (None, [given])
+    assert (given.withdrawn_at, permissions.standing_approvals(store)) == (None, [given])
 
 
 def test_an_agent_cannot_declare_a_meaning(store: Tessera) -> None:

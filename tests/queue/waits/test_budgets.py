@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tessera.repository.config import Budget
-from tessera.team.agents.agent_limits.approvals import LimitApprovals
+from tessera.team.agents.agent_limits import LimitApprovals
 from tessera.team.agents.budgets import request_for_more
 from tessera.testing import temporary_store
 from tests.queue.waits.family import Family

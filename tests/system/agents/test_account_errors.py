@@ -21,7 +21,7 @@ import trustme
 
 import tessera
 from tessera.core.times.timestamps import instant_us
-from tessera.team.agents.agent_limits.approvals import account_pauses
+from tessera.team.agents.agent_limits import account_pauses
 from tessera.worker.agent_runs import parse_run
 from tessera.worker.program import judge
 from tests.system.agents.homes import KEY, Home

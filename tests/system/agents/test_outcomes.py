@@ -9,7 +9,7 @@ from contextlib import closing
 import pytest
 
 import tessera
-from tessera.team.agents.agent_limits import approvals
+from tessera.team.agents import agent_limits
 from tests.system.agents.homes import Home
 from tests.system.agents.live_scenes import Workers
 from tests.system.agents.model import Model
@@ -98,7 +98,7 @@ def test_an_outage_pauses_the_task(workers: Workers, status: int) -> None:
     refusals = []
 
     def is_retrying() -> bool:
-        return approvals.RETRYING in str(workers.store.handover(name).progress)
+        return agent_limits.RETRYING in str(workers.store.handover(name).progress)
 
     def interrupted() -> Steps:
         yield shell(workers, f"touch {name}")

@@ -12,8 +12,8 @@ import pytest
 import tessera
 from tessera import Tessera
 from tessera.repository.permissions.rules import Request
-from tessera.team.agents.permissions import asking_permission
-from tessera.team.agents.permissions.asking_permission import Approvals
+from tessera.team.agents import permissions
+from tessera.team.agents.permissions import Approvals
 from tessera.testing import World
 from tessera.testing.postgres import database
 from tests.system.cloudflare.databases import Databases
@@ -54,9 +54,7 @@ def check_meanings(store: Tessera) -> None:
     assert asked == {purpose: (purpose, subject) for purpose, subject in SUBJECTS.items()}
     decisions = map(Approvals(store, "a").decision, [*scenario.ANSWERS, Request("execute", "make")])
     assert list(decisions) == ["allow", "refuse", "allow", "allow", "allow", None]
-    assert [each.subject for each in asking_permission.standing_approvals(store)] == [
-        scenario.STANDING.subject
-    ]
+    assert [each.subject for each in permissions.standing_approvals(store)] == [scenario.STANDING.subject]
     assert scenario.landing_outcomes(store, "a") == [None, None]
     assert None not in scenario.landing_outcomes(store, "a", "another.toml")
     assert [note.kind for note in store.notes("a").notes] == ["revocation", "message", "issue_closed"]

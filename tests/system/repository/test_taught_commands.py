@@ -26,8 +26,8 @@ SOURCE_EXCEPTIONS = {
     # Text for agents, and the API reference.
     "team/waking/rules.py": {"guide"},
     "cli/workers/steering.py": {"notes"},
-    "team/agents/prompts/task_prompt.py": {"documents"},
-    "team/agents/agent_tools/tools_requests.py": {"documents", "reflex"},
+    "team/agents/prompts.py": {"documents"},
+    "team/agents/agent_tools.py": {"documents", "reflex"},
     "server/http/builtin_routes.py": {"guide", "openapi"},
     # Patterns for permission rules, which are not hints.
     "team/setup/permission_rules.py": {"accept", "resume", "review"},

@@ -11,9 +11,8 @@ import pytest
 
 from tessera.repository.blockers import NEEDS_ANSWER
 from tessera.repository.config import Agents, Budget
-from tessera.team.agents import acp
-from tessera.team.agents.agent_limits import approvals
-from tessera.team.agents.agent_limits.approvals import account_pauses
+from tessera.team.agents import acp, agent_limits
+from tessera.team.agents.agent_limits import account_pauses
 from tessera.team.agents.launching import programs
 from tessera.team.agents.launching.programs import TESSERA
 from tests.support.team.in_process import draining, invoke
@@ -346,7 +345,7 @@ def test_costs_of_a_crashed_attempt(project: Project) -> None:
 
 def test_repeated_failures_stop_the_worker(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
     """The worker asks a person before the same error dead-letters the whole queue."""
-    monkeypatch.setattr(approvals, "BACKOFF_SECONDS", 0)
+    monkeypatch.setattr(agent_limits, "BACKOFF_SECONDS", 0)
     project.store.define_queue("fixes", max_attempts=1)
     for number in range(5):
         project.task(f"t{number}", "crash always")

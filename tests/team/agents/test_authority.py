@@ -17,9 +17,9 @@ from tessera.queue.models import Lease
 from tessera.repository import config
 from tessera.repository.config import Agents
 from tessera.repository.permissions.rules import ANSWER_SCHEMA, Request
-from tessera.team.agents.agent_tools.tools_requests import ToolSocket
+from tessera.team.agents.agent_tools import ToolSocket
 from tessera.team.agents.launching.programs import TESSERA
-from tessera.team.agents.permissions.asking_permission import Approvals
+from tessera.team.agents.permissions import Approvals
 from tessera.worker import Context, Worker
 from tessera.worker.agent_runs import AgentRun, record_job
 from tests.support.team.in_process import invoke, worker_for

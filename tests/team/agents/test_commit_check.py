@@ -13,7 +13,7 @@ from tessera.core.runtime import real_runtime
 from tessera.repository.config import Workspace
 from tessera.repository.git.repository import Repository
 from tessera.repository.processes.launcher import Launcher
-from tessera.team.agents.agent_tools.tools_requests import ToolSocket
+from tessera.team.agents.agent_tools import ToolSocket
 from tests.support.team.project import Project
 
 # Like husky with lint-staged: the hook is in a relative `core.hooksPath`, and keeps a backup in the stash.

@@ -15,7 +15,7 @@ from tessera.changes.names import TEAM_LANDINGS, TEAM_QUEUE
 from tessera.core.limits import DAY_SECONDS
 from tessera.core.runtime import real_runtime
 from tessera.repository.config import Agents, Budget, DailyBudget
-from tessera.team.agents.agent_limits.approvals import LimitApprovals
+from tessera.team.agents.agent_limits import LimitApprovals
 from tessera.team.agents.daily_budget import Allowance, Ledger, Share, daily_limits
 from tessera.testing import World
 from tests.support.team.in_process import draining, invoke

@@ -17,9 +17,9 @@ from tessera.core.names import REFLEXES
 from tessera.core.text_tasks import own_words
 from tessera.library import Tessera
 from tessera.queue.models import Lease
-from tessera.team.agents.agent_tools.tools_requests import ToolSocket
+from tessera.team.agents import prompts
+from tessera.team.agents.agent_tools import ToolSocket
 from tessera.team.agents.launching.programs import TESSERA
-from tessera.team.agents.prompts import task_prompt
 from tessera.worker import Context, Worker
 from tests.support.team.cli_runner import InProcess
 from tests.support.team.mcp_client import McpClient, start
@@ -49,7 +49,7 @@ def entries(prompt: str) -> list[Any]:
 
 
 def recalled(store: Tessera, text: str = TASK, queue: str = "once") -> list[Any]:
-    return entries(task_prompt.lessons_section(store, queue, text[:40], text))
+    return entries(prompts.lessons_section(store, queue, text[:40], text))
 
 
 @pytest.mark.external
@@ -126,7 +126,7 @@ def test_tools_only_read_and_only_with_the_store_scope(
 def test_text_stays_inside_its_frame(store: Tessera, text: str) -> None:
     learn(store, {text: [text, 1.5]}, trigger=f"{TASK} {text}")
     fail(store, text)
-    section = task_prompt.lessons_section(store, "once", TASK, TASK)
+    section = prompts.lessons_section(store, "once", TASK, TASK)
     reflex, dead_end = entries(section)
     assert (reflex["step"], dead_end["error"]) == ({text: [text, 1.5]}, text)
     assert (section.count("<"), section.count("@")) == (2, 0)
@@ -137,7 +137,7 @@ def test_lessons_are_bounded(store: Tessera) -> None:
     for number in range(5):
         learn(store, ["\U000e0041" * 5_000], f"r{number}")
         fail(store, f"{'<' * 1_500} cause {number}", f"t{number}")
-    section = task_prompt.lessons_section(store, "once", TASK, f"{TASK}. " * 10_000)
+    section = prompts.lessons_section(store, "once", TASK, f"{TASK}. " * 10_000)
     assert len(entries(section)) == 6
     assert "cause" in entries(section)[-1]["error"]
     assert len(section) < 6_000
@@ -157,7 +157,7 @@ def test_only_similar_work_matches(store: Tessera) -> None:
         "Fix code",
         "",
     ):
-        assert task_prompt.lessons_section(store, "once", text, text) == "", text
+        assert prompts.lessons_section(store, "once", text, text) == "", text
 
 
 @pytest.mark.parametrize(
@@ -177,7 +177,7 @@ def test_a_shared_topic_is_not_enough_for_a_warning(
 ) -> None:
     fail(store)
     assert store.match_reflex(f"{title}\n{text}").warnings
-    assert bool(task_prompt.lessons_section(store, "once", title, text)) == is_shown
+    assert bool(prompts.lessons_section(store, "once", title, text)) == is_shown
 
 
 @pytest.mark.parametrize(
@@ -193,7 +193,7 @@ def test_a_shared_topic_is_not_enough_for_a_warning(
 def test_tasks_in_other_languages(store: Tessera, failed: str, repeat: str, related: str) -> None:
     fail(store, words=failed)
     assert store.match_reflex(related).warnings
-    assert [bool(task_prompt.lessons_section(store, "once", title, "")) for title in (repeat, related)] == [
+    assert [bool(prompts.lessons_section(store, "once", title, "")) for title in (repeat, related)] == [
         True,
         False,
     ]
@@ -203,7 +203,7 @@ def test_the_title_of_a_paragraph_is_its_first_sentence(store: Tessera) -> None:
     fail(store, words=f"{TASK}. Ask Bob for access.")
     text = "Rotate our signing keys soon. The audit found that they are old."
     assert 0 < store.match_reflex(text).warnings[0].score < CLOSE_SCORE_MIN
-    assert task_prompt.lessons_section(store, "once", text, "")
+    assert prompts.lessons_section(store, "once", text, "")
 
 
 def test_few_titles_are_read(store: Tessera, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -212,7 +212,7 @@ def test_few_titles_are_read(store: Tessera, monkeypatch: pytest.MonkeyPatch) ->
     read = Mock(wraps=store.handover)
     monkeypatch.setattr(Tessera, "handover", read)
     for title, reads in (("Update the landing page", 0), (RELATED, 5)):
-        assert (task_prompt.lessons_section(store, "once", title, ""), read.call_count) == ("", reads)
+        assert (prompts.lessons_section(store, "once", title, ""), read.call_count) == ("", reads)
 
 
 @pytest.mark.parametrize("outage", ["API Error: 529 Overloaded", "stream disconnected before completion"])
@@ -240,7 +240,7 @@ def test_retired_reflexes_and_solved_tasks_are_omitted(store: Tessera) -> None:
 def test_a_failed_dependency_is_explained_once(store: Tessera) -> None:
     fail(store)
     store.enqueue(queue="once", kind="code", brief={"task": TASK}, depends_on=["old"])
-    failed, similar = task_prompt.related_work(store, store.claim("once", "w"), TASK)
+    failed, similar = prompts.related_work(store, store.claim("once", "w"), TASK)
     assert ("the vault is gone" in failed, similar) == (True, "")
 
 

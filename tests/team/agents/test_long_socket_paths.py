@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tessera.core.runtime import real_runtime
-from tessera.team.agents.agent_tools.tools_requests import ToolSocket
+from tessera.team.agents.agent_tools import ToolSocket
 from tessera.team.agents.live.relay_client import RelayClient
 from tests.support.team.mcp_client import McpClient, start
 

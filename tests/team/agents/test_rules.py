@@ -9,7 +9,7 @@ import pytest
 from tessera.library import Tessera
 from tessera.repository.config import Agents, Fallback
 from tessera.repository.worker_spec import WorkerSpec
-from tessera.team.agents.agent_limits.approvals import AgentLimits
+from tessera.team.agents.agent_limits import AgentLimits
 from tessera.team.agents.launching.choices import choices_of, pick
 from tessera.testing import World
 

@@ -12,8 +12,7 @@ from tessera.changes.names import TEAM_LANDINGS, TEAM_QUEUE, TEAM_QUEUES
 from tessera.changes.reviews import diffs, questions
 from tessera.changes.reviews.verdicts import Review
 from tessera.core.task_addresses import reserved_address
-from tessera.team.agents.agent_tools import tools_requests
-from tessera.team.agents.prompts import task_prompt
+from tessera.team.agents import agent_tools, prompts
 from tessera.team.lead.stalls import Stalls
 from tessera.team.started.starter import Starter
 from tests.team.joined.joined_agents import ignores, machine, store  # noqa: F401
@@ -103,8 +102,8 @@ def test_no_lesson_search_or_list_shows_a_rival(store):
             "match_reflex": {"query": TEXT},
             "search_nouns": {"query": TEXT},
         }
-        found = [tools_requests.run_operation(context, *request) for request in requests.items()]
-        return [rival.task_id in str(each) for each in (*found, task_prompt.related_work(store, lease, TEXT))]
+        found = [agent_tools.run_operation(context, *request) for request in requests.items()]
+        return [rival.task_id in str(each) for each in (*found, prompts.related_work(store, lease, TEXT))]
 
     assert hears(stranger) == [True] * 4
     assert hears(own) == [False] * 4

@@ -12,7 +12,7 @@ import pytest
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import real_runtime
 from tessera.repository.git.repository import Repository
-from tessera.team.agents.agent_limits import approvals
+from tessera.team.agents import agent_limits
 from tessera.team.supervisor.advice import Advice
 from tessera.team.supervisor.idle import PeopleWatch
 from tessera.team.supervisor.report import Run
@@ -111,8 +111,8 @@ def test_a_spent_budget_is_in_the_report(project, cli):
     store = project.store
     scenario = Scenario(store)
     scenario.add("queued")
-    store.define_queue(approvals.QUEUE)
-    store.enqueue(queue=approvals.QUEUE, kind="approval", brief={}, task_id="budget")
+    store.define_queue(agent_limits.QUEUE)
+    store.enqueue(queue=agent_limits.QUEUE, kind="approval", brief={}, task_id="budget")
     store.park(*scenario.claim("budget"), "Spend more?", purpose="budget", subject={"queue": "work"})
     watch = watch_of(project)
     assert reports(watch) == 1

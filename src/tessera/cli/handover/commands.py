@@ -195,7 +195,7 @@ def always(store: Tessera, emit: Any, queue: str | None) -> None:
     Example:
       tessera questions always
     """
-    from tessera.team.agents.permissions import asking_permission as standing
+    from tessera.team.agents import permissions as standing
 
     emit(models.Questions(standing.standing_approvals(store, queue), None))
 
@@ -215,7 +215,7 @@ def revoke(store: Tessera, emit: Any, question_id: str) -> None:
       tessera questions revoke q_0198c2
     """
     from tessera.cli.handover.views import Revocation
-    from tessera.team.agents.permissions import asking_permission as standing
+    from tessera.team.agents import permissions as standing
 
     revoked = standing.revoke(store, question_id)
     emit(Revocation(question_id, bool(revoked)), models.Questions(revoked, None))

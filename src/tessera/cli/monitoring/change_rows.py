@@ -130,22 +130,22 @@ def _idle_session(entry: listing.Entry) -> Row:
 
 def _account_remedies(store: Tessera, now_us: int, stalls: Sequence[Finding]) -> Iterator[Finding]:
     """Name the command that ends each account's pause, unless a stall of the team does."""
-    from tessera.team.agents.agent_limits import approvals
+    from tessera.team.agents import agent_limits
 
-    for account, (until_us, _) in approvals.account_pauses(store).items():
-        command = approvals.end_command(account)
+    for account, (until_us, _) in agent_limits.account_pauses(store).items():
+        command = agent_limits.end_command(account)
         if until_us > now_us and not any(command in stall.summary for stall in stalls):
             yield Finding("paused", f"the agents of {account} are paused", command, subject=account)
 
 
 def _paused_accounts(store: Tessera, now_us: int) -> Iterator[Row]:
-    from tessera.team.agents.agent_limits import approvals
+    from tessera.team.agents import agent_limits
 
-    for account, (until_us, reason) in approvals.account_pauses(store).items():
+    for account, (until_us, reason) in agent_limits.account_pauses(store).items():
         if until_us > now_us:
             state = (
-                f"paused by a {approvals.OUTAGE_REASON}"
-                if reason.startswith(approvals.OUTAGE_REASON)
+                f"paused by a {agent_limits.OUTAGE_REASON}"
+                if reason.startswith(agent_limits.OUTAGE_REASON)
                 else "at its account's limit"
             )
             text = f"{state} until {rfc3339(until_us)[:16].replace('T', ' ')} UTC"

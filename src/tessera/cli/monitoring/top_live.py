@@ -34,7 +34,7 @@ from tessera.core.text.safe_text import shortened, visible
 from tessera.landing.dependencies.blocked import Monitor
 from tessera.library import Tessera
 from tessera.monitoring.triage.paging import full_page
-from tessera.team.agents.agent_limits import approvals
+from tessera.team.agents import agent_limits
 from tessera.team.open_session import open_session
 
 REFRESH_US: Final = 2 * SECOND_US  # between refreshes
@@ -136,7 +136,7 @@ class LiveView:
         from spending, but they would keep running.
         """
         queue = self._row.queue
-        return queue in self._dashboard.paused or queue not in ("", approvals.QUEUE)
+        return queue in self._dashboard.paused or queue not in ("", agent_limits.QUEUE)
 
     def _refresh(self) -> None:
         began_us = self._runtime.elapsed_us()

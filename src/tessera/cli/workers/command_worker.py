@@ -13,7 +13,7 @@ from tessera.cli.common import command_lines
 from tessera.cli.workers.worker_spec import AgentFlags, budgets_of
 from tessera.core.runtime import Runtime
 from tessera.library import Tessera
-from tessera.team.agents.agent_limits.approvals import LimitApprovals
+from tessera.team.agents.agent_limits import LimitApprovals
 from tessera.worker import Worker
 from tessera.worker.agent_accounts import AgentAccount
 from tessera.worker.circuit_breaker import CircuitBreaker

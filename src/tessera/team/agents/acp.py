@@ -26,11 +26,11 @@ from tessera.repository.git.worktree import Worktree
 from tessera.repository.permissions.rules import ALL, READ_ONLY_MODES, Request, Rules
 from tessera.repository.sandbox.policy import Access
 from tessera.repository.workspace.workspaces import SCRATCH_PREFIX
-from tessera.team.agents import attempts
+from tessera.team.agents import attempts, prompts
 from tessera.team.agents.acp_client.acp_process import AcpProcess, CannotStart
 from tessera.team.agents.acp_client.conversation import Conversation, Turn
 from tessera.team.agents.acp_client.turn_usage import TurnUsage
-from tessera.team.agents.agent_tools.tools_requests import ToolSocket
+from tessera.team.agents.agent_tools import ToolSocket
 from tessera.team.agents.budgets import request_for_more
 from tessera.team.agents.daily_budget import USED_UP, Share
 from tessera.team.agents.handler import Settings, TaskHandler, progress_line
@@ -38,8 +38,7 @@ from tessera.team.agents.launching import logins
 from tessera.team.agents.launching.choices import Choice, choices_of
 from tessera.team.agents.launching.programs import Program, program_for, with_codex_tools, with_usage_plugin
 from tessera.team.agents.mailbox import Mailbox
-from tessera.team.agents.permissions.asking_permission import Approvals, Asker
-from tessera.team.agents.prompts import task_prompt
+from tessera.team.agents.permissions import Approvals, Asker
 from tessera.team.agents.task_costs import ModelJob
 from tessera.team.agents.turn_ending import Ending
 from tessera.worker import Context, Failed, Park, Unfit
@@ -62,7 +61,7 @@ class Agent:
 class AcpHandler(TaskHandler):
     """Runs each claimed task with an agent program, over the Agent Client Protocol (ACP)."""
 
-    rules = task_prompt.FOR_AGENTS
+    rules = prompts.FOR_AGENTS
     keeps_worktree = True
 
     def __init__(self, settings: Settings) -> None:
@@ -128,7 +127,7 @@ class AcpHandler(TaskHandler):
                 turn = await conversation.ask(prompt)
                 while turn.is_interrupted and await asyncio.to_thread(is_held, context):
                     await asyncio.to_thread(ending.forget)
-                    turn = await conversation.ask(task_prompt.resumed(await asyncio.to_thread(mailbox.take)))
+                    turn = await conversation.ask(prompts.resumed(await asyncio.to_thread(mailbox.take)))
                 if turn.stop_reason != "end_turn" or turn.over_budget or asker.pending:
                     break
                 saved.exit_decides = not (self._repository.landing.gates or tools.requests.has_mcp_client)
@@ -170,7 +169,7 @@ class AcpHandler(TaskHandler):
                     # The provider may still reject the login, and each new report would wake the lead.
                     await asyncio.to_thread(blockers.resolve, context, keep=blockers.Kind.PROGRAM)
                     if (saved.session or saved.continues) and not is_resumed:  # the program has lost it
-                        situation = [task_prompt.unfinished_work(saved.worktree)]
+                        situation = [prompts.unfinished_work(saved.worktree)]
                         first = await asyncio.to_thread(self._first_prompt, context, saved, situation)
                         prompt = f"{first}\n\n{prompt}"
                     saved.session = conversation.session_id

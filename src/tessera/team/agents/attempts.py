@@ -46,10 +46,10 @@ from tessera.repository.git.worktrees import name_of
 from tessera.repository.workspace import installation
 from tessera.repository.workspace.installation_pool import Reuse
 from tessera.repository.workspace.workspaces import SetupFailed, Workspaces
+from tessera.team.agents import prompts
 from tessera.team.agents.committing import ignored_files
 from tessera.team.agents.launching.choices import Choice
 from tessera.team.agents.mailbox import Mailbox
-from tessera.team.agents.prompts import task_prompt
 from tessera.team.started.records import Records
 from tessera.worker import Context
 from tessera.worker.command_handler import lease_environment
@@ -196,7 +196,7 @@ class Attempts:
                 saved.model = previous.model
                 saved.heard = previous.heard
                 saved.exit_decides = previous.exit_decides
-            situation.append(task_prompt.unfinished_work(place))
+            situation.append(prompts.unfinished_work(place))
         elif returned is not None and returned.cause in BY_HAND:
             if not (situation or last.failures):  # conflicts and rejected commits need the agent
                 saved.answer = FINISHED_BY_HAND
@@ -262,7 +262,7 @@ class Attempts:
             context.progress("working")
         key = installation.key_in(worktree)
         if worktree.is_disposable and not is_resumed:
-            notes += task_prompt.missing_setup(settings, has_dependencies=key is not None)
+            notes += prompts.missing_setup(settings, has_dependencies=key is not None)
         elif key and not has_work and repository.landing.parts:
             self._warm_check(context, repository, key)
         if not is_resumed:

@@ -27,13 +27,13 @@ from tessera.repository.git.worktree import Worktree
 from tessera.repository.sandbox.policy import Access
 from tessera.repository.transcript import recording
 from tessera.repository.workspace.workspaces import SCRATCH_PREFIX
-from tessera.team.agents.agent_tools.tools_requests import ToolSocket
+from tessera.team.agents import prompts
+from tessera.team.agents.agent_tools import ToolSocket
 from tessera.team.agents.daily_budget import Share
 from tessera.team.agents.handler import Settings, TaskHandler
 from tessera.team.agents.launching import named_programs
 from tessera.team.agents.launching.program_access import program_access
-from tessera.team.agents.permissions.asking_permission import Approvals
-from tessera.team.agents.prompts import task_prompt
+from tessera.team.agents.permissions import Approvals
 from tessera.team.agents.turn_ending import Ending
 from tessera.worker import Context, Failed, Park, Release
 from tessera.worker.circuit_breaker import CircuitBreaker
@@ -47,7 +47,7 @@ BACKOFF: Final = 1.1  # so the delay is about a tenth of the time since the last
 class ShellCommandHandler(TaskHandler):
     """Runs the worker's configured command as the agent, once for each lease."""
 
-    rules = task_prompt.FOR_COMMANDS
+    rules = prompts.FOR_COMMANDS
     continues_work = False
 
     def __init__(self, settings: Settings, breaker: CircuitBreaker | None) -> None:

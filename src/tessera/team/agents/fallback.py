@@ -13,7 +13,7 @@ from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
 from tessera.landing.lifecycle.work import Cause, split_brief
 from tessera.repository.config import FILE, Agents
-from tessera.team.agents.agent_limits.approvals import AgentLimits
+from tessera.team.agents.agent_limits import AgentLimits
 from tessera.team.agents.launching.choices import Choice, choices_of, pick
 from tessera.worker import Context, Failed
 

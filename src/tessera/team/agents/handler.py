@@ -44,9 +44,8 @@ from tessera.repository.transcript import recording
 from tessera.repository.transcript.text_buffer import MARGIN_CHARS
 from tessera.repository.worker_spec import WorkerSpec
 from tessera.repository.workspace.workspaces import Workspaces
-from tessera.team.agents import attempts
-from tessera.team.agents.agent_limits.approvals import AgentLimits
-from tessera.team.agents.agent_tools import tools_requests
+from tessera.team.agents import agent_tools, attempts, prompts
+from tessera.team.agents.agent_limits import AgentLimits
 from tessera.team.agents.attempts import Attempts
 from tessera.team.agents.budgets import budget_of, request_for_more
 from tessera.team.agents.committing import results
@@ -55,8 +54,7 @@ from tessera.team.agents.fallback import Chooser
 from tessera.team.agents.launching import logins
 from tessera.team.agents.launching.program_access import refresh_login
 from tessera.team.agents.mailbox import Mailbox
-from tessera.team.agents.permissions.asking_permission import Approvals
-from tessera.team.agents.prompts import task_prompt
+from tessera.team.agents.permissions import Approvals
 from tessera.team.agents.watchdog import Watchdog
 from tessera.worker import Context, Failed, Park, Release, Stopped, Unfit
 from tessera.worker.patient_store import wait_out_outages
@@ -84,7 +82,7 @@ class Settings:
 class TaskHandler(ABC):
     """Gives each task a branch and a prepared worktree, runs an agent there, and commits the result."""
 
-    rules: ClassVar[task_prompt.Rules]
+    rules: ClassVar[prompts.Rules]
     continues_work: ClassVar[bool] = True  # the agent can continue from the files of an interrupted attempt
     keeps_worktree: ClassVar[bool] = False  # the worktree stays while the task is parked or released
 
@@ -341,10 +339,10 @@ class TaskHandler(ABC):
         saved.sent = saved.heard
         mailbox = Mailbox(context, saved)
         if saved.continues:
-            return task_prompt.feedback(context.lease, saved.worktree, [*news, *mailbox.take()])
+            return prompts.feedback(context.lease, saved.worktree, [*news, *mailbox.take()])
         if is_resumed and saved.session:
-            return task_prompt.resumed([*news, task_prompt.COMMANDS_STOPPED, *mailbox.take()])
-        unfinished = [task_prompt.unfinished_work(saved.worktree)] if is_resumed else []
+            return prompts.resumed([*news, prompts.COMMANDS_STOPPED, *mailbox.take()])
+        unfinished = [prompts.unfinished_work(saved.worktree)] if is_resumed else []
         return self._first_prompt(context, saved, [*unfinished, *news])
 
     def _first_prompt(self, context: Context, saved: Checkpoint, situation: list[str]) -> str:
@@ -352,7 +350,7 @@ class TaskHandler(ABC):
             saved.sent = saved.heard = []  # a new conversation needs every message
             situation = [*situation, *Mailbox(context, saved).take()]
         results = resolution.results(context.store, context.lease)
-        dependencies = [task_prompt.with_all_commits(context.store, each) for each in results]
+        dependencies = [prompts.with_all_commits(context.store, each) for each in results]
         brief = context.lease.brief
         if saved.continues:  # the feedback follows this prompt
             brief = split_brief(brief)[0]
@@ -363,15 +361,15 @@ class TaskHandler(ABC):
             )
         spec = self._settings.spec
         sections = [
-            *task_prompt.earlier_rounds(context),
-            "" if call_in(brief).is_read_only else task_prompt.other_tasks(context),
-            *task_prompt.related_work(context.store, lease, _title(context)),
+            *prompts.earlier_rounds(context),
+            "" if call_in(brief).is_read_only else prompts.other_tasks(context),
+            *prompts.related_work(context.store, lease, _title(context)),
         ]
         call = call_in(brief)
         repository = self._repository.toward(call.change)
         state = repository.clone.state
         failing = () if call.snapshot else known_failures.failing(state, repository.parent_branch)
-        return task_prompt.first(
+        return prompts.first(
             lease,
             context.handover,
             saved.worktree,
@@ -380,7 +378,7 @@ class TaskHandler(ABC):
             situation,
             sections,
             failing,
-            tools_requests.has_searches(context),
+            agent_tools.has_searches(context),
         )
 
     # After the agent has run

@@ -20,7 +20,7 @@ from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
 from tessera.landing.lifecycle.prompt_text import MAY_NEED_NO_CHANGE
 from tessera.landing.lifecycle.tasks import attempts_of
 from tessera.queue.models import Note
-from tessera.team.agents.prompts import task_prompt
+from tessera.team.agents import prompts
 from tessera.worker import Context
 
 POLL_SECONDS: Final = 1.0
@@ -85,4 +85,4 @@ class Mailbox:
         text = f"# Message from {note.worker}\n\n{note.text}"
         if issue_messages.is_from_issue(note):
             return f"{text}\n\n({MAY_NEED_NO_CHANGE})"
-        return f"{text}\n\n({task_prompt.MAY_RETITLE})" if call_in(self.context.lease.brief).change else text
+        return f"{text}\n\n({prompts.MAY_RETITLE})" if call_in(self.context.lease.brief).change else text

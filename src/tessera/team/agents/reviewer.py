@@ -47,7 +47,7 @@ from tessera.repository.sandbox.sandbox import SandboxUnavailable
 from tessera.repository.transcript import recording
 from tessera.repository.worker_spec import WorkerSpec
 from tessera.repository.workspace.workspaces import SCRATCH_PREFIX, Workspaces
-from tessera.team.agents.agent_limits.approvals import Accounts, LimitApprovals
+from tessera.team.agents.agent_limits import Accounts, LimitApprovals
 from tessera.team.agents.budgets import budget_of, request_for_more
 from tessera.team.agents.daily_budget import Allowance, Share, is_subscription
 from tessera.team.agents.handler import PROGRESS_CHARS_MAX

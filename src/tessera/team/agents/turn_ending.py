@@ -26,7 +26,7 @@ from tessera.queue.models import Handover, Question
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.processes import strays
 from tessera.repository.transcript import recording
-from tessera.team.agents.prompts import task_prompt
+from tessera.team.agents import prompts
 from tessera.worker import Context, Park
 
 MESSAGE_BYTES_MAX: Final = 4_000  # of an agent's message in a question
@@ -142,8 +142,8 @@ class Ending:
         """Return a prompt with the answers that arrived while the agent worked, or None."""
         answered = [asked for asked in self._unseen() if asked.answered_at]
         self._saved.seen += [asked.question_id for asked in answered]
-        news = [f"{asked.question}\n{task_prompt.answered(asked)}" for asked in answered]
-        return task_prompt.resumed(news) if news else None
+        news = [f"{asked.question}\n{prompts.answered(asked)}" for asked in answered]
+        return prompts.resumed(news) if news else None
 
     def _judge(self, message: str) -> Report | Park | str:
         """Accept a report of success, or else remind the agent once of each problem and then ask a person."""
@@ -166,7 +166,7 @@ class Ending:
         if problem in self._reminded or problem == _GIVEN_UP:
             return self._leave_to_person(details.strip(), everything)
         self._reminded.add(problem)
-        return f"{details}\n{task_prompt.REMINDER}"
+        return f"{details}\n{prompts.REMINDER}"
 
     def _doubt(self, report: Report) -> str:
         """Return why the worktree contradicts a report of success, or an empty string."""

@@ -23,7 +23,7 @@ from tessera.landing.lifecycle.tasks import find_all, tasks_in
 from tessera.library import Tessera
 from tessera.queue.models import Question, TaskView
 from tessera.repository import blockers
-from tessera.team.agents.agent_limits import approvals
+from tessera.team.agents import agent_limits
 
 BLOCKED_SECONDS: Final = 20  # in which the user can fix a problem before `--drain` gives up
 BLOCKED_POLL_SECONDS: Final = 2
@@ -237,15 +237,15 @@ class PeopleWatch:
 
     def other_questions(self) -> Iterator[Question]:
         """Yield the team's open questions that belong to no coding task, such as those about its budget."""
-        for queue in (approvals.QUEUE, self._queues[0] + POLLING_QUEUE_SUFFIX, *self._app_queues):
+        for queue in (agent_limits.QUEUE, self._queues[0] + POLLING_QUEUE_SUFFIX, *self._app_queues):
             with suppress(Forbidden, NotFound, ScopeDenied):
                 for asked in blockers.all_open_questions(self._store, queue):
-                    if queue != approvals.QUEUE or self._stopped_by(asked):
+                    if queue != agent_limits.QUEUE or self._stopped_by(asked):
                         yield asked
 
     def _stopped_by(self, asked: Question) -> Sequence[str]:
         """Return the team's queues from which agents stop claiming until a question is answered."""
-        if asked.queue != approvals.QUEUE:
+        if asked.queue != agent_limits.QUEUE:
             return ()
         if queue := asked.subject.get("queue"):
             return [queue] if queue in self._queues else ()

@@ -34,7 +34,7 @@ from tessera.repository.config import Agents, Provenance, TeamConfig
 from tessera.repository.git.clone import SNAPSHOT_REFS
 from tessera.repository.git.repository import Repository
 from tessera.repository.worker_spec import WorkerSpec
-from tessera.team.agents.agent_limits.approvals import LimitApprovals, account_pauses
+from tessera.team.agents.agent_limits import LimitApprovals, account_pauses
 from tessera.team.agents.daily_budget import Allowance, Ledger, is_subscription
 from tessera.team.agents.launching.choices import choices_of
 from tessera.team.setup import consent as consents

@@ -17,7 +17,7 @@ from tessera.library import Tessera
 from tessera.queue.models import Question
 from tessera.repository.git.repository import Repository
 from tessera.repository.permissions.rules import ALLOW
-from tessera.team.agents.agent_limits import approvals
+from tessera.team.agents import agent_limits
 from tessera.team.supervisor import last_run, report, reported, summary
 from tessera.team.supervisor.advice import Advice
 from tessera.team.supervisor.next_steps import RESTART
@@ -97,7 +97,7 @@ class RunReporter:
         return structs.replace(found, tasks=[*found.tasks, *map(self._row_of, questions)])
 
     def _row_of(self, asked: Question) -> Row:
-        if asked.queue == approvals.QUEUE:
+        if asked.queue == agent_limits.QUEUE:
             title = "Agents have stopped taking tasks"
             commands = {"To continue": self._advice.command("answer", asked.question_id, ALLOW)}
         else:

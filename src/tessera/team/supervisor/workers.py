@@ -16,7 +16,7 @@ from tessera.library import Tessera
 from tessera.repository.git.repository import Repository
 from tessera.repository.worker_spec import WorkerSpec
 from tessera.repository.workspace.workspaces import Workspaces
-from tessera.team.agents.agent_limits.approvals import AgentLimits
+from tessera.team.agents.agent_limits import AgentLimits
 from tessera.team.agents.command import ShellCommandHandler
 from tessera.team.agents.dependency_gate import Gate
 from tessera.team.agents.handler import Settings

@@ -9,7 +9,7 @@ import pytest
 import tessera
 from tessera.core.runtime import real_runtime
 from tessera.repository.config import Budget
-from tessera.team.agents.agent_limits.approvals import LimitApprovals
+from tessera.team.agents.agent_limits import LimitApprovals
 from tests.system.released.fixtures import unpack
 
 

@@ -18,6 +18,7 @@ from tessera.core.times import awake_time
 from tessera.repository.permissions.rules import ALLOW, REFUSE, TOOL_SERVER, Request
 from tessera.repository.permissions.tool_calls import ToolCall
 from tessera.repository.transcript import recording
+from tessera.team.agents import agent_limits
 from tessera.team.agents.acp_client import acp_updates
 from tessera.team.agents.acp_client.acp_process import (
     START_SECONDS,
@@ -38,7 +39,6 @@ from tessera.team.agents.acp_client.acp_sdk import (
 )
 from tessera.team.agents.acp_client.acp_updates import activity_of
 from tessera.team.agents.acp_client.turn_usage import TurnUsage
-from tessera.team.agents.agent_limits import approvals
 from tessera.team.agents.launching.programs import Program
 
 CANCEL_SECONDS: Final = 10.0  # for the program to end a cancelled turn and save the conversation
@@ -407,7 +407,7 @@ class Conversation:
                 if update.title:
                     self._progress(activity_of(call), None)
             case "session_info_update" if "error" in (update.field_meta or {}).get("codex", ()):
-                self._progress(approvals.RETRYING, None)
+                self._progress(agent_limits.RETRYING, None)
             case "plan":
                 done = sum(entry.status == "completed" for entry in update.entries)
                 self._progress(None, done / len(update.entries) if update.entries else None)
@@ -427,4 +427,4 @@ class Conversation:
     async def ext_notification(self, method: str, params: dict[str, Any]) -> None:
         """Show that Claude Code is retrying a request. Other extension notifications are ignored."""
         if method == "claude/sdkMessage":
-            self._progress(approvals.RETRYING, None)
+            self._progress(agent_limits.RETRYING, None)

@@ -23,6 +23,7 @@ from tessera.repository.git.command import GitError
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.permissions.rules import Request
 from tessera.repository.transcript import recording
+from tessera.team.agents import prompts
 from tessera.team.agents.budgets import request_for_more
 from tessera.team.agents.daily_budget import Share
 from tessera.team.agents.handler import Settings, TaskHandler, progress_line
@@ -30,8 +31,7 @@ from tessera.team.agents.launching import logins
 from tessera.team.agents.live.activity import Event
 from tessera.team.agents.live.session import LiveSession
 from tessera.team.agents.mailbox import Mailbox
-from tessera.team.agents.permissions.asking_permission import Approvals
-from tessera.team.agents.prompts import task_prompt
+from tessera.team.agents.permissions import Approvals
 from tessera.team.agents.task_costs import ModelJob
 from tessera.team.agents.turn_ending import Ending
 from tessera.wake.message_text import mentioned
@@ -64,7 +64,7 @@ def live_handler(settings: Settings, store: Tessera) -> Iterator[LiveHandler]:
 class LiveHandler(TaskHandler):
     """Gives tasks to a live session (an interactive agent in tmux), one at a time."""
 
-    rules = task_prompt.FOR_LIVE_SESSIONS
+    rules = prompts.FOR_LIVE_SESSIONS
 
     def __init__(self, settings: Settings, session: LiveSession, store: Tessera) -> None:
         super().__init__(settings)
@@ -265,13 +265,13 @@ class LiveTask:
         Raise `ProgramError` if the agent program fails.
         """
         if await asyncio.to_thread(self._mailbox.has_unsent):
-            self._undelivered_answers.append(task_prompt.resumed(await asyncio.to_thread(self._mailbox.take)))
+            self._undelivered_answers.append(prompts.resumed(await asyncio.to_thread(self._mailbox.take)))
         message = await asyncio.to_thread(self._read_activity)
         if message is None and self._open_question is not None:
             question = await asyncio.to_thread(self._context.store.question, self._open_question)
             if question.answered_at is not None:
                 message = None if self._undelivered_answers else self._saved.accepted_by(question.answer)
-                self._undelivered_answers.append(task_prompt.answered(question))
+                self._undelivered_answers.append(prompts.answered(question))
                 self._open_question = None
         if message is None and self._undelivered_answers:
             await self._deliver_answers()

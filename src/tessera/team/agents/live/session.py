@@ -23,7 +23,7 @@ from tessera.repository.processes import caches, strays
 from tessera.repository.sandbox.policy import Access
 from tessera.repository.sandbox.sandbox import Sandbox
 from tessera.repository.workspace.workspaces import SCRATCH_PREFIX, SetupFailed
-from tessera.team.agents.agent_tools.tools_requests import ToolSocket
+from tessera.team.agents.agent_tools import ToolSocket
 from tessera.team.agents.handler import Settings
 from tessera.team.agents.launching.program_access import program_access, user_environment
 from tessera.team.agents.live import launch, listing

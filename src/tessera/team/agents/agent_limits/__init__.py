@@ -1,1 +1,0 @@
-"""Stop agents from claiming tasks."""

@@ -1,1 +1,0 @@
-"""Decide an agent's permission requests, and remember people's answers."""

@@ -1,1 +1,0 @@
-"""Compose an agent's prompts."""
