@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from tessera.cli.common import options
-from tessera.cli.tasks.landing_hints import hint_at_redo
+from tessera.cli.tasks.next_steps import hint_at_redo
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

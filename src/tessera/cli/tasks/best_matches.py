@@ -19,7 +19,7 @@ _SLOW_SECONDS = 2
 _SLOW = "Still searching. After many new results, one search takes longer, because it indexes them."
 
 
-def find(store: Tessera, query: str, limit: int) -> models.SearchHits:
+def _best_matches(store: Tessera, query: str, limit: int) -> models.SearchHits:
     """Run a search, and say so in a terminal if it takes long."""
     notice = threading.Timer(_SLOW_SECONDS, click.echo, [_SLOW], {"err": True})
     if sys.stderr.isatty():
@@ -30,7 +30,7 @@ def find(store: Tessera, query: str, limit: int) -> models.SearchHits:
         notice.cancel()
 
 
-def explain(found: models.SearchHits) -> None:
+def _explain_matches(found: models.SearchHits) -> None:
     """Say what a search has left out, or that it has found nothing good."""
     if not found.hits:
         options.hint("Results and notes were searched too, and so was the stored data that you may read.")

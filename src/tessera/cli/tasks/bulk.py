@@ -13,7 +13,7 @@ from tessera.cli.common import options
 from tessera.cli.common.command_lines import command
 from tessera.cli.common.queue_names import queue_hint
 from tessera.cli.common.task_ids import expand, is_unknown
-from tessera.cli.tasks import handled_failures, landing_hints, retries
+from tessera.cli.tasks import handled_failures, next_steps, retries
 from tessera.cli.tasks.child_hints import hint_at_children
 from tessera.cli.tasks.search import filter_options, worker_named
 from tessera.core import text_tasks
@@ -151,7 +151,7 @@ def requeue_many(
             )
 
     def requeue(task_ids: Sequence[str], change_id: str | None) -> Any:
-        replaced = landing_hints.replaced(store, task_ids)
+        replaced = next_steps.superseded_tasks(store, task_ids)
         result = store.requeue_tasks(
             [task_id for task_id in task_ids if task_id not in replaced],
             change_id=change_id,
@@ -163,7 +163,7 @@ def requeue_many(
         )
         is_for_people = click.get_current_context().info_name == "retry" and not options.wants_json()
         if result.passed_over and is_for_people:  # programs expect each id in `requeued` or `passed_over`
-            parts = landing_hints.failed_parts(store, result.passed_over)
+            parts = next_steps.failed_parts(store, result.passed_over)
             for task_id in parts:
                 del result.passed_over[task_id]
             result = _apply("retry", requeue, list(parts.values()), result)
@@ -389,7 +389,9 @@ def _change(
         for task_id in list(result.passed_over)[:SAMPLE]:
             if action == "retry":
                 hint_at_children(store, task_id)
-            if action in ("retry", "cancel") and (step := landing_hints.next_step(store, task_id, action)):
+            if action in ("retry", "cancel") and (
+                step := next_steps.advice_for_skipped(store, task_id, action)
+            ):
                 options.hint(step)
         if result.passed_over and click.get_current_context().info_name == "retry":
             if may_be_queue and is_unknown(store, task_ids[0]):

@@ -13,15 +13,15 @@ from tessera import models
 from tessera.cli.common import answers, options
 from tessera.cli.common.command_lines import command
 from tessera.cli.tasks import (
+    attention,
     bulk,
     doubts,
     erase,
     handled_failures,
-    landing_hints,
     logs,
+    next_steps,
     retries,
     search,
-    unread,
 )
 from tessera.cli.tasks.coding_queues import coding_queues
 from tessera.cli.tasks.waiting_hints import (
@@ -338,10 +338,10 @@ def cancel(store: Tessera, emit: Any, task_id: str, reason: str | None, reason_o
     try:
         cancelled = Canceller(store, reasons[0] if reasons else bulk.DEFAULT_REASON).cancel(task_id)
     except InvalidState as error:
-        if advice := landing_hints.next_step(store, task_id, "cancel"):
+        if advice := next_steps.advice_for_skipped(store, task_id, "cancel"):
             raise InvalidState(f"{error.detail}. {advice}", **error.extra) from None
         raise
-    if options.wants_json() or not landing_hints.is_internal(cancelled):
+    if options.wants_json() or not next_steps.is_internal(cancelled):
         emit(cancelled)
     else:
         click.echo(f"{task_id}: cancelled")
@@ -392,7 +392,7 @@ def requeue(
 
 for _command in (
     logs.logs,
-    unread.unread,
+    attention.unread,
     doubts.doubts,
     search.find,
     search.failures,

@@ -51,13 +51,13 @@ def doubts(
     elif dismiss:
         click.echo(f"Dismissed the doubts of {len(tasks):,} task{'' if len(tasks) == 1 else 's'}.")
     elif tasks:
-        _show(tasks)
+        _show_doubts(tasks)
         options.hint(f"Once you have checked them: {repeated('--dismiss')}")
     else:
         options.hint("No doubts need attention.")
 
 
-def _show(tasks: list[DoubtedTask]) -> None:
+def _show_doubts(tasks: list[DoubtedTask]) -> None:
     from tessera.core.states import state_word
 
     by_text: dict[str, list[DoubtedTask]] = {}

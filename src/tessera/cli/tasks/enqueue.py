@@ -43,26 +43,28 @@ def _reads_task(body: options.Body) -> options.Body:
         if arguments and (has_file or has_input):
             raise click.UsageError("a task's input is either words, JSON or a file. For a kind, use --kind")
         if has_file:
-            _refuse(_ONLY_FOR_ONE_TASK, "cannot be used with --file")
+            _refuse_options(_ONLY_FOR_ONE_TASK, "cannot be used with --file")
         else:
-            _refuse(Reading._fields, "can be used only with --file")
+            _refuse_options(Reading._fields, "can be used only with --file")
         if not params["wait"]:
-            _refuse(["timeout"], "can be used only with --wait. To limit the task itself, use --cancel-after")
+            _refuse_options(
+                ["timeout"], "can be used only with --wait. To limit the task itself, use --cancel-after"
+            )
 
         is_kind_and_json = len(arguments) == 2
         if is_kind_and_json:
-            params |= enqueue_arguments.json_task(queue, *arguments)
-            _refuse(["kind"], "cannot be used with a KIND argument")
+            params |= enqueue_arguments._json_task(queue, *arguments)
+            _refuse_options(["kind"], "cannot be used with a KIND argument")
         else:
-            enqueue_arguments.check_queue(queue, has_task=bool(arguments) or has_file or has_input)
+            enqueue_arguments._check_queue(queue, has_task=bool(arguments) or has_file or has_input)
             if not (has_file or has_input):
-                params |= enqueue_arguments.text_task(queue, arguments, params["labels"])
+                params |= enqueue_arguments._text_task(queue, arguments, params["labels"])
         body(creates_file=not is_kind_and_json, creates_queue=not is_kind_and_json, **params)
 
     return command
 
 
-def _refuse(names: Collection[str], problem: str) -> None:
+def _refuse_options(names: Collection[str], problem: str) -> None:
     if flags := command_lines.flags_of(names):
         raise click.UsageError(f"{flags} {problem}")
 

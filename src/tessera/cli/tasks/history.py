@@ -200,7 +200,7 @@ class HistoryReader:
         return cursor
 
 
-def heading(history: TaskHistory) -> Renderable:
+def _heading(history: TaskHistory) -> Renderable:
     """Show a task's title, state and queue."""
     retried = "retried, now " * any(entry.task_id != history.task_id for entry in history.entries)
     state = shown_state(history.state, history.wait_reason)
@@ -212,7 +212,7 @@ def _room_for_detail() -> int:
     return (text_layout.terminal_width() or text_layout.NATURAL_WIDTH) - _PREFIX_CHARS
 
 
-def entry_text(entry: Entry, queue: str) -> Renderable:
+def _entry_text(entry: Entry, queue: str) -> Renderable:
     """Format one history entry of a task in `queue` with its time, type, worker and text."""
     text = entry.text or ""
     event = entry.type.rpartition(" ")[2]

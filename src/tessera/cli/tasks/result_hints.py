@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from tessera.models import TaskView
 
 
-def about_task(task: TaskView) -> None:
+def _hint_at_unfinished_task(task: TaskView) -> None:
     """Explain why a task has no result yet, if it is unfinished."""
     if task.state not in ENDED_STATES:
         state = "waiting" if task.wait_reason else state_word(task.state)
@@ -28,7 +28,7 @@ def about_task(task: TaskView) -> None:
         options.hint(f"Watch it: {command('logs', task.task_id, '--follow')}")
 
 
-def about_queue(store: Tessera, queue: str | None, *, is_empty: bool) -> None:
+def _hint_at_unfinished_tasks(store: Tessera, queue: str | None, *, is_empty: bool) -> None:
     """Count the unfinished tasks of `queue`, or of all queues. Also explain an empty list of results."""
     with suppress(TesseraError):  # the results have been printed
         counts = [each.as_shown() for name, each in store.health().queues.items() if queue in (None, name)]
@@ -61,7 +61,7 @@ def _is_paused(store: Tessera, queue: str) -> bool:
     return any(each.name == queue and each.paused for each in store.queues())
 
 
-def spreadsheet_command(target: str) -> str:
+def _spreadsheet_command(target: str) -> str:
     """Return the current command, changed to write an .xlsx file in place of `target`."""
     given = click.get_current_context().params
     words = ["results"]

@@ -133,9 +133,9 @@ def results(
     if target != byte_streams.STANDARD:
         options.hint(f"Saved {target} as plain text. The other formats are .csv, .xlsx and .jsonl.")
     if task is not None:
-        result_hints.about_task(task)
+        result_hints._hint_at_unfinished_task(task)
     elif not (states or kind):
-        result_hints.about_queue(store, name, is_empty=not first)
+        result_hints._hint_at_unfinished_tasks(store, name, is_empty=not first)
     elif not first:
         options.hint(f"No results match. See all: {command('results', *filter(None, [name]))}")
 
@@ -172,7 +172,7 @@ def _format(chosen: str | None, target: str, *, raw: bool) -> str:
     if form == "text" and suffix in UNSUPPORTED:
         raise click.UsageError(
             f"cannot write {suffix} files, only .csv, .xlsx, .jsonl and text.\n"
-            f"For a spreadsheet: {result_hints.spreadsheet_command(target)}"
+            f"For a spreadsheet: {result_hints._spreadsheet_command(target)}"
         )
     return "raw csv" if raw and form == "csv" else form
 

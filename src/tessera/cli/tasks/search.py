@@ -13,7 +13,7 @@ from tessera import models
 from tessera.cli.common import options
 from tessera.cli.common.command_lines import flags_of
 from tessera.cli.tasks import best_matches, retries, waiting_hints
-from tessera.cli.tasks.landing_hints import hint_at_redo
+from tessera.cli.tasks.next_steps import hint_at_redo
 from tessera.core.limits import PAGE_MAX, SCENTS_MAX
 from tessera.core.names import LAPSED
 
@@ -109,9 +109,9 @@ def find(
     if ranked:
         if task_flags or not words:
             raise click.UsageError(f"--ranked cannot be used with {task_flags or 'an empty search'}")
-        found = best_matches.find(store, query, hits_max)
+        found = best_matches._best_matches(store, query, hits_max)
         emit(found)
-        best_matches.explain(found)
+        best_matches._explain_matches(found)
         return
     if words:
         filters["text"] = " ".join(filter(None, (*words, filters["text"])))
@@ -133,13 +133,13 @@ def _search_everything(
 ) -> None:
     from tessera.monitoring.triage.models import FILTER_CHARS_MAX
 
-    found = best_matches.find(store, query, limit)
+    found = best_matches._best_matches(store, query, limit)
     fits_filter = len(query) <= FILTER_CHARS_MAX
     if found.hits or not fits_filter:
         emit(found)
     if fits_filter:
         list_tasks(found.hits)
-    best_matches.explain(found)
+    best_matches._explain_matches(found)
 
 
 def _list_tasks(

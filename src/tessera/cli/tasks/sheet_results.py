@@ -27,7 +27,7 @@ from tessera.library import Tessera
 from tessera.plans.records import csv_cells, sheet_rows, tables, workbook_output, workbooks
 from tessera.plans.records.sheet_rows import Import
 from tessera.plans.records.tables import Table
-from tessera.plans.records.workbook_output import cut
+from tessera.plans.records.workbook_output import cut_to_cell
 from tessera.queue.models import TaskView
 
 _STAYS: Final = re.compile(r"'.*|[-+][\d\s.,%]*", re.DOTALL)  # already escaped, or a number in any locale
@@ -159,10 +159,10 @@ class AnsweredSheet:
             return ["", "", state, task.task_id]
         answer = result_formats.cell_of(task.output) if task.state == "done" else ""
         error = task.error or ""
-        if self._raw or (cut(answer) == answer and cut(error) == error):
+        if self._raw or (cut_to_cell(answer) == answer and cut_to_cell(error) == error):
             return [answer, error, state, task.task_id]
         error = f"shortened to fit a cell. For the whole text: tessera results {task.task_id}\n{error}"
-        return [cut(answer), cut(error.rstrip()), f"{state} but shortened", task.task_id]
+        return [cut_to_cell(answer), cut_to_cell(error.rstrip()), f"{state} but shortened", task.task_id]
 
     def _joined(self, cells: list[str], added: list[str]) -> list[str]:
         """Return a row with the `added` cells after the header's last column."""

@@ -15,7 +15,7 @@ from msgspec import Struct, structs
 from tessera.changes import related_tasks
 from tessera.cli.common.text_layout import Group, Renderable, Text, moment, view
 from tessera.cli.tasks import step_views, work_outputs
-from tessera.cli.tasks.history import Entry, HistoryReader, TaskHistory, entry_text, heading
+from tessera.cli.tasks.history import Entry, HistoryReader, TaskHistory, _entry_text, _heading
 from tessera.core.errors import Forbidden, NotFound, Unavailable
 from tessera.core.limits import PAGE_MAX
 from tessera.core.states import ENDED_STATES
@@ -195,8 +195,8 @@ class Printer:
             ):
                 self._task_id = None
                 is_output = entry.text and entry.type.endswith("done")
-                text = work_outputs.describe(entry.text or "") if is_output else entry.text
-                yield entry_text(structs.replace(entry, text=text), self._queue)
+                text = work_outputs._output_summary(entry.text or "") if is_output else entry.text
+                yield _entry_text(structs.replace(entry, text=text), self._queue)
 
     def _is_routine(self, entry: Entry) -> bool:
         if entry.type == "landing released":
@@ -236,4 +236,4 @@ class Printer:
 
 @view
 def _timeline(timeline: Timeline) -> Renderable:
-    return Group(heading(timeline), *Printer(timeline.queue).texts(timeline.in_order()))
+    return Group(_heading(timeline), *Printer(timeline.queue).texts(timeline.in_order()))

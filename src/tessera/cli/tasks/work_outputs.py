@@ -7,7 +7,7 @@ import json
 from tessera.cli.common import answer_text
 
 
-def describe(text: str) -> str:
+def _output_summary(text: str) -> str:
     """Summarize the JSON output of a coding or merge task, as in "landed in main as 5d1c0e7b9a3f".
 
     Return the whole output of any other kind of task.

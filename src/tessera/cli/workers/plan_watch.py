@@ -26,7 +26,7 @@ from tessera.team.supervisor.target_check import Target
 KEY: Final = "a"
 
 
-class PlanWatch:
+class _PlanWatch:
     """Compares one plan with its tasks whenever the file changes.
 
     Attributes:

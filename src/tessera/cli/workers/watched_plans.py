@@ -13,7 +13,7 @@ from msgspec import structs
 
 from tessera.cli.workers.key_offer import KeyOffer
 from tessera.cli.workers.plan_files import PlanFile
-from tessera.cli.workers.plan_watch import KEY, PlanWatch
+from tessera.cli.workers.plan_watch import KEY, _PlanWatch
 from tessera.core.errors import RateLimited, Unavailable
 from tessera.core.text.safe_text import visible
 from tessera.landing.lifecycle.tasks import tasks_in
@@ -47,8 +47,8 @@ class WatchedPlans:
         self._store = store
         self._say = say
         self._offer = KeyOffer(KEY)
-        self._new_watch = partial(PlanWatch, settings, store, target, advice, say, self._offer)
-        self._watches: dict[str, PlanWatch] = {}  # by path
+        self._new_watch = partial(_PlanWatch, settings, store, target, advice, say, self._offer)
+        self._watches: dict[str, _PlanWatch] = {}  # by path
         self._known: dict[str, plan_record.StoredPlan] = {}
         self._given = ""
         self._poll_at_us = 0

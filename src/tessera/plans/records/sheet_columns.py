@@ -12,16 +12,16 @@ from tessera.plans.records.tables import Table
 _FIELD: Final = re.compile(r'\{([^{}"\n]+)\}')  # not a JSON object
 
 
-def indexes_of(names: list[str], name: str) -> list[int]:
+def _columns_named(names: list[str], name: str) -> list[int]:
     """Return the columns with a name. Letter case counts only among columns that differ in nothing else."""
     alike = [index for index, other in enumerate(names) if name and other.casefold() == name.casefold()]
     return [index for index in alike if names[index] == name] or alike
 
 
-def normal_name(names: list[str], index: int, case: Callable[[str], str] = str.casefold) -> str:
+def _normal_name(names: list[str], index: int, case: Callable[[str], str] = str.casefold) -> str:
     """Return a column's name in one letter case, unless that would make it another column's."""
     changed = case(names[index])
-    return changed if indexes_of(names, changed) == [index] else names[index]
+    return changed if _columns_named(names, changed) == [index] else names[index]
 
 
 class Template:
@@ -31,8 +31,8 @@ class Template:
         """Raise `ValueError` unless each name is that of exactly one column."""
         self._words = words
         self._names = table.names
-        used = [words] if indexes_of(table.names, words) else _FIELD.findall(words)
-        found = {name: indexes_of(table.names, name) for name in used}
+        used = [words] if _columns_named(table.names, words) else _FIELD.findall(words)
+        found = {name: _columns_named(table.names, name) for name in used}
         if set(map(len, found.values())) != {1}:
             raise ValueError(
                 "--column needs a column's name, or a template in which each {name} is one column. "
@@ -49,7 +49,7 @@ class Template:
     def spellings(self) -> list[str]:
         """Return the words in their normal form, and in those in which version 0.8 may have got them."""
         cases = (str.casefold, str, str.capitalize, str.title, str.upper)
-        forms = (self._with(partial(normal_name, self._names, case=case), "{{{}}}") for case in cases)
+        forms = (self._with(partial(_normal_name, self._names, case=case), "{{{}}}") for case in cases)
         return list(dict.fromkeys([*forms, self._words]))
 
     def _with(self, text_of: Callable[[int], str], field_format: str) -> str:

@@ -19,7 +19,7 @@ from typing import Any, Final, NamedTuple
 
 from tessera.core import text_tasks
 from tessera.core.canonical_json import json_text
-from tessera.plans.records.sheet_columns import Template, normal_name
+from tessera.plans.records.sheet_columns import Template, _normal_name
 from tessera.plans.records.tables import Table
 from tessera.plans.records.task_files import FileTask
 from tessera.queue.models import TaskView
@@ -205,4 +205,4 @@ def imports_of(table: Table, stored: Stored) -> list[Import]:
 
 
 def _name_mark(table: Table, index: int) -> str:
-    return _digest(normal_name(table.names, index))[:_NAME_DIGITS]
+    return _digest(_normal_name(table.names, index))[:_NAME_DIGITS]

@@ -23,7 +23,7 @@ _TOTAL: Final = re.compile(
 _NAME_WORDS_MAX: Final = 3  # in the header of a single column
 
 
-def data_in(header: list[str]) -> str | None:
+def _data_in_header(header: list[str]) -> str | None:
     """Return a cell of the header that looks like data instead of a column's name, or None."""
     for cell in header:
         if _ADDRESS.fullmatch(cell) or (_NUMBER.fullmatch(cell) and not _YEAR.fullmatch(cell)):
@@ -32,12 +32,12 @@ def data_in(header: list[str]) -> str | None:
     return header[0] if is_sentence else None
 
 
-def are_units(cells: list[str], *, below: list[str]) -> bool:
+def _is_row_of_units(cells: list[str], *, below: list[str]) -> bool:
     """Return True if the first row has only words, such as "kg", where the row below it has numbers."""
     above_numbers = [cell for cell, other in zip(cells, below, strict=False) if _NUMBER.fullmatch(other)]
     return any(above_numbers) and not re.search("[0-9]", "".join(above_numbers))
 
 
-def are_totals(cells: list[str]) -> bool:
+def _is_row_of_totals(cells: list[str]) -> bool:
     """Return True if a row starts with a word such as "Total"."""
     return bool(_TOTAL.fullmatch(next(filter(None, cells), "")))

@@ -93,7 +93,9 @@ class Table:
         self.columns = _columns(names, self.header_row)
         self._unnamed = [index for index, name in enumerate(names) if not name]
         self._units_row = 0
-        self.odd_name = None if any(column.field for column in self.columns) else table_doubts.data_in(names)
+        self.odd_name = (
+            None if any(column.field for column in self.columns) else table_doubts._data_in_header(names)
+        )
         if self.odd_name:
             self._warnings["header"] = (
                 f"row {self.header_row} is read as the header, but {shortened(self.odd_name, 40)!r} looks"
@@ -119,7 +121,7 @@ class Table:
         """Yield the number and cells of each row below the header, skipping empty rows."""
         rows = (row for row in islice(self.rows, self.header_row, None) if any(row[1]))
         first = list(islice(rows, 2))
-        if len(first) == 2 and table_doubts.are_units(first[0][1], below=first[1][1]):
+        if len(first) == 2 and table_doubts._is_row_of_units(first[0][1], below=first[1][1]):
             self._units_row = first[0][0]
         yield from chain(first, rows)
 
@@ -147,7 +149,7 @@ class Table:
     def task(self, number: int, cells: list[str]) -> dict[str, Any]:
         """Return the task of one row."""
         self.check_width(number, cells)
-        if number == self._units_row or table_doubts.are_totals(cells):
+        if number == self._units_row or table_doubts._is_row_of_totals(cells):
             content = "units" if number == self._units_row else "totals"
             self.warn(content, f"row {number} looks like a row of {content}, but becomes a task")
         task: dict[str, Any] = dict(self._defaults)

@@ -16,7 +16,7 @@ _CELL_BYTES_HELD: Final = 65_534
 _NEEDS_ESCAPE: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]|_(?=x[0-9A-Fa-f]{4}_)")
 
 
-def cut(text: str) -> str:
+def cut_to_cell(text: str) -> str:
     """Return as much of a text as a cell can hold, with room for a remark."""
     return text.encode("utf-16-le")[:CELL_BYTES_MAX].decode("utf-16-le", errors="ignore")
 
@@ -53,4 +53,6 @@ def write(file: BinaryIO, name: str, rows: Iterable[Iterable[str]]) -> None:
 
 def _storable(text: str) -> str:
     escaped = _NEEDS_ESCAPE.sub(lambda found: f"_x{ord(found[0]):04X}_", text)
-    return escaped if len(escaped.encode("utf-16-le")) <= _CELL_BYTES_HELD else cut(escaped) + _SHORTENED
+    return (
+        escaped if len(escaped.encode("utf-16-le")) <= _CELL_BYTES_HELD else cut_to_cell(escaped) + _SHORTENED
+    )

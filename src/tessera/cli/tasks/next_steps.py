@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from tessera.queue.models import TaskView
 
 
-def replaced(store: Tessera, task_ids: Sequence[str]) -> dict[str, str]:
+def superseded_tasks(store: Tessera, task_ids: Sequence[str]) -> dict[str, str]:
     """Return why tasks must not be retried, by id, if their issues have newer tasks."""
     from tessera.changes.names import POLLING_QUEUE_SUFFIX
 
@@ -70,7 +70,7 @@ def hint_at_redo(store: Tessera, dead: Iterable[str]) -> None:
         options.hint(f'To tell the agent what to do differently: tessera retry {task_id} -m "COMMENT"')
 
 
-def next_step(store: Tessera, task_id: str, action: str) -> str | None:
+def advice_for_skipped(store: Tessera, task_id: str, action: str) -> str | None:
     """Return advice for a done task that `action`, "cancel" or "retry", has skipped.
 
     Return None if there is nothing to suggest, or the task cannot be read.

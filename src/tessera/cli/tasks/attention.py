@@ -38,7 +38,7 @@ def unread(store: Tessera, sender: str | None, dismiss: bool, as_json: bool) -> 
     from tessera.cli.tasks import result_formats, waiting_hints
     from tessera.cli.tasks.results import result_of_task
 
-    tasks = list(_ended(store, sender and waiting_hints.agents_of(store).listed.resolve(sender)))
+    tasks = list(_unread_tasks(store, sender and waiting_hints.agents_of(store).listed.resolve(sender)))
     results = (result for task in tasks for result in result_of_task(store, _newest(store, task)))
     with byte_streams.opened(byte_streams.STANDARD) as file:
         result_formats.WRITERS["json" if as_json else "text"](results, codecs.getwriter("utf-8")(file))
@@ -53,7 +53,7 @@ def unread(store: Tessera, sender: str | None, dismiss: bool, as_json: bool) -> 
         options.hint(f"\nIf the sender no longer needs them: {repeated('--dismiss')}")
 
 
-def _ended(store: Tessera, sender: str | None) -> Iterator[SentTask]:
+def _unread_tasks(store: Tessera, sender: str | None) -> Iterator[SentTask]:
     from tessera.changes.sent_rounds import started_as_now
 
     for page in all_pages(store.sent_tasks, sender, PAGE_MAX):
