@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import tessera
-from tessera.cli.tasks import history
+from tessera.cli.tasks import timeline
 from tessera.library import Tessera
 from tessera.testing import World
 from tests.cli.conftest import Cli
@@ -98,7 +98,7 @@ def test_the_search_for_events_is_bounded(
     cli: Cli, store: Tessera, enqueue, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Events before the task are skipped. If too many follow before its claim, the output says so."""
-    monkeypatch.setattr(history, "EVENTS_PAGE_MAX", 10)
+    monkeypatch.setattr(timeline, "EVENTS_PAGE_MAX", 10)
     store.define_queue("other")
     others = [{"queue": "other", "kind": "k", "brief": {}}] * 500
     early = enqueue()

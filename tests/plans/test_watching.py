@@ -9,7 +9,7 @@ from unittest.mock import patch
 
 import pytest
 
-from tessera.cli.workers import watched_plans
+from tessera.cli.workers import plan_watch
 from tessera.core.runtime import real_runtime
 from tessera.plans import storing
 from tessera.repository import config
@@ -54,9 +54,7 @@ class WatchedWorkers:
         self.lines = []
         workers = config.read(project.path / config.FILE)
         repository = Repository(project.path, real_runtime())
-        self.watch = watched_plans.WatchedPlans(
-            workers, repository, project.store, Advice(), self.lines.append
-        )
+        self.watch = plan_watch.WatchedPlans(workers, repository, project.store, Advice(), self.lines.append)
         self.watch.start(None, project.env["TESSERA_STORE"])
 
     def edit(self, text, file="tasks.md"):
@@ -80,7 +78,7 @@ def watched(project, cli, monkeypatch):
     monkeypatch.chdir(project.path)
     monkeypatch.setenv("XDG_STATE_HOME", project.env["XDG_STATE_HOME"])
     monkeypatch.setattr(RunningTeam, "run", lambda *_, **__: True)
-    monkeypatch.setattr(watched_plans, "REST_FACTOR", 0)
+    monkeypatch.setattr(plan_watch, "REST_FACTOR", 0)
     return WatchedWorkers(project, cli)
 
 

@@ -37,7 +37,7 @@ SOURCE_EXCEPTIONS = {
     "cli/tasks/views.py": {"heartbeat", "submit"},
     "data/files/buckets.py": {"buckets"},
     # Only these commands page through a history that is too long for `logs`.
-    "cli/tasks/history.py": {"notes", "questions"},
+    "cli/tasks/timeline.py": {"notes", "questions"},
     # Only this command shows a worker's expired leases.
     "monitoring/attention.py": {"workers"},
 }

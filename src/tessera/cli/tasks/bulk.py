@@ -14,7 +14,7 @@ from tessera.cli.common.command_lines import command
 from tessera.cli.common.queue_names import queue_hint
 from tessera.cli.common.task_ids import expand, is_unknown
 from tessera.cli.tasks import handled_failures, next_steps, retries
-from tessera.cli.tasks.child_hints import hint_at_children
+from tessera.cli.tasks.next_steps import hint_at_children
 from tessera.cli.tasks.search import filter_options, worker_named
 from tessera.core import text_tasks
 from tessera.core.errors import NotFound

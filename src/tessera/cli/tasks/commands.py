@@ -12,17 +12,7 @@ import click
 from tessera import models
 from tessera.cli.common import answers, options
 from tessera.cli.common.command_lines import command
-from tessera.cli.tasks import (
-    attention,
-    bulk,
-    doubts,
-    erase,
-    handled_failures,
-    logs,
-    next_steps,
-    retries,
-    search,
-)
+from tessera.cli.tasks import attention, bulk, erase, handled_failures, logs, next_steps, retries, search
 from tessera.cli.tasks.coding_queues import coding_queues
 from tessera.cli.tasks.waiting_hints import (
     BLOCKAGE_SECONDS,
@@ -150,8 +140,7 @@ def show_(store: Tessera, emit: Any, task_id: str, follow: bool) -> None:
       tessera tasks show t_0198c2
     """
     from tessera.cli.monitoring.job_rows import show_job
-    from tessera.cli.tasks.message_views import show_messages
-    from tessera.cli.tasks.step_views import show_doubts
+    from tessera.cli.tasks.step_views import show_doubts, show_messages
 
     named = store.task(task_id, follow=follow)
     task = retries.current(store, named)
@@ -188,7 +177,7 @@ def results(store: Tessera, emit: Any, task_id: str, follow: bool) -> None:
     elif options.wants_json():
         task_ids = [task_id]
     else:
-        from tessera.cli.tasks.history import HistoryReader
+        from tessera.cli.tasks.timeline import HistoryReader
 
         task_ids = [task.task_id for task in HistoryReader(store, task_id).lineage()]
     emit(models.Results([result for each in task_ids for result in store.results(each)]))
@@ -393,7 +382,7 @@ def requeue(
 for _command in (
     logs.logs,
     attention.unread,
-    doubts.doubts,
+    attention.doubts,
     search.find,
     search.failures,
     bulk.requeue_many,

@@ -23,7 +23,7 @@ from tessera.core.text.text_decoding import NotText
 from tessera.plans.records import workbooks
 from tessera.plans.records.batches import Sender, describe, encode_all, store_all
 from tessera.plans.records.dependency_fields import for_store
-from tessera.plans.records.sheet_columns import Template
+from tessera.plans.records.sheet_rows import Template
 from tessera.plans.records.tables import Table
 from tessera.plans.records.task_files import FileTask, TaskFile
 

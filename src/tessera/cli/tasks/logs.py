@@ -9,8 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from tessera.cli.common import options
-from tessera.cli.tasks.child_hints import hint_at_children
-from tessera.cli.tasks.next_steps import hint_at_redo, own_id
+from tessera.cli.tasks.next_steps import hint_at_children, hint_at_redo, own_id
 from tessera.cli.tasks.waiting_hints import WaitReporter
 
 if TYPE_CHECKING:

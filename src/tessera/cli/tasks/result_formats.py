@@ -20,7 +20,7 @@ from tessera.core.credentials.redaction import redact
 from tessera.core.states import state_word
 from tessera.core.text.safe_text import one_line
 from tessera.core.text.terminal_text import escape_controls, strip_escapes
-from tessera.plans.records import csv_cells, workbook_output
+from tessera.plans.records import csv_cells, workbooks
 from tessera.plans.records.workbooks import Typed
 
 Writer = Callable[[Iterator[TaskResult], StreamWriter], None]
@@ -73,7 +73,7 @@ def csv(results: Iterator[TaskResult], file: StreamWriter, *, raw: bool = False)
 
 def workbook(results: Iterator[TaskResult], file: StreamWriter) -> None:
     """Write an .xlsx file with the columns of `csv`."""
-    workbook_output.write(cast(BinaryIO, file.stream), "results", _rows(results))
+    workbooks.write(cast(BinaryIO, file.stream), "results", _rows(results))
 
 
 def _rows(results: Iterator[TaskResult]) -> Iterator[list[str]]:

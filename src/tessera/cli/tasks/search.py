@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+import threading
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
@@ -12,7 +14,7 @@ from msgspec.structs import replace
 from tessera import models
 from tessera.cli.common import options
 from tessera.cli.common.command_lines import flags_of
-from tessera.cli.tasks import best_matches, retries, waiting_hints
+from tessera.cli.tasks import retries, waiting_hints
 from tessera.cli.tasks.next_steps import hint_at_redo
 from tessera.core.limits import PAGE_MAX, SCENTS_MAX
 from tessera.core.names import LAPSED
@@ -21,7 +23,6 @@ if TYPE_CHECKING:
     from tessera.library import Tessera
 
 HITS_DEFAULT: Final = 10
-
 filter_options = options.combined(
     options.task_filters,
     click.option("--effect", "effect_class", type=options.EFFECT, help="Only this effect class."),
@@ -40,6 +41,9 @@ filter_options = options.combined(
     ),
     click.option("--until", type=options.TIMESTAMP, help="Only tasks last changed up to then."),
 )
+_CLOSE_SCORE_MIN = 0.5
+_SLOW_SECONDS = 2
+_SLOW = "Still searching. After many new results, one search takes longer, because it indexes them."
 
 
 def worker_named(store: Tessera, name: str | None) -> str | None:
@@ -109,9 +113,9 @@ def find(
     if ranked:
         if task_flags or not words:
             raise click.UsageError(f"--ranked cannot be used with {task_flags or 'an empty search'}")
-        found = best_matches._best_matches(store, query, hits_max)
+        found = _best_matches(store, query, hits_max)
         emit(found)
-        best_matches._explain_matches(found)
+        _explain_matches(found)
         return
     if words:
         filters["text"] = " ".join(filter(None, (*words, filters["text"])))
@@ -133,13 +137,13 @@ def _search_everything(
 ) -> None:
     from tessera.monitoring.triage.models import FILTER_CHARS_MAX
 
-    found = best_matches._best_matches(store, query, limit)
+    found = _best_matches(store, query, limit)
     fits_filter = len(query) <= FILTER_CHARS_MAX
     if found.hits or not fits_filter:
         emit(found)
     if fits_filter:
         list_tasks(found.hits)
-    best_matches._explain_matches(found)
+    _explain_matches(found)
 
 
 def _list_tasks(
@@ -239,3 +243,29 @@ def failures(store: Tessera, emit: Any, queue: str | None) -> None:
             f"Retry all: tessera retry{scope}"
         )
         hint_at_redo(store, [groups[0].last_task_id])
+
+
+def _best_matches(store: Tessera, query: str, limit: int) -> models.SearchHits:
+    """Run a search, and say so in a terminal if it takes long."""
+    notice = threading.Timer(_SLOW_SECONDS, click.echo, [_SLOW], {"err": True})
+    if sys.stderr.isatty():
+        notice.start()
+    try:
+        return store.search(query, limit=limit)
+    finally:
+        notice.cancel()
+
+
+def _explain_matches(found: models.SearchHits) -> None:
+    """Say what a search has left out, or that it has found nothing good."""
+    if not found.hits:
+        options.hint("Results and notes were searched too, and so was the stored data that you may read.")
+    elif all(hit.score < _CLOSE_SCORE_MIN for hit in found.hits):
+        options.hint("Nothing matches closely. Each hit has only some of the words.")
+    if not found.store_searched:
+        options.hint("Stored data and dead ends were not searched: the API key lacks the `store` scope.")
+
+
+def _words(query: str) -> list[str]:
+    line = " ".join(query.split())
+    return ["--", line] if line.startswith("-") else [line]

@@ -24,10 +24,10 @@ from tessera.core.states import ENDED_STATES, state_word
 from tessera.core.text import terminal_text
 from tessera.core.text.text_decoding import TextReader
 from tessera.library import Tessera
-from tessera.plans.records import csv_cells, sheet_rows, tables, workbook_output, workbooks
+from tessera.plans.records import csv_cells, sheet_rows, tables, workbooks
 from tessera.plans.records.sheet_rows import Import
 from tessera.plans.records.tables import Table
-from tessera.plans.records.workbook_output import cut_to_cell
+from tessera.plans.records.workbooks import cut_to_cell
 from tessera.queue.models import TaskView
 
 _STAYS: Final = re.compile(r"'.*|[-+][\d\s.,%]*", re.DOTALL)  # already escaped, or a number in any locale
@@ -86,7 +86,7 @@ class AnsweredSheet:
 
     def write_workbook(self, file: BinaryIO) -> None:
         """Write the sheet as an .xlsx file."""
-        workbook_output.write(file, self._title, (self._joined(*row) for row in self._answered()))
+        workbooks.write(file, self._title, (self._joined(*row) for row in self._answered()))
 
     def _read_queue(self, queue: str) -> Iterator[TaskView]:
         """Yield a queue's tasks, and spool the results of those that no retry can have replaced."""

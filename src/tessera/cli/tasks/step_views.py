@@ -1,4 +1,4 @@
-"""Read a task's steps and format them for `tessera steps`, `tessera stream` and `tessera logs`."""
+"""Read and format a durable task's steps, stream and messages, for `tessera steps`, `stream` and `logs`."""
 
 from __future__ import annotations
 
@@ -13,13 +13,15 @@ from tessera.api.steps import visible_doubts
 from tessera.cli.common import options, text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.credentials.redaction import MARGIN_CHARS, redact
-from tessera.core.limits import PAGE_MAX
-from tessera.core.names import DOUBT_PREFIX
+from tessera.core.errors import Forbidden, NotFound
+from tessera.core.limits import MESSAGES_PER_PAGE_MAX, PAGE_MAX
+from tessera.core.names import DOUBT_PREFIX, STOP_MAILBOX
 from tessera.core.step_endings import interruption
 from tessera.core.text.money import total_text
 from tessera.core.text.safe_text import shortened, visible
 from tessera.core.text.terminal_text import reveal_controls
 from tessera.models import Doubt, Doubts, MessageSent, Step, Steps, WorkflowCost
+from tessera.queue.waits.models import TaskMessages
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -252,3 +254,33 @@ def _error(step: Step) -> str:
 @view
 def _message_sent(answer: MessageSent) -> Renderable:
     return Text(f"Sent message {answer.number}.")
+
+
+def show_messages(store: Tessera, emit: Any, task_id: str) -> None:
+    """Print a task's newest messages, unless it has none or the command was given `--json`."""
+    with suppress(NotFound, Forbidden):  # a successor that this key cannot read
+        if not options.wants_json() and (last := store.task_messages(task_id, limit=0).last):
+            emit(store.task_messages(task_id, after=max(0, last - MESSAGES_PER_PAGE_MAX)))
+
+
+@view
+def _messages(answer: TaskMessages) -> Renderable:
+    rows = (
+        (each.number, text_layout.moment(each.sent_at), None, "stop requested", None)
+        if each.mailbox == STOP_MAILBOX
+        else (
+            each.number,
+            text_layout.moment(each.sent_at),
+            each.mailbox,
+            "received" if each.is_received else "unread",
+            text_layout.compact(each.value),
+        )
+        for each in answer.messages
+    )
+    table = text_layout.table("message, sent, mailbox, status, value*", rows, none="")
+    unread = (
+        [Text(f"The task has not read {text_layout.counted(message=answer.unread)}.")]
+        if answer.unread
+        else []
+    )
+    return Group(Text(), table, *unread)

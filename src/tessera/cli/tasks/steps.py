@@ -36,12 +36,12 @@ def steps(store: Tessera, emit: Any, task_id: str, with_internal: bool, step: st
       tessera steps t_0198c2 --json
     """
     from tessera.api.steps import step_key
-    from tessera.cli.tasks import message_views, step_views
+    from tessera.cli.tasks import step_views
 
     report = step_views.report(store, task_id, with_internal=with_internal)
     if step is None:
         emit(report)
-        message_views.show_messages(store, emit, task_id)
+        step_views.show_messages(store, emit, task_id)
     else:
         key = step_key(store, task_id, step)
         emit(next(each for each in reversed(report.steps) if each.key == key))

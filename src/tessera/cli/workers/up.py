@@ -103,8 +103,8 @@ def up(
       tessera up
     """
     from tessera.cli.common import confinement
-    from tessera.cli.workers import plan_apply, plan_files, plan_prompt
-    from tessera.cli.workers.watched_plans import WatchedPlans
+    from tessera.cli.workers import plan_files, plan_prompt
+    from tessera.cli.workers.plan_watch import WatchedPlans
     from tessera.repository import config
     from tessera.repository.git.checkout import Checkout
     from tessera.repository.git.repository import Repository
@@ -127,7 +127,7 @@ def up(
         raise click.UsageError("--apply starts no agents: omit --drain, --app, --unit and --launchd")
     advice = Advice(_store_flags(url, key_file))
     if tasks is not None and apply:
-        plan_apply.apply(
+        plan_files.apply(
             tasks,
             url,
             _service_key(url, key_file),

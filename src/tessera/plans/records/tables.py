@@ -3,6 +3,8 @@
 To detect the separator, each candidate is tried until the header row has `queue` and `kind` columns. Cells
 that go into a task's brief (its input) stay strings, because numbers and dates have too many formats to parse
 reliably.
+
+These checks only lead to a warning or a question. They never change how a row is read.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ from tessera.core.documents.exact_json import document
 from tessera.core.limits import BRIEF_BYTES_MAX
 from tessera.core.text.safe_text import shortened
 from tessera.core.times.time_parsing import seconds
-from tessera.plans.records import csv_cells, table_doubts, workbooks
+from tessera.plans.records import csv_cells, workbooks
 from tessera.plans.vocabulary import priority_of
 
 REQUIRED: Final = frozenset({"queue", "kind"})
@@ -39,6 +41,19 @@ _FAILED_FORMULA: Final = re.compile(r"#(?:N/A|[A-Z]+(?:/0)?[!?])")  # #REF!, #DI
 _INTEGER: Final = re.compile(r"([+-]?\d+)(?:[.,]0{1,2})?", re.ASCII)  # a spreadsheet may add ".00"
 _WORD: Final = re.compile(r"[^\W\d_]{2}|^[Pp]\d$")  # unlike 1e3 or 2k
 _BETWEEN_IDS: Final = re.compile(r"[,;\s]+")
+_NUMBER: Final = re.compile(r"[-+#$€£]? ?\d[\d.,:/' -]*[%$€£]?")  # or a date or time
+_YEAR: Final = re.compile(r"(?:19|20)\d\d(?:-\d\d)?")  # a common name for a column
+_ADDRESS: Final = re.compile(
+    r"\w+://\S+"  # a URL
+    r"|[^\s@]+@\S+"  # an email address
+    r"|[.~]?/\S+"  # a path
+    r"|\S+\.(?:com|org|net|io|pdf|docx?|xlsx?|csv|json|txt|md|html|png|jpe?g|py|js)"  # a host or a file
+    r"|[A-Z]+-\d+"  # a ticket's key
+)
+_TOTAL: Final = re.compile(
+    r"(?i)(?:(?:grand |sub-?)?total[es]?|sum|summe|gesamt|average|合計|合计|итого) ?:?"
+)
+_NAME_WORDS_MAX: Final = 3  # in the header of a single column
 
 
 class Column(Struct, frozen=True):
@@ -93,9 +108,7 @@ class Table:
         self.columns = _columns(names, self.header_row)
         self._unnamed = [index for index, name in enumerate(names) if not name]
         self._units_row = 0
-        self.odd_name = (
-            None if any(column.field for column in self.columns) else table_doubts._data_in_header(names)
-        )
+        self.odd_name = None if any(column.field for column in self.columns) else _data_in_header(names)
         if self.odd_name:
             self._warnings["header"] = (
                 f"row {self.header_row} is read as the header, but {shortened(self.odd_name, 40)!r} looks"
@@ -121,7 +134,7 @@ class Table:
         """Yield the number and cells of each row below the header, skipping empty rows."""
         rows = (row for row in islice(self.rows, self.header_row, None) if any(row[1]))
         first = list(islice(rows, 2))
-        if len(first) == 2 and table_doubts._is_row_of_units(first[0][1], below=first[1][1]):
+        if len(first) == 2 and _is_row_of_units(first[0][1], below=first[1][1]):
             self._units_row = first[0][0]
         yield from chain(first, rows)
 
@@ -149,7 +162,7 @@ class Table:
     def task(self, number: int, cells: list[str]) -> dict[str, Any]:
         """Return the task of one row."""
         self.check_width(number, cells)
-        if number == self._units_row or table_doubts._is_row_of_totals(cells):
+        if number == self._units_row or _is_row_of_totals(cells):
             content = "units" if number == self._units_row else "totals"
             self.warn(content, f"row {number} looks like a row of {content}, but becomes a task")
         task: dict[str, Any] = dict(self._defaults)
@@ -301,3 +314,23 @@ _READERS: Final[dict[str, Any]] = {
     "brief": _brief,
     **dict.fromkeys(("depends_on", "after"), lambda cell: [*filter(None, _BETWEEN_IDS.split(cell))]),
 }
+
+
+def _data_in_header(header: list[str]) -> str | None:
+    """Return a cell of the header that looks like data instead of a column's name, or None."""
+    for cell in header:
+        if _ADDRESS.fullmatch(cell) or (_NUMBER.fullmatch(cell) and not _YEAR.fullmatch(cell)):
+            return cell
+    is_sentence = len(header) == 1 and len(header[0].split()) > _NAME_WORDS_MAX
+    return header[0] if is_sentence else None
+
+
+def _is_row_of_units(cells: list[str], *, below: list[str]) -> bool:
+    """Return True if the first row has only words, such as "kg", where the row below it has numbers."""
+    above_numbers = [cell for cell, other in zip(cells, below, strict=False) if _NUMBER.fullmatch(other)]
+    return any(above_numbers) and not re.search("[0-9]", "".join(above_numbers))
+
+
+def _is_row_of_totals(cells: list[str]) -> bool:
+    """Return True if a row starts with a word such as "Total"."""
+    return bool(_TOTAL.fullmatch(next(filter(None, cells), "")))

@@ -1,14 +1,15 @@
-"""Read the worksheets of an .xlsx workbook as rows of text. openpyxl is imported on first use."""
+"""Read and write .xlsx workbooks as rows of text. openpyxl is imported on first use."""
 
 from __future__ import annotations
 
 import re
 import warnings
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing
 from decimal import Decimal
 from typing import Any, BinaryIO, Final, NamedTuple
 
+from tessera.core.errors import InvalidRequest
 from tessera.core.operations.progress import ProgressCallback
 from tessera.plans.records import csv_cells
 
@@ -23,6 +24,11 @@ _SMALL_PART_BYTES: Final = 2 << 20
 _ADVICE: Final = "delete what is not needed, or save the sheet as CSV"
 _ESCAPE: Final = re.compile(r"_x(00[01][0-9A-F]|005F|FFF[EF])_")  # how Excel stores control characters
 _DIGIT_GROUPS: Final = re.compile(r"0+(?:[- ]0+)*")  # number formats for ids and postal codes
+CELL_BYTES_MAX: Final = 64_000  # in UTF-16, of which Excel's cells hold 65,534
+_SHORTENED: Final = "… [shortened to fit a cell]"
+_CELL_BYTES_HELD: Final = 65_534
+# What XML cannot hold, and text that a spreadsheet program would take for such an escape.
+_NEEDS_ESCAPE: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]|_(?=x[0-9A-Fa-f]{4}_)")
 
 
 class TooLarge(ValueError):
@@ -212,3 +218,45 @@ def _shown(value: Any, number_format: str) -> str:
         grouped = [next(rest) if sign == "0" else sign for sign in reversed(pattern)]
         return "".join([*grouped, *rest])[::-1]
     return f"{number.scaleb(2):f}%" if re.search(r"[0#] ?%", number_format) else f"{number:f}"
+
+
+def cut_to_cell(text: str) -> str:
+    """Return as much of a text as a cell can hold, with room for a remark."""
+    return text.encode("utf-16-le")[:CELL_BYTES_MAX].decode("utf-16-le", errors="ignore")
+
+
+def write(file: BinaryIO, name: str, rows: Iterable[Iterable[str]]) -> None:
+    """Write a workbook with the one worksheet `name`. Only `Typed` cells are anything but text."""
+    from openpyxl import Workbook
+    from openpyxl.cell import WriteOnlyCell
+
+    workbook = Workbook(write_only=True)
+    sheet = workbook.create_sheet(name)
+
+    def cell_of(text: str) -> Any:
+        if isinstance(text, Typed):
+            cell = WriteOnlyCell(sheet, text.value)
+            if text.number_format != "General":
+                cell.number_format = text.number_format
+            return cell
+        cell = WriteOnlyCell(sheet, _storable(text))
+        cell.data_type = "s"
+        if text.startswith(("=", "+", "-", "@")):
+            cell.quotePrefix = True  # it also stays text after an edit
+        return cell
+
+    try:
+        for index, row in enumerate(rows):
+            if index == ROWS_MAX:
+                raise InvalidRequest(f"a worksheet holds only {ROWS_MAX:,} rows: write a .csv file instead")
+            sheet.append([cell_of(text) if text else None for text in row])
+    finally:
+        sheet.close()
+    workbook.save(file)
+
+
+def _storable(text: str) -> str:
+    escaped = _NEEDS_ESCAPE.sub(lambda found: f"_x{ord(found[0]):04X}_", text)
+    return (
+        escaped if len(escaped.encode("utf-16-le")) <= _CELL_BYTES_HELD else cut_to_cell(escaped) + _SHORTENED
+    )
