@@ -17,7 +17,7 @@ from tessera.durable.running.ending import AGAIN, finish, note_error
 from tessera.durable.running.execution import Execution, Policy
 from tessera.durable.scheduling.loop_hooks import current_run
 from tessera.durable.scheduling.scheduler import Scheduler
-from tessera.worker.context import Context
+from tessera.worker import Context
 from tessera.worker.guarded_tasks import Guarded
 
 SAVE_SECONDS: Final = 2.0  # for the results of finished steps, when the worker stops

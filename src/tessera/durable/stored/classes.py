@@ -16,7 +16,7 @@ from types import CodeType, UnionType
 from typing import Any, Final, Literal, TypeVar, Union, get_args, get_origin
 
 from tessera.core.documents.plain_json import InvalidValue
-from tessera.core.moved_modules import current_name
+from tessera.durable.stored.moved_classes import current_module
 from tessera.durable.validation.hints import MAIN_MODULES, class_name, find_class, union_of
 
 _SCRIPT: Final = "script "
@@ -68,8 +68,8 @@ def find(name: Any, hint: Any = Any) -> Any:
     namesakes = [kind for kind in mentioned(hint) if kind.__name__ == qualified.rpartition(".")[2]]
     if exact := [kind for kind in namesakes if class_name(kind) == path]:
         return exact[0]
-    if path == name:
-        import_owner(current_name(module), qualified)
+    if path == name and (owner := current_module(module, qualified)):
+        import_owner(owner, qualified)
     with suppress(InvalidValue):
         return find_class(path)
     if len(set(namesakes)) == 1:

@@ -11,7 +11,6 @@ from typing import Any, Final
 
 import msgspec
 
-from tessera.core.moved_modules import current_name
 from tessera.durable.inputs import environment
 from tessera.durable.stored import classes, codec, gaps, http_messages, validation_errors
 from tessera.durable.stored.credentials import (
@@ -20,6 +19,7 @@ from tessera.durable.stored.credentials import (
     shows_credential,
     without_url_credentials,
 )
+from tessera.durable.stored.moved_classes import current_module
 from tessera.durable.stored.writer import Scope
 from tessera.durable.validation.hints import MAIN_MODULES
 
@@ -160,7 +160,9 @@ def rebuild_error(description: Mapping[str, Any]) -> BaseException:
 def _candidates(names: list[list[str]]) -> Iterator[type[Exception]]:
     """Yield the exception classes with the given modules and names, the latest definitions first."""
     for stored_module, name in names:
-        module = current_name(stored_module)
+        module = current_module(stored_module, name)
+        if module is None:
+            continue
         classes.import_owner(module, name)
         named = [kind for kind in _subclasses(Exception) if kind.__qualname__ == name][::-1]
         for kind in sorted(named, key=lambda kind: kind.__module__ != module):

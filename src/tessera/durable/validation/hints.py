@@ -15,7 +15,7 @@ from typing import Any, Final, get_args, get_origin
 from weakref import WeakValueDictionary
 
 from tessera.core.documents.plain_json import InvalidValue
-from tessera.core.moved_modules import current_name
+from tessera.durable.stored.moved_classes import current_module
 
 MAIN_MODULES: Final = ("__main__", "__mp_main__")
 _LOCAL: Final = "<locals>."
@@ -143,12 +143,13 @@ def module_name(name: str) -> str:
 
 
 def find_class(description: str) -> type:
-    """Find a class by its `module:name` without importing anything, or raise `InvalidValue`."""
+    """Find a class by its `module:name` without importing the application's code, or raise `InvalidValue`."""
     seen = _seen_classes.get(description)
     if seen is not None:
         return seen
     module_name, _, qualified_name = description.partition(":")
-    for module in _modules_called(current_name(module_name)):
+    owner = current_module(module_name, qualified_name)
+    for module in _modules_called(owner) if owner else ():
         found: Any = module
         for name in qualified_name.split("."):
             found = getattr(found, name, None)
