@@ -12,8 +12,8 @@ import tessera
 from tessera.access.grants import OWNER
 from tessera.api.operations import SURFACE
 from tessera.core.runtime import real_runtime
+from tessera.queue.claiming.claim import claim
 from tessera.queue.models import Claim, Empty, Lease
-from tessera.queue.schedules.claim import claim
 from tessera.storage.jobs import Job
 from tessera.storage.postgres.connection import SESSION, connect
 from tessera.storage.postgres.database import Database

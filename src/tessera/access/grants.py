@@ -143,6 +143,13 @@ def require_admin(caller: Caller) -> None:
         raise ScopeDenied("this operation needs an admin key")
 
 
+def require_admin_of_all_queues(caller: Caller, subject: str) -> None:
+    """Raise an error unless the caller may manage `subject`, which applies to every queue."""
+    require_admin(caller)
+    if caller.queues is not None:
+        raise Forbidden(f"{subject} applies to every queue: use an admin key that covers all queues")
+
+
 def require_store_scope(caller: Caller) -> None:
     """Raise `Forbidden` unless the caller has the `store` scope, needed for stored data such as records."""
     if "store" not in caller.scopes:

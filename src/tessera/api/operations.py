@@ -199,18 +199,18 @@ _ROWS: tuple[Row, ...] = (
         "the permissions to enqueue each task", "enqueue-batch", status=201, idempotent_with="tasks.task_id",
     ),
     Row(
-        "queue.schedules.claim.claim", "Claim", "Lease", "/v1/tasks/claim",
+        "queue.claiming.claim.claim", "Claim", "Lease", "/v1/tasks/claim",
         "key for the queue, kind and effect class", "claim", header=_IDEMPOTENCY, waits=True, tool="core",
-        many="queue.schedules.claim.claims",
+        many="queue.claiming.claim.claims",
     ),
     Row(
-        "queue.schedules.claim.claimable", "ListClaimable", "ClaimableTasks", "/v1/claimable",
+        "queue.claiming.claim.claimable", "ListClaimable", "ClaimableTasks", "/v1/claimable",
         "key for the queue, kind and effect class", "wake bridge", idempotent=True,
     ),
     Row(
-        "queue.schedules.claim.claim_batch", "ClaimBatch", "Leases", "/v1/tasks/claim-batch",
+        "queue.claiming.claim.claim_batch", "ClaimBatch", "Leases", "/v1/tasks/claim-batch",
         "key for the queue, kind and effect class", "claim --limit", header=_IDEMPOTENCY, waits=True,
-        many="queue.schedules.claim.claims",
+        many="queue.claiming.claim.claims",
     ),
     Row(
         "queue.leasing.heartbeat.heartbeat", "Heartbeat", "Lease", "/v1/tasks/heartbeat", _HOLDER,
@@ -239,10 +239,10 @@ _ROWS: tuple[Row, ...] = (
         "submit-batch", idempotent_with="submits.idempotency_key",
     ),
     Row(
-        "queue.schedules.claim.submit_and_claim", "SubmitAndClaim", "SubmittedAndClaimed",
+        "queue.claiming.submit_and_claim.submit_and_claim", "SubmitAndClaim", "SubmittedAndClaimed",
         "/v1/leases/submit-and-claim", "the key that claimed; for new leases, the permissions of `claim`",
-        "submit-batch --claim", header=_IDEMPOTENCY, many="queue.schedules.claim.submits_and_claims",
-        idempotent_with="submits.idempotency_key",
+        "submit-batch --claim", header=_IDEMPOTENCY,
+        many="queue.claiming.submit_and_claim.submits_and_claims", idempotent_with="submits.idempotency_key",
     ),
     Row(
         "queue.creating.split.split", "Split", "Children", "/v1/tasks/split",
@@ -277,7 +277,7 @@ _ROWS: tuple[Row, ...] = (
         tool="wide",
     ),
     Row(
-        "queue.finishing.cancel.cancel", "Cancel", "TaskView", "/v1/tasks/cancel",
+        "queue.finishing.target_moves.cancel", "Cancel", "TaskView", "/v1/tasks/cancel",
         "key for the queue and the effect class", "cancel", tool="wide",
     ),
     Row(

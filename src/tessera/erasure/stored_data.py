@@ -16,7 +16,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from tessera.access.grants import Caller, require_admin, require_store_scope
+from tessera.access.grants import Caller, require_admin, require_admin_of_all_queues, require_store_scope
 from tessera.access.guard import Guarded
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest, InvalidState, NotFound
@@ -32,7 +32,6 @@ from tessera.data.records import erased_versions, versions
 from tessera.erasure import purging
 from tessera.erasure.models import EraseBlob, ErasedBlob, ErasedKeys, EraseKeys, EraseObjects, EraseRecords
 from tessera.erasure.rows import BlobHolder, BlobUse, EventWithKeys, KeyTotals, VersionToErase
-from tessera.queue.limits.shared_limits import require_admin_of_all_queues
 from tessera.storage.operations import Operation, ReadStep, VerbStep
 from tessera.storage.port import Transaction, Verb
 

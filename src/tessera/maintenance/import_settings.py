@@ -12,6 +12,7 @@ from types import SimpleNamespace
 
 from msgspec.structs import replace
 
+from tessera.access.grants import require_admin_of_all_queues
 from tessera.core.canonical_json import canonical, json_text
 from tessera.core.limits import BRIEF_BYTES_MAX, INSTRUCTIONS_BYTES_MAX
 from tessera.core.text import label_text, text_sizes
@@ -31,7 +32,6 @@ from tessera.queue.creating.enqueue import queue_for
 from tessera.queue.limits import queue_limits
 from tessera.queue.limits.label_budgets import rule_row
 from tessera.queue.limits.queue_limits import Pause
-from tessera.queue.limits.shared_limits import require_admin_of_all_queues
 from tessera.queue.schedules import due_slots, slots
 from tessera.queue.schedules.rows import ScheduleRow
 from tessera.queue.state.removed_tasks import DAY_US

@@ -18,7 +18,7 @@ from tessera.core.names import EFFECT_RANK
 from tessera.core.rows import Text
 from tessera.core.task_addresses import ORIGIN, origin_of
 from tessera.queue.claiming import similar_claims
-from tessera.queue.claiming.submit_and_claim import BehindWaitingClaims, without_claim
+from tessera.queue.claiming.submit_and_claim import BehindWaitingClaims, claim_of, without_claim
 from tessera.queue.limits import recipients
 from tessera.queue.limits.rows import GroupedRow
 from tessera.queue.models import (
@@ -181,7 +181,7 @@ def _tasks_read(task_ids: list[str]) -> Read:
 def _chained_claims(calls: Calls) -> Calls:
     """Convert `submit_and_claim` requests to plain claim requests. Skip any that ask for no tasks."""
     return [
-        (caller, similar_claims.claim_of(request))
+        (caller, claim_of(request))
         for caller, request in calls
         if isinstance(request, SubmitAndClaim) and request.limit
     ]

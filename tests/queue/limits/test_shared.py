@@ -8,9 +8,9 @@ import pytest
 
 from tessera.access.grants import OWNER
 from tessera.queue.claiming.candidates import RETRY_SHARED_SECONDS
+from tessera.queue.claiming.claim import claims
 from tessera.queue.limits.shared_usage import SHARED_TURN_SECONDS
 from tessera.queue.models import Claim, Lease
-from tessera.queue.schedules.claim import claims
 from tests.queue.limits.scene import Scene, on_every_engine
 
 

@@ -1,12 +1,15 @@
-"""Lease ready tasks to workers, for any number of claims in one transaction.
+"""The `claim` and `claim_batch` operations, which lease ready tasks to workers.
 
-The public `claim` and `claim_batch` operations are in `queue/schedules/claim.py`. They wrap this module so
-that scheduled tasks that are due get enqueued first.
+One transaction serves any number of claims, in three phases:
+
+1. Expired leases, due retries and due schedules are processed. So these work even without a running service.
+2. `plan` chooses the tasks for each claim, which `claiming/candidates.py` finds. It only reads.
+3. `PlannedClaims.write` saves the leases.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from functools import partial
 
 from msgspec import Struct, field, structs
@@ -15,7 +18,7 @@ from tessera.access.grants import Caller, may_claim, reject_workspace_queue, req
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import RETRY_AFTER_SECONDS_MAX
-from tessera.core.operations.batch_outcomes import result_or_error
+from tessera.core.operations.batch_outcomes import only, result_or_error
 from tessera.core.runtime import Runtime
 from tessera.queue.claiming import queue_shares, retry_after, similar_claims, spent_budgets
 from tessera.queue.claiming.candidates import CandidateTasks, LimitCapacity
@@ -34,20 +37,84 @@ from tessera.queue.models import (
 )
 from tessera.queue.parking import blocked_tasks
 from tessera.queue.rows import QueueRow, ShownRow, TaskRow
+from tessera.queue.schedules import slot_clock
 from tessera.queue.state import briefs, tasks, transitions
 from tessera.storage.port import Overdue, Transaction
 
 Sources = tuple[list[QueueRow], Filters]  # the queues that a claim draws from, and the tasks it accepts
 
 
-class ScheduleHooks(Struct, frozen=True):
-    """Callbacks for finding out, during a claim, whether a queue's schedules are due.
+def claim(tx: Transaction, runtime: Runtime, caller: Caller, request: Claim) -> Lease | Empty:
+    """Lease the next ready task.
 
-    Each callback takes the queue's numeric id.
+    Tasks are ordered by highest priority, then oldest, then smallest id. If no task is ready, the response
+    says when to retry. Repeating a request with the same idempotency key returns the same lease while it is
+    live.
     """
+    return only(claims(tx, runtime, [(caller, request)]))
 
-    require_current: Callable[[Transaction, Runtime, int], None]  # raises `Overdue` if a schedule is due
-    next_due: Callable[[Transaction, Runtime, int], int | None]  # when a schedule next creates a task
+
+def claim_batch(tx: Transaction, runtime: Runtime, caller: Caller, request: ClaimBatch) -> Leases | Empty:
+    """Lease up to `limit` tasks in one request.
+
+    Repeating a request with the same idempotency key returns the original leases that are still live.
+    """
+    return only(claims(tx, runtime, [(caller, request)]))
+
+
+def claims(
+    tx: Transaction, runtime: Runtime, requests: Sequence[tuple[Caller, Claim]]
+) -> list[Lease | Leases | Empty | TesseraError]:
+    """Process several claims in order, in one transaction.
+
+    Each claim gets the same result or error as if it had run in a separate transaction.
+    """
+    planned = plan(tx, runtime, requests)
+    planned.write(tx, runtime)
+    return planned.responses()
+
+
+def plan(tx: Transaction, runtime: Runtime, requests: Sequence[tuple[Caller, Claim]]) -> PlannedClaims:
+    """Decide the outcome of each claim, without writing anything."""
+    capacity = LimitCapacity(tx)
+    assignments = Assignments()
+    group = _ClaimGroup(CandidateTasks(tx, requests, capacity), assignments)
+    outcomes = [result_or_error(_decide, tx, runtime, caller, request, group) for caller, request in requests]
+    runtime.reach("claim.read")
+    return PlannedClaims(requests, outcomes, assignments, capacity)
+
+
+def claimable(tx: Transaction, runtime: Runtime, caller: Caller, request: ListClaimable) -> ClaimableTasks:
+    """List the tasks that a claim with the same API key could lease now, without leasing them.
+
+    Like a claim, this first processes expired leases, due retries and schedules, and it counts as a waiting
+    worker for locks and shared limits. For a workspace's queue, agents' roles are not considered.
+    """
+    if request.queue is None:
+        queues = [each for each in tasks.visible_queues(tx, caller) if sees_queue(caller, each.name)]
+    else:
+        queues = [tasks.accessible_queue(tx, caller, request.queue)]
+    as_claim = ClaimBatch(
+        worker="",
+        kinds=request.kinds,
+        effect_classes=request.effect_classes,
+        addresses=request.addresses,
+        runner=request.runner,
+        limit=request.limit,
+    )
+    filters = _filters(caller, as_claim)
+    candidates = CandidateTasks(tx, [(caller, as_claim)], LimitCapacity(tx))
+    _require_current(tx, runtime, queues)
+    found: list[ClaimableTask] = []
+    for queue in queues:
+        first = [] if queue.paused else candidates.first(queue, filters, caller, as_claim)
+        _require_needed_work(tx, first, request.runner)
+        found += (ClaimableTask(queue.name, task.task_id, task.attempts) for task in first)
+    runtime.reach("claimable.read")
+
+    candidates.capacity.write()  # keeps the queue's place in line for shared resources
+    runtime.reach("claimable.written")
+    return ClaimableTasks(found)
 
 
 class Assignment(Struct, frozen=True):
@@ -90,7 +157,6 @@ class Assignments(Struct):
 class _ClaimGroup(Struct):
     """State shared by the claims of one transaction."""
 
-    schedules: ScheduleHooks
     candidates: CandidateTasks
     assignments: Assignments
     last_checked: tuple[tuple[object, ...], Sources] | None = None  # lets a repeated request skip its checks
@@ -117,61 +183,6 @@ class PlannedClaims(Struct, frozen=True):
             _response(request, outcome) if isinstance(outcome, list) else outcome
             for (_, request), outcome in zip(self.requests, self.outcomes, strict=True)
         ]
-
-
-def lease_tasks(
-    tx: Transaction, runtime: Runtime, requests: Sequence[tuple[Caller, Claim]], schedules: ScheduleHooks
-) -> list[Lease | Leases | Empty | TesseraError]:
-    """Process several claims in order, in one transaction.
-
-    Each claim gets the same result or error as if it had run in a separate transaction.
-    """
-    planned = plan(tx, runtime, requests, schedules)
-    planned.write(tx, runtime)
-    return planned.responses()
-
-
-def plan(
-    tx: Transaction, runtime: Runtime, requests: Sequence[tuple[Caller, Claim]], schedules: ScheduleHooks
-) -> PlannedClaims:
-    """Decide the outcome of each claim, without writing anything."""
-    capacity = LimitCapacity(tx)
-    assignments = Assignments()
-    group = _ClaimGroup(schedules, CandidateTasks(tx, requests, capacity), assignments)
-    outcomes = [result_or_error(_decide, tx, runtime, caller, request, group) for caller, request in requests]
-    runtime.reach("claim.read")
-    return PlannedClaims(requests, outcomes, assignments, capacity)
-
-
-def preview(
-    tx: Transaction, runtime: Runtime, caller: Caller, request: ListClaimable, schedules: ScheduleHooks
-) -> ClaimableTasks:
-    """Search each queue exactly as a claim does, but lease nothing."""
-    if request.queue is None:
-        queues = [each for each in tasks.visible_queues(tx, caller) if sees_queue(caller, each.name)]
-    else:
-        queues = [tasks.accessible_queue(tx, caller, request.queue)]
-    claim = ClaimBatch(
-        worker="",
-        kinds=request.kinds,
-        effect_classes=request.effect_classes,
-        addresses=request.addresses,
-        runner=request.runner,
-        limit=request.limit,
-    )
-    filters = _filters(caller, claim)
-    candidates = CandidateTasks(tx, [(caller, claim)], LimitCapacity(tx))
-    _require_current(tx, runtime, queues, schedules)
-    found: list[ClaimableTask] = []
-    for queue in queues:
-        first = [] if queue.paused else candidates.first(queue, filters, caller, claim)
-        _require_needed_work(tx, first, request.runner)
-        found += (ClaimableTask(queue.name, task.task_id, task.attempts) for task in first)
-    runtime.reach("claimable.read")
-
-    candidates.capacity.write()  # keeps the queue's place in line for shared resources
-    runtime.reach("claimable.written")
-    return ClaimableTasks(found)
 
 
 def repeated(tx: Transaction, caller: Caller, request: ClaimBatch) -> Leases | None:
@@ -201,7 +212,9 @@ def _decide(
         request.addresses,
     )
     if group.last_checked is None or group.last_checked[0] != signature:
-        group.last_checked = signature, _checked_sources(tx, runtime, caller, request, group.schedules)
+        queues, filters = _permitted_sources(tx, caller, request)
+        _require_current(tx, runtime, queues)
+        group.last_checked = signature, (queues, filters)
     queues, filters = group.last_checked[1]
     key = request.idempotency_key
     if key is not None:
@@ -240,27 +253,16 @@ def _write(tx: Transaction, assignments: list[Assignment]) -> None:
         tx.save_all("show_instructions", list(shown.values()))
 
 
-def _checked_sources(
-    tx: Transaction, runtime: Runtime, caller: Caller, request: Claim, schedules: ScheduleHooks
-) -> Sources:
-    """Check the caller's permissions, and return the queues and filters that the claim searches.
+def _require_current(tx: Transaction, runtime: Runtime, queues: list[QueueRow]) -> None:
+    """Raise `Overdue` if a queue has an expired lease, a due retry or a due schedule.
 
-    If a queue has an expired lease, a due retry or a due schedule, raise `Overdue`. The storage engine then
-    processes those items and reruns the claim.
+    The storage engine then processes those items and reruns the claim.
     """
-    queues, filters = _permitted_sources(tx, caller, request)
-    _require_current(tx, runtime, queues, schedules)
-    return queues, filters
-
-
-def _require_current(
-    tx: Transaction, runtime: Runtime, queues: list[QueueRow], schedules: ScheduleHooks
-) -> None:
     if shared_usage.apply_to(tx, queues):
         shared_usage.lock(tx)
     for queue in queues:
         overdue.require_none(tx, queue)
-        schedules.require_current(tx, runtime, queue.queue)
+        slot_clock.require_none_due(tx, runtime, queue.queue)
 
 
 def _permitted_sources(tx: Transaction, caller: Caller, request: Claim) -> Sources:
@@ -417,7 +419,7 @@ def _empty(
             seconds = 1
         seconds = min(seconds, group.candidates.capacity.seconds_until_available(queue))
         earliest = tx.one("earliest_due", queue=queue.queue).value
-        slot = group.schedules.next_due(tx, runtime, queue.queue)
+        slot = slot_clock.next_due(tx, runtime, queue.queue)
         for due in (earliest, slot, group.assignments.first_expiry(queue)):
             seconds = min(seconds, retry_after.seconds_until(due, tx.now))
     return Empty(retry_after_seconds=seconds)

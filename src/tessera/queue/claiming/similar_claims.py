@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tessera.access.grants import Caller
-from tessera.queue.models import Claim, ClaimBatch, SubmitAndClaim
+from tessera.queue.models import Claim, ClaimBatch
 
 
 def signature(caller: Caller, request: Claim) -> tuple[object, ...]:
@@ -21,22 +21,6 @@ def signature(caller: Caller, request: Claim) -> tuple[object, ...]:
 def addresses(request: Claim) -> tuple[str, ...]:
     """Return the distinct addresses of a claim request, in order."""
     return tuple(sorted(set(request.addresses))) if request.addresses else ()
-
-
-def claim_of(request: SubmitAndClaim) -> ClaimBatch:
-    """Return the claim half of a `submit_and_claim` request, as a `ClaimBatch`."""
-    return ClaimBatch(
-        worker=request.worker,
-        queue=request.queue,
-        queues=request.queues,
-        kinds=request.kinds,
-        effect_classes=request.effect_classes,
-        idempotency_key=request.idempotency_key,
-        handover=request.handover,
-        limit=request.limit,
-        addresses=request.addresses,
-        runner=request.runner,
-    )
 
 
 def limit(request: Claim) -> int:

@@ -1,7 +1,4 @@
-"""Submit results and lease the next tasks in one transaction.
-
-The public `submit_and_claim` operation is in `queue/schedules/claim.py`. It calls this module, and also
-enqueues the tasks of any due schedules.
+"""The `submit_and_claim` operation, which submits results and leases the next tasks in one transaction.
 
 Why: docs/decisions/leases-and-claims.md#a-submit-can-carry-the-next-claim
 """
@@ -19,13 +16,54 @@ from tessera.access.grants import Caller
 from tessera.core.operations.batch_outcomes import result_or_error, with_problems
 from tessera.core.runtime import Runtime
 from tessera.core.states import WAITING
-from tessera.queue.claiming import claim, similar_claims
+from tessera.queue.claiming import claim
 from tessera.queue.finishing import submit
 from tessera.queue.limits import shared_usage
 from tessera.queue.models import ClaimBatch, Empty, Leases, SubmitAndClaim, SubmittedAndClaimed
 from tessera.storage.port import Overdue, Transaction
 
 Claims = list[tuple[Caller, ClaimBatch]]
+
+
+def submit_and_claim(
+    tx: Transaction, runtime: Runtime, caller: Caller, request: SubmitAndClaim
+) -> SubmittedAndClaimed:
+    """Submit several results and claim up to `limit` new tasks, in one request and one commit.
+
+    The results are saved even if the claim fails or finds nothing. The claim does not wait for tasks, and its
+    errors are not reported. If the response has no leases, wait for its `retry_after_seconds`, and then call
+    `claim_batch` to get tasks or see the error.
+
+    Repeating the request returns the original receipts and the leases that are still live.
+    """
+    return submits_and_claims(tx, runtime, [(caller, request)])[0]
+
+
+def submits_and_claims(
+    tx: Transaction,
+    runtime: Runtime,
+    requests: Sequence[tuple[Caller, SubmitAndClaim]],
+) -> list[SubmittedAndClaimed]:
+    """Process `submit_and_claim` requests: save each worker's results, then lease it new tasks."""
+    submits = submit.plan(
+        tx, runtime, [(caller, entry) for caller, request in requests for entry in request.submits]
+    )
+    claims = [(caller, claim_of(request)) for caller, request in requests]
+    numbers = {planned.before.queue for planned in submits.ended}
+    limited = [number for number in numbers if tx.one("queue_numbered", queue=number).limited]
+    frees_resources = any(planned.before.uses for planned in submits.ended)
+    if limited or frees_resources or _changes_candidates(submits, claims) or _may_share(tx, claims):
+        submits.write(tx, runtime)
+        for number in limited:
+            tx.ready(number)  # a waiting claim may get one of the freed slots
+        claimed = _lease_afterwards(tx, runtime, requests, submits)
+    else:  # all reads come first, which saves a round trip on a remote database
+        claimed = _lease(tx, runtime, claims, submits)
+    results = iter(with_problems(submits.outcomes))
+    return [
+        _response(list(islice(results, len(request.submits))), outcome)
+        for (_, request), outcome in zip(requests, claimed, strict=True)
+    ]
 
 
 class BehindWaitingClaims(SubmitAndClaim, frozen=True):
@@ -36,6 +74,22 @@ class BehindWaitingClaims(SubmitAndClaim, frozen=True):
     """
 
 
+def claim_of(request: SubmitAndClaim) -> ClaimBatch:
+    """Return the claim half of a `submit_and_claim` request, as a `ClaimBatch`."""
+    return ClaimBatch(
+        worker=request.worker,
+        queue=request.queue,
+        queues=request.queues,
+        kinds=request.kinds,
+        effect_classes=request.effect_classes,
+        idempotency_key=request.idempotency_key,
+        handover=request.handover,
+        limit=request.limit,
+        addresses=request.addresses,
+        runner=request.runner,
+    )
+
+
 def without_claim(request: SubmitAndClaim) -> SubmitAndClaim:
     """Return a copy of `request` that submits its results but claims no new tasks.
 
@@ -43,34 +97,6 @@ def without_claim(request: SubmitAndClaim) -> SubmitAndClaim:
     that were granted the first time.
     """
     return structs.replace(request, limit=0)
-
-
-def submit_and_lease(
-    tx: Transaction,
-    runtime: Runtime,
-    requests: Sequence[tuple[Caller, SubmitAndClaim]],
-    schedules: claim.ScheduleHooks,
-) -> list[SubmittedAndClaimed]:
-    """Process `submit_and_claim` requests: save each worker's results, then lease it new tasks."""
-    submits = submit.plan(
-        tx, runtime, [(caller, entry) for caller, request in requests for entry in request.submits]
-    )
-    claims = [(caller, similar_claims.claim_of(request)) for caller, request in requests]
-    numbers = {planned.before.queue for planned in submits.ended}
-    limited = [number for number in numbers if tx.one("queue_numbered", queue=number).limited]
-    frees_resources = any(planned.before.uses for planned in submits.ended)
-    if limited or frees_resources or _changes_candidates(submits, claims) or _may_share(tx, claims):
-        submits.write(tx, runtime)
-        for number in limited:
-            tx.ready(number)  # a waiting claim may get one of the freed slots
-        claimed = _lease_afterwards(tx, runtime, requests, schedules, submits)
-    else:  # all reads come first, which saves a round trip on a remote database
-        claimed = _lease(tx, runtime, claims, schedules, submits)
-    results = iter(with_problems(submits.outcomes))
-    return [
-        _response(list(islice(results, len(request.submits))), outcome)
-        for (_, request), outcome in zip(requests, claimed, strict=True)
-    ]
 
 
 def _may_share(tx: Transaction, claims: Claims) -> bool:
@@ -100,7 +126,6 @@ def _lease_afterwards(
     tx: Transaction,
     runtime: Runtime,
     requests: Sequence[tuple[Caller, SubmitAndClaim]],
-    schedules: claim.ScheduleHooks,
     written: submit.SubmitGroup,
 ) -> list[Any]:
     """Run the claim part of each `submit_and_claim` request, once the submit part is written.
@@ -110,7 +135,7 @@ def _lease_afterwards(
     write. PostgreSQL skips them if they would lock rows out of order.
     """
     claims = [
-        (caller, similar_claims.claim_of(without_claim(each) if type(each) is BehindWaitingClaims else each))
+        (caller, claim_of(without_claim(each) if type(each) is BehindWaitingClaims else each))
         for caller, each in requests
     ]
     changed = [
@@ -119,7 +144,7 @@ def _lease_afterwards(
     ]
     # Changing a task that uses resources locks their rows, which a claim must lock last.
     exclusive = bool(written.endings.family) or any(task.uses is not None for task in changed)
-    claimed = tx.follow_up(partial(_lease, tx, runtime, claims, schedules), exclusive=exclusive)
+    claimed = tx.follow_up(partial(_lease, tx, runtime, claims), exclusive=exclusive)
     return claimed or [None] * len(claims)
 
 
@@ -127,7 +152,6 @@ def _lease(
     tx: Transaction,
     runtime: Runtime,
     claims: Claims,
-    schedules: claim.ScheduleHooks,
     unwritten: submit.SubmitGroup | None = None,
 ) -> list[Any]:
     """Lease tasks for `claims`, and return the outcome of each claim.
@@ -137,7 +161,7 @@ def _lease(
     """
     wanted = [(caller, request) for caller, request in claims if request.limit]
     try:
-        planned = claim.plan(tx, runtime, wanted, schedules) if wanted else None
+        planned = claim.plan(tx, runtime, wanted) if wanted else None
     except Overdue:  # the submits must not wait for that work, because their leases could expire
         planned = None
     outcomes = iter(() if planned is None else planned.responses())

@@ -11,19 +11,14 @@ from itertools import chain
 
 from msgspec import Struct, structs
 
-from tessera.access.grants import Caller, require_effect_class
 from tessera.core.canonical_json import json_text
-from tessera.core.errors import InvalidState
-from tessera.core.limits import REASON_BYTES_MAX
-from tessera.core.runtime import Runtime
-from tessera.core.states import CANCELLED, ENDED, LEASED, READY, STATE_WORDS
+from tessera.core.states import CANCELLED, ENDED, LEASED, READY
 from tessera.core.task_addresses import ORIGIN, PART_CANCELLED, origin_of
-from tessera.core.text import label_text, text_sizes
-from tessera.queue.finishing import dependencies, target_moves
+from tessera.core.text import label_text
+from tessera.queue.finishing import dependencies
 from tessera.queue.jobs import cancelled_jobs
 from tessera.queue.limits import budget_questions, held_locks, reservations, task_groups
 from tessera.queue.limits.rows import HeldLocks
-from tessera.queue.models import Cancel, TaskView
 from tessera.queue.rows import Descendant, TaskRow
 from tessera.queue.state import label_index, tasks, transitions
 from tessera.queue.waits import cleanup
@@ -47,29 +42,6 @@ class Cancellation(Struct, frozen=True):
     cleanups: dict[int, cleanup.Cleanup] = {}  # by the cancelled task's serial
     reasons: dict[str, str] = {}  # by id, for roots that have their own; their descendants share it
     locks: dict[int, HeldLocks] = {}  # by the serial of the running task that keeps them
-
-
-def cancel(tx: Transaction, runtime: Runtime, caller: Caller, request: Cancel) -> TaskView:
-    """Cancel an unfinished task and its unfinished descendants in one transaction.
-
-    The unfinished parts that agents have delegated for any of these tasks are cancelled too. Tasks that
-    depend on a cancelled task treat it as finished, unless they need it. Running model jobs (LLM calls) are
-    asked to stop. A running task keeps its locks until its worker has stopped. A cancelled durable task gets
-    a clean-up task, which runs its `finally` blocks.
-    """
-    text_sizes.check_text_size(request.reason, "reason", REASON_BYTES_MAX)
-    task = tasks.writable_task(tx, caller, request.task_id)
-    require_effect_class(caller, task.effect)
-    if task.state in ENDED:
-        raise InvalidState(f"the task is already {STATE_WORDS[task.state]}")
-    target_moves.require_not_moving(tx, task)
-    planned = plan_cancellation(tx, [task])
-    view = tasks.view(tx, caller, transitions.cancelled(task, tx.now, request.reason))
-    runtime.reach("cancel.read")
-
-    write_cancellation(tx, planned, request.reason, caller.key_id)
-    runtime.reach("cancel.written")
-    return view
 
 
 def plan_cancellation(tx: Transaction, rows: Sequence[TaskRow]) -> Cancellation:

@@ -11,14 +11,44 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from tessera.access.grants import Caller, require_effect_class
 from tessera.core.documents import lenient
 from tessera.core.errors import InvalidState
+from tessera.core.limits import REASON_BYTES_MAX
 from tessera.core.names import LANDING_KIND
-from tessera.core.states import LEASED
+from tessera.core.runtime import Runtime
+from tessera.core.states import ENDED, LEASED, STATE_WORDS
+from tessera.core.text import text_sizes
+from tessera.queue.finishing.cancel import plan_cancellation, write_cancellation
+from tessera.queue.models import Cancel, TaskView
 from tessera.queue.rows import TaskRow
+from tessera.queue.state import tasks, transitions
 from tessera.storage.port import Transaction
 
 KEY: Final = "move"  # in a landing's checkpoint
+
+
+def cancel(tx: Transaction, runtime: Runtime, caller: Caller, request: Cancel) -> TaskView:
+    """Cancel an unfinished task and its unfinished descendants in one transaction.
+
+    The unfinished parts that agents have delegated for any of these tasks are cancelled too. Tasks that
+    depend on a cancelled task treat it as finished, unless they need it. Running model jobs (LLM calls) are
+    asked to stop. A running task keeps its locks until its worker has stopped. A cancelled durable task gets
+    a clean-up task, which runs its `finally` blocks.
+    """
+    text_sizes.check_text_size(request.reason, "reason", REASON_BYTES_MAX)
+    task = tasks.writable_task(tx, caller, request.task_id)
+    require_effect_class(caller, task.effect)
+    if task.state in ENDED:
+        raise InvalidState(f"the task is already {STATE_WORDS[task.state]}")
+    require_not_moving(tx, task)
+    planned = plan_cancellation(tx, [task])
+    view = tasks.view(tx, caller, transitions.cancelled(task, tx.now, request.reason))
+    runtime.reach("cancel.read")
+
+    write_cancellation(tx, planned, request.reason, caller.key_id)
+    runtime.reach("cancel.written")
+    return view
 
 
 class Move(Struct, frozen=True):

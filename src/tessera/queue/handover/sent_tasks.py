@@ -15,7 +15,7 @@ from tessera.core.text import label_text
 from tessera.core.times.timestamps import rfc3339
 from tessera.queue.handover.models import ListSentTasks, MarkedSentTasks, MarkSentTasks, SentTask, SentTasks
 from tessera.queue.handover.rows import FamilyQuestion, OverviewRow
-from tessera.queue.leasing import handover
+from tessera.queue.leasing import handover as task_handover
 from tessera.queue.rows import TaskRow
 from tessera.queue.state import sent_lists, tasks
 from tessera.queue.waits.reasons import wait_reasons
@@ -79,7 +79,7 @@ def _summaries(tx: Transaction, senders: dict[int, str], access: dict[str, str |
     details: dict[int, OverviewRow] = {
         row.serial: row for row in tx.all("overview_of", serials=json_text(serials))
     }
-    titles = handover.titles_of(tx, serials)
+    titles = task_handover.titles_of(tx, serials)
     waits = wait_reasons(tx, list(rows.values()))
     asked: dict[int, OverviewRow | FamilyQuestion] = dict(details)
     if parents := [serial for serial in serials if waits.get(serial) == "children"]:

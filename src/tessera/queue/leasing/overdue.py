@@ -18,7 +18,7 @@ from tessera.core.states import INPUT, LEASED, READY, WAITING
 from tessera.queue.finishing import cancel, endings, failures
 from tessera.queue.jobs import cancelled_jobs
 from tessera.queue.leasing import lapses
-from tessera.queue.limits import held_locks, queue_limits, task_groups
+from tessera.queue.limits import held_locks, task_groups
 from tessera.queue.rows import TIMED_OUT, QueueRow, TaskRow
 from tessera.queue.state import event_log, tasks, transitions
 from tessera.queue.waits import cleanup, suspensions
@@ -59,7 +59,7 @@ def settle_queue(queue: int, tx: Transaction, runtime: Runtime) -> int:
     ):
         return held_locks.free(tx, runtime, held)
     settled = _settle(tx, runtime, lapsed + due) + len(opened)
-    queue_limits.settle(tx, queue, opened)
+    task_groups.clear_expired_limits(tx, queue, opened)
     if not settled:
         # Otherwise the interrupted operation would raise `Overdue` again, and be rerun forever.
         tx.skip_overdue(queue)

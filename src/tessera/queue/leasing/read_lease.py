@@ -43,5 +43,5 @@ def _part(tx: Transaction, task: TaskRow, part: str) -> bytes:
         queue = tasks.queue_of(tx, task)
         context = handover.of_task(tx, queue, task, handover.all_instructions(tx, queue, task.kind))
         return msgspec.json.encode(getattr(context, part))
-    contents = leases.contents(tx, task, briefs.for_holder(tx, task))
-    return contents.brief.text.encode() if part == "brief" else msgspec.json.encode(getattr(contents, part))
+    data = leases.contents(tx, task, briefs.for_holder(tx, task))
+    return data.brief.text.encode() if part == "brief" else msgspec.json.encode(getattr(data, part))

@@ -13,7 +13,7 @@ from typing import cast
 
 from msgspec.structs import asdict
 
-from tessera.access.grants import Caller, sees_queue, sees_workspace
+from tessera.access.grants import Caller, require_admin_of_all_queues, sees_queue, sees_workspace
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest
 from tessera.core.operations.paging import page_of
@@ -29,7 +29,6 @@ from tessera.queue.limits.models import (
     LabelBudget,
 )
 from tessera.queue.limits.rows import BudgetRow, BudgetRuleRow
-from tessera.queue.limits.shared_limits import require_admin_of_all_queues
 from tessera.queue.rows import TaskRow
 from tessera.queue.state import tasks
 from tessera.queue.waits import suspensions, wakes

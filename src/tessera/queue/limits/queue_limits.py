@@ -14,13 +14,13 @@ from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes
 from tessera.core.times.timestamps import rfc3339
-from tessera.queue.limits import lines, reservations, resources, waiting
+from tessera.queue.limits import lines, reservations, resources, task_groups, waiting
 from tessera.queue.limits.resources import TOGETHER
 from tessera.queue.limits.rows import LimitStateRow, Place
 from tessera.queue.limits.rules import Rules, SharedRules
 from tessera.queue.limits.shared_limits import matching_limits
 from tessera.queue.limits.shared_usage import SharedResources
-from tessera.queue.limits.task_groups import Freed, Known
+from tessera.queue.limits.task_groups import Known
 from tessera.queue.models import AskLimits, DefineLimit, InUse, Limits, PausedStarts, PauseStarts, QueueLimit
 from tessera.queue.rows import QueueRow, TaskRow
 from tessera.queue.state import tasks
@@ -77,7 +77,7 @@ def define_limit(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
     if queue.limited < limited:
         tx.write("limit_queue", queue=queue.queue, limited=limited)
     if removes:
-        _relax(tx, queue.queue)
+        task_groups.relax(tx, queue.queue)
     tx.save_any("open_all_groups", [Known(queue.queue, "")])
     tx.ready(queue.queue)
     caller.record(
@@ -216,24 +216,6 @@ def write(tx: Transaction, caller: Caller, queue: QueueRow, pauses: list[Pause])
                 reservations.recheck_from(tx, other.queue, queue.queue)
             if pause.paused_until <= tx.now:
                 tx.ready(other.queue)
-
-
-def settle(tx: Transaction, queue: int, due: list[LimitStateRow]) -> None:
-    """Clear expired pauses and rate limit windows, so that the tasks they blocked can be claimed."""
-    for row in due:
-        tx.write("end_pause", queue=queue, resource=row.resource, kind=row.kind, now=tx.now)
-        if row.resource:
-            tx.write("end_more", queue=queue, resource=row.resource)
-            tx.save_any("look_again", [Freed(queue, row.resource, 0, 0, 0)])
-    if any(row.resource.startswith(reservations.LANE) for row in due):
-        reservations.recheck(tx, queue)
-    if due:
-        _relax(tx, queue)
-        tx.ready(queue)
-
-
-def _relax(tx: Transaction, queue: int) -> None:
-    tx.save_any("relax_queue", [reservations.Moment(queue, tx.now)])
 
 
 def limits(tx: Transaction, runtime: Runtime, caller: Caller, request: AskLimits) -> Limits:

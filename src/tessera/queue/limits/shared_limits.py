@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import sys
 
-from tessera.access.grants import Caller, require_admin, sees_workspace
-from tessera.core.errors import Forbidden, NotFound
+from tessera.access.grants import Caller, require_admin_of_all_queues, sees_workspace
+from tessera.core.errors import NotFound
 from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.times.timestamps import rfc3339
@@ -38,7 +38,7 @@ def define_shared_limit(
     pauses it in all queues. Existing leases continue, and count towards the limit. Each queue's own limits
     apply as well. Repeating the request with the same values changes nothing.
     """
-    require_admin_of_all_queues(caller)
+    require_admin_of_all_queues(caller, "a shared limit")
     row = SharedLimitRow(request.resource, request.at_once, request.per_minute, request.tokens_per_minute)
     if row in tx.all("shared_limits_page"):
         return shown(row)
@@ -58,7 +58,7 @@ def remove_shared_limit(
 
     Afterwards, pausing the resource in one queue no longer pauses it in the others.
     """
-    require_admin_of_all_queues(caller)
+    require_admin_of_all_queues(caller, "a shared limit")
     row = next((row for row in tx.all("shared_limits_page") if row.resource == request.resource), None)
     if row is None:
         raise NotFound("no shared limit has this name: list them with `tessera limits show --all-queues`")
@@ -83,7 +83,7 @@ def shared_limits(
         rule = SharedRules(tx).of(request.resource) if sees_workspace(caller, None) else None
         found = [] if rule is None else [shown(rule)]
         return SharedLimits(limits=found, used=[], next=None)
-    require_admin_of_all_queues(caller)
+    require_admin_of_all_queues(caller, "a shared limit")
     rows = tx.all("shared_in_use", after=request.after or "", now=tx.now, limit=request.limit + 1)
     page, after = page_of(rows, request.limit, "value")
     shared = SharedResources(tx)
@@ -137,10 +137,3 @@ def _changed(
         tx.ready(queue)
     numbers = dict(at_once=row.at_once, per_minute=row.per_minute)
     caller.record(tx, "limit_defined", None, kind=None, resource=row.resource, **numbers, shared=shared)
-
-
-def require_admin_of_all_queues(caller: Caller, subject: str = "a shared limit") -> None:
-    """Raise an error unless the caller may manage `subject`, which applies to every queue."""
-    require_admin(caller)
-    if caller.queues is not None:
-        raise Forbidden(f"{subject} applies to every queue: use an admin key that covers all queues")

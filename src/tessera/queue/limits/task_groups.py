@@ -23,6 +23,7 @@ from msgspec import Struct
 from tessera.core.limits import GROUPS_RECHECKED
 from tessera.queue.limits import recipients, reservations, resources, shared_usage
 from tessera.queue.limits.resources import ALONE, INSIDE, TOGETHER, USED_INSIDE
+from tessera.queue.limits.rows import LimitStateRow
 from tessera.queue.rows import QueueRow
 from tessera.storage.port import Transaction
 
@@ -165,3 +166,22 @@ def freed(tx: Transaction, tasks: Iterable[reservations.Requesting]) -> None:
         tx.save_all("free_resource", rows)
         tx.save_any("look_again", rows)
         shared_usage.wake_waiting_queues(tx, [row.resource for row in rows])
+
+
+def clear_expired_limits(tx: Transaction, queue: int, due: list[LimitStateRow]) -> None:
+    """Clear expired pauses and rate limit windows, so that the tasks they blocked can be claimed."""
+    for row in due:
+        tx.write("end_pause", queue=queue, resource=row.resource, kind=row.kind, now=tx.now)
+        if row.resource:
+            tx.write("end_more", queue=queue, resource=row.resource)
+            tx.save_any("look_again", [Freed(queue, row.resource, 0, 0, 0)])
+    if any(row.resource.startswith(reservations.LANE) for row in due):
+        reservations.recheck(tx, queue)
+    if due:
+        relax(tx, queue)
+        tx.ready(queue)
+
+
+def relax(tx: Transaction, queue: int) -> None:
+    """Turn off the limit checks that a queue no longer needs. See `limit`."""
+    tx.save_any("relax_queue", [reservations.Moment(queue, tx.now)])
