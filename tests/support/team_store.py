@@ -11,9 +11,9 @@ import msgspec
 from tessera.changes import acceptance
 from tessera.changes.reviews import diffs, questions
 from tessera.changes.reviews.verdicts import CHECKPOINT_KEY, Comment, Review, Verdict
-from tessera.changes.stored import Advance, Landed, Record, SentBack
+from tessera.changes.stored import Advance, Awaited, Landed, Record, SentBack
 from tessera.changes.work import work_in
-from tessera.landing.dependencies.blocked import ANSWER_SCHEMA
+from tessera.core.needs import ANSWER_SCHEMA
 from tessera.landing.lifecycle import outcomes
 from tessera.landing.lifecycle import pull_request_state as pull_requests
 from tessera.landing.lifecycle import tasks as landing_tasks
@@ -179,7 +179,7 @@ class SampleTeam:
             subject={"task": task_id},
         )
 
-    def publish(self, task_id: str, awaited: pull_requests.Awaited, url: str = "") -> None:
+    def publish(self, task_id: str, awaited: Awaited, url: str = "") -> None:
         """Submit an agent's work, and leave its landing waiting for the forge."""
         number = 200 + self.count
         record = Record(f"tessera-pr/{task_id}", number, url or f"https://forge.example/pulls/{number}")
@@ -220,7 +220,7 @@ def activity(store: Tessera, queue: str = "tasks", count: int = SAMPLE_TASKS) ->
         yield 30
     failed = workers.fail(started("Move the settings to TOML"), "2 tests of test_settings.py fail")
     workers.block(workers.add("Document the new settings", [failed]), failed)
-    workers.publish(started("Paginate the invoice API"), pull_requests.Awaited.REVIEW)
+    workers.publish(started("Paginate the invoice API"), Awaited.REVIEW)
     yield 90
     login = started("Write the login page", "edits login.html", 0.6)
     workers.add("Add password reset", [login])
@@ -229,7 +229,7 @@ def activity(store: Tessera, queue: str = "tasks", count: int = SAMPLE_TASKS) ->
     workers.add("Highlight search matches", [search])
     workers.ask_for_review(started("Retry failed webhooks"))
     yield 150
-    workers.publish(started("Upgrade to Django 5"), pull_requests.Awaited.CI)
+    workers.publish(started("Upgrade to Django 5"), Awaited.CI)
     again = workers.send_back(started("Rename Account to Customer"), "The merge conflicts in models.py.")
     workers.start(again, "edits models.py", 0.4)
     yield 100

@@ -12,6 +12,7 @@ import pytest
 import tessera
 from tessera.changes import acceptance
 from tessera.core.errors import Forbidden
+from tessera.core.needs import ANSWER_SCHEMA
 from tessera.core.runtime import real_runtime
 from tessera.landing import poller
 from tessera.landing.dependencies import blocked
@@ -138,7 +139,7 @@ def test_closing_the_issue_of_a_failure_starts_the_dependent(issues, store):
         lease.task_id,
         lease.fencing_token,
         "Run anyway?",
-        input_schema=blocked.ANSWER_SCHEMA,
+        input_schema=ANSWER_SCHEMA,
         purpose="dependency",
         subject={"task": issues.id(first)},
     )
@@ -229,7 +230,7 @@ def test_a_dependent_waits_until_an_issue_without_changes_is_closed(issues, stor
         lease.task_id,
         lease.fencing_token,
         "Run?",
-        input_schema=blocked.ANSWER_SCHEMA,
+        input_schema=ANSWER_SCHEMA,
         purpose="dependency",
         subject={"task": issues.id(first)},
     )

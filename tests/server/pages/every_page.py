@@ -14,9 +14,9 @@ from urllib.parse import quote
 import httpx
 
 import tessera
+from tessera.changes.stored import Awaited
 from tessera.core.runtime import real_runtime
 from tessera.core.settings import from_environ
-from tessera.landing.lifecycle.pull_request_state import Awaited
 from tessera.server.pages.routes import PageRoute, Pages
 from tests.server.pages.ui_client import UiClient
 from tests.server.running import serving

@@ -10,9 +10,8 @@ from click.testing import CliRunner
 
 import tessera
 from tessera.changes import problems
-from tessera.changes.stored import Excerpt, Landed, Publication, Record
+from tessera.changes.stored import Awaited, Excerpt, Landed, Publication, Record
 from tessera.cli.main import main
-from tessera.landing.lifecycle.pull_request_state import Awaited
 from tessera.server.pages.templates_rendering import path_of
 from tests.server.pages.ui_client import Page, UiClient
 from tests.server.running import RunningService

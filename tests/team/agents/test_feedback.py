@@ -7,9 +7,10 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from tessera.changes.names import Cause
 from tessera.changes.usage import used_by
 from tessera.landing.lifecycle import agent_checkpoint, tasks
-from tessera.landing.lifecycle.work import Cause, Returned, work_in
+from tessera.landing.lifecycle.work import Returned, work_in
 from tessera.repository.config import Agents, Fallback
 from tests.support.team.in_process import worker_for
 from tests.support.team.project import AGENT

@@ -22,6 +22,7 @@ from tessera.changes import steering
 from tessera.core.credentials.redaction import redact
 from tessera.core.errors import NotFound, RateLimited, TesseraError, Unavailable
 from tessera.core.limits import SECOND_US
+from tessera.core.needs import RUN
 from tessera.core.times.timestamps import instant_us
 from tessera.landing.dependencies import blocked
 from tessera.landing.lifecycle import tasks as landing_tasks
@@ -242,7 +243,7 @@ def _is_approval(asked: Question) -> bool:
 
 def _choices_of(asked: Question) -> list[Any] | None:
     if blockers.kind_of(asked):
-        return [blocked.RUN]
+        return [RUN]
     return asked.answer_schema.get("enum") if isinstance(asked.answer_schema, dict) else None
 
 

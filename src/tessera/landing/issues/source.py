@@ -14,6 +14,7 @@ from typing import Final
 
 from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.limits import SECOND_US
+from tessera.core.needs import RUN
 from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import shortened
 from tessera.core.times.timestamps import instant_us
@@ -280,7 +281,7 @@ class IssueSource:
             return
         issues = [each and read_issue(self._forge, each.number) for each in origins]
         if all(issue and not issue.is_open for issue in issues):
-            self._store.answer(blockage.question.question_id, blocked.RUN)
+            self._store.answer(blockage.question.question_id, RUN)
         else:
             self._hold(number)
 

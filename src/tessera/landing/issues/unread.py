@@ -7,12 +7,12 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
+from tessera.changes.names import Cause
 from tessera.core.errors import Forbidden, ScopeDenied
 from tessera.landing.issues import conversation, relay
 from tessera.landing.lifecycle import checkpoint, issue_messages, origin
 from tessera.landing.lifecycle.commit_message import summary_of
 from tessera.landing.lifecycle.outcomes import NeedsChanges, Postponed
-from tessera.landing.lifecycle.work import Cause
 from tessera.landing.merging import advances
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.pull_requests import activity, texts

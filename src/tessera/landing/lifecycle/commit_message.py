@@ -11,11 +11,12 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final, NamedTuple
 
 from tessera.changes.calls import CALL_KIND, CORRECTION, JSON_BLOCK, call_in
+from tessera.changes.names import Cause
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX
 from tessera.core.text.safe_text import visible
 from tessera.landing.lifecycle import agent_checkpoint, tasks
-from tessera.landing.lifecycle.work import Cause, Returned, split_brief, stored_output
+from tessera.landing.lifecycle.work import Returned, split_brief, stored_output
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
 from tessera.worker import Context

@@ -6,9 +6,9 @@ from typing import Any
 
 from msgspec import Struct
 
+from tessera.changes.names import Cause
 from tessera.changes.stored import Accepted, Landed, Record, Refused
 from tessera.core.purposes import Purpose, Subject
-from tessera.landing.lifecycle.work import Cause
 
 
 class NeedsChanges(Struct, frozen=True):

@@ -15,7 +15,7 @@ import msgspec
 
 from tessera.changes import chains, competing_attempts, names
 from tessera.changes.calls import call_in
-from tessera.changes.names import RETURNED, derived_id
+from tessera.changes.names import RETURNED, Cause, derived_id
 from tessera.changes.related_tasks import Lookups
 from tessera.changes.reviews.verdicts import review_in
 from tessera.changes.rounds import addressing, output_of
@@ -25,7 +25,7 @@ from tessera.core.limits import PAGE_MAX, PRIORITY_MAX, TITLE_CHARS_MAX
 from tessera.core.names import CALL_KIND, LAPSED
 from tessera.core.operations.paging import all_items
 from tessera.core.text.safe_text import shortened
-from tessera.landing.lifecycle.work import Cause, Returned, split_brief, stored_output, title_of
+from tessera.landing.lifecycle.work import Returned, split_brief, stored_output, title_of
 from tessera.library import Tessera
 from tessera.models import FoundTask
 from tessera.queue.models import Lease, TaskView

@@ -10,13 +10,14 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
+from tessera.changes.names import Cause
 from tessera.changes.stored import Accepted, Refused
 from tessera.core.purposes import Subject
 from tessera.landing.dependencies import missing_work, own_change
 from tessera.landing.dependencies.earlier_work import missing
 from tessera.landing.lifecycle import delivery, tasks
 from tessera.landing.lifecycle.outcomes import NeedsApproval, Outcome
-from tessera.landing.lifecycle.work import Cause, Work, split_brief, stored_output, work_in
+from tessera.landing.lifecycle.work import Work, split_brief, stored_output, work_in
 from tessera.landing.merging import candidate as replies
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.destinations import Destination

@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Final
 
+from tessera.changes.names import Cause
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
 from tessera.core.errors import TesseraError
@@ -26,7 +27,7 @@ from tessera.core.text.terminal_text import strip_escapes
 from tessera.core.times.timestamps import instant_us
 from tessera.landing.lifecycle.outcomes import NeedsChanges
 from tessera.landing.lifecycle.prompt_text import NOT_YOUR_FAILURE
-from tessera.landing.lifecycle.work import Cause, split_brief
+from tessera.landing.lifecycle.work import split_brief
 from tessera.landing.merging.candidate import Candidate
 from tessera.queue.models import Question
 from tessera.repository import blockers, config

@@ -10,6 +10,7 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from tessera.changes.names import Cause
 from tessera.changes.reviews.verdicts import CHECKPOINT_KEY, Review, review_in
 from tessera.changes.stored import REMOVES_FILES, Checked
 from tessera.core.documents import lenient
@@ -19,7 +20,7 @@ from tessera.landing.dependencies import own_change
 from tessera.landing.gates import findings
 from tessera.landing.lifecycle import checkpoint, delivery, pull_request_state, tasks
 from tessera.landing.lifecycle.pull_request_state import inherited
-from tessera.landing.lifecycle.work import Cause, Work, split_brief, stored_output, work_in
+from tessera.landing.lifecycle.work import Work, split_brief, stored_output, work_in
 from tessera.queue.models import TaskView
 from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository

@@ -9,6 +9,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
+from tessera.changes.names import Cause
 from tessera.changes.stored import Refused
 from tessera.core.errors import NotFound
 from tessera.core.text.safe_text import shortened, visible
@@ -18,7 +19,7 @@ from tessera.landing.gates.findings import Finding, Rule, describe, fingerprint,
 from tessera.landing.gates.inspection import Inspection
 from tessera.landing.lifecycle import checkpoint, tasks
 from tessera.landing.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outcome
-from tessera.landing.lifecycle.work import Cause, split_brief, stored_output, work_in
+from tessera.landing.lifecycle.work import split_brief, stored_output, work_in
 from tessera.landing.merging.branch_check import BranchCheck, flagged_if_silent
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.pipeline import QUESTION_CHARS_MAX

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
+from tessera.changes.names import Cause
 from tessera.landing.gates import findings
 from tessera.landing.lifecycle.commit_message import (
     INTERIM_SUBJECTS,
@@ -15,7 +16,7 @@ from tessera.landing.lifecycle.commit_message import (
     without_ci_markers,
 )
 from tessera.landing.lifecycle.outcomes import NeedsChanges
-from tessera.landing.lifecycle.work import Cause, Work
+from tessera.landing.lifecycle.work import Work
 from tessera.landing.merging.candidate import Candidate
 from tessera.repository.blockers import Blocked, Kind
 from tessera.repository.git import provenance, submodules

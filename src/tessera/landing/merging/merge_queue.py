@@ -19,7 +19,7 @@ from typing import Final
 import msgspec
 
 from tessera.changes.calls import call_in
-from tessera.changes.stored import Checked, Landed
+from tessera.changes.stored import Advance, Checked, Landed
 from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
@@ -428,7 +428,7 @@ class MergeQueue:
         check = self._repository.landing.tests if batch.result else None
         for candidate, commit in batch.tips.items():
             only_ticks = candidate in self._unticked
-            advance = advances.Advance(base, commit, batch.tip, check, only_ticks)
+            advance = Advance(base, commit, batch.tip, check, only_ticks)
             if batch.result:
                 tested = check_gaps.report(self._repository, base, commit, batch.result)
                 advance = msgspec.structs.replace(advance, tested=tested)

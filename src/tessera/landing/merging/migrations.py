@@ -10,8 +10,8 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
+from tessera.changes.names import Cause
 from tessera.landing.lifecycle.outcomes import NeedsChanges
-from tessera.landing.lifecycle.work import Cause
 from tessera.landing.merging.candidate import Candidate
 from tessera.repository.git import trees
 from tessera.repository.git.command import Git

@@ -15,7 +15,7 @@ import msgspec
 
 from tessera.changes.calls import CALL_KIND, call_in
 from tessera.changes.competing_attempts import Attempts
-from tessera.changes.names import RETURNED, derived_id
+from tessera.changes.names import RETURNED, Cause, derived_id
 from tessera.changes.stored import Accepted, Excerpt, Landed, Refused, SentBack
 from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX
@@ -35,15 +35,7 @@ from tessera.landing.lifecycle.outcomes import (
     Postponed,
     Redundant,
 )
-from tessera.landing.lifecycle.work import (
-    Cause,
-    Returned,
-    Work,
-    split_brief,
-    stored_output,
-    title_of,
-    work_in,
-)
+from tessera.landing.lifecycle.work import Returned, Work, split_brief, stored_output, title_of, work_in
 from tessera.landing.merging import advances, branch_check, rival_attempts
 from tessera.landing.merging import candidate as replies
 from tessera.landing.merging.candidate import Candidate

@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from tessera.changes.names import Cause
 from tessera.changes.stored import Landed
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
@@ -24,7 +25,7 @@ from tessera.core.system.file_lock import locked
 from tessera.core.times.timestamps import rfc3339_uncached
 from tessera.landing.lifecycle import commit_message, tasks
 from tessera.landing.lifecycle.commit_message import trailers_of
-from tessera.landing.lifecycle.work import Cause, Work, split_brief, stored_output, work_in
+from tessera.landing.lifecycle.work import Work, split_brief, stored_output, work_in
 from tessera.landing.merging import advances
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.provenance import archive, signing, statement

@@ -7,12 +7,11 @@ import threading
 from typing import Final
 
 from tessera.changes.names import original_id
-from tessera.changes.stored import Checked, Landed, Refused
+from tessera.changes.stored import Awaited, Checked, Landed, Refused
 from tessera.core.limits import SECOND_US
 from tessera.landing.lifecycle.agent_checkpoint import ALREADY_LANDED
 from tessera.landing.lifecycle.commit_message import with_trailers
 from tessera.landing.lifecycle.outcomes import Outcome, Postponed
-from tessera.landing.lifecycle.pull_request_state import Awaited
 from tessera.landing.merging import advances
 from tessera.landing.merging.merge_commits import message_of
 from tessera.landing.pull_requests import activity, texts

@@ -12,8 +12,8 @@ from typing import Final, Literal
 
 from msgspec import Struct
 
+from tessera.changes.stored import Awaited
 from tessera.core.limits import SECOND_US
-from tessera.landing.lifecycle.pull_request_state import Awaited
 from tessera.landing.pull_requests.ci import Jobs, Problem, Target, named
 from tessera.repository import config
 from tessera.repository.forges.model import PullRequest, Rules

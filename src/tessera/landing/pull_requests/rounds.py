@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from tessera.changes.names import Cause
+from tessera.changes.stored import Awaited
 from tessera.core.limits import SECOND_US
 from tessera.landing.lifecycle import tasks
 from tessera.landing.lifecycle.commit_message import RESOLVES_CONFLICTS
 from tessera.landing.lifecycle.outcomes import NeedsChanges, Outcome, Postponed
-from tessera.landing.lifecycle.pull_request_state import Awaited
-from tessera.landing.lifecycle.work import Cause, split_brief
+from tessera.landing.lifecycle.work import split_brief
 from tessera.landing.pull_requests import activity as feedback
 from tessera.landing.pull_requests import ci, target_ci, texts
 from tessera.landing.pull_requests.activity import Activity

@@ -15,12 +15,11 @@ from contextlib import suppress
 import msgspec
 from msgspec.structs import replace
 
-from tessera.changes.stored import Landed, Refused
+from tessera.changes.stored import Awaited, Landed, Refused
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.landing.lifecycle import delivery, origin, tasks
 from tessera.landing.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outcome, Postponed
-from tessera.landing.lifecycle.pull_request_state import Awaited
 from tessera.landing.merging import approvals as substance
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.destinations import Destination

@@ -15,7 +15,8 @@ from typing import Final, Protocol
 import msgspec
 
 from tessera.api.admin_check import is_admin
-from tessera.changes.stored import BRANCH_PREFIX, Checked, Record
+from tessera.changes.names import Cause
+from tessera.changes.stored import BRANCH_PREFIX, Awaited, Checked, Record
 from tessera.core.errors import NotFound
 from tessera.core.limits import SECOND_US
 from tessera.core.text.safe_text import shortened
@@ -23,8 +24,7 @@ from tessera.core.times.timestamps import instant_us
 from tessera.landing.lifecycle import pull_request_state as state
 from tessera.landing.lifecycle import tasks
 from tessera.landing.lifecycle.outcomes import NeedsChanges, Postponed
-from tessera.landing.lifecycle.pull_request_state import Awaited, State
-from tessera.landing.lifecycle.work import Cause
+from tessera.landing.lifecycle.pull_request_state import State
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.pull_requests import activity
 from tessera.landing.pull_requests.branch import Branches

@@ -20,8 +20,9 @@ from typing import Final
 import msgspec
 
 from tessera.api.admin_check import is_admin
+from tessera.changes.names import Cause
 from tessera.changes.rounds import Round
-from tessera.changes.stored import BRANCH_PREFIX, Record
+from tessera.changes.stored import BRANCH_PREFIX, Awaited, Record
 from tessera.core.errors import NotFound
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
@@ -31,9 +32,9 @@ from tessera.landing.dependencies.task_status import UNFINISHED, Status, UserTas
 from tessera.landing.lifecycle import origin, tasks
 from tessera.landing.lifecycle import pull_request_state as state
 from tessera.landing.lifecycle.commit_message import summary_of
-from tessera.landing.lifecycle.pull_request_state import Awaited, State
+from tessera.landing.lifecycle.pull_request_state import State
 from tessera.landing.lifecycle.tasks import tasks_in
-from tessera.landing.lifecycle.work import Cause, split_brief
+from tessera.landing.lifecycle.work import split_brief
 from tessera.landing.pull_requests import activity, texts
 from tessera.landing.pull_requests.reconcile import Do, Situation, TaskState, next_action
 from tessera.landing.pull_requests.visit import RESTARTS, WATCHED_SECONDS_MAX

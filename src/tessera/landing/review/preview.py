@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from tessera.changes.calls import call_in
 from tessera.changes.competing_attempts import Attempts
+from tessera.changes.names import Cause
 from tessera.changes.reviews import diffs, questions
 from tessera.changes.reviews.verdicts import Review, Revision, Verdict, review_in
 from tessera.core.agent_names import agent_name
@@ -24,7 +25,7 @@ from tessera.landing.lifecycle import commit_message, tasks
 from tessera.landing.lifecycle.commit_message import body_of, summary_of
 from tessera.landing.lifecycle.outcomes import NeedsChanges
 from tessera.landing.lifecycle.prompt_text import whole_request
-from tessera.landing.lifecycle.work import Cause, fitted, split_brief
+from tessera.landing.lifecycle.work import fitted, split_brief
 from tessera.landing.merging import gating
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.merge_commits import History

@@ -24,6 +24,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from tessera.changes.names import Cause
 from tessera.changes.reviews import questions
 from tessera.changes.reviews.diffs import Diff
 from tessera.changes.reviews.display import one_line, revealed
@@ -41,7 +42,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import shortened
 from tessera.landing.lifecycle import checkpoint
 from tessera.landing.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outcome, Postponed
-from tessera.landing.lifecycle.work import Cause, fitted
+from tessera.landing.lifecycle.work import fitted
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.destinations import Destination
 from tessera.landing.review import preview, unchecked

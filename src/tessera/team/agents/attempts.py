@@ -21,6 +21,7 @@ from typing import Final
 import msgspec
 
 from tessera.changes.calls import CALL_KIND, call_in
+from tessera.changes.names import Cause
 from tessera.changes.usage import used_by
 from tessera.core.credentials.redaction import redact
 from tessera.core.errors import NotFound
@@ -31,7 +32,7 @@ from tessera.landing.lifecycle import agent_checkpoint, call_branches, issue_mes
 from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.landing.lifecycle.agent_checkpoint import ALREADY_LANDED, Checkpoint
 from tessera.landing.lifecycle.prompt_text import quoted
-from tessera.landing.lifecycle.work import Cause, Work, split_brief
+from tessera.landing.lifecycle.work import Work, split_brief
 from tessera.queue.models import Lease, TaskView
 from tessera.repository import blockers
 from tessera.repository.blockers import Blocked, Kind

@@ -14,6 +14,7 @@ from tessera.changes.calls import CALL_KIND, call_in
 from tessera.changes.names import JOIN_KIND
 from tessera.core.errors import Forbidden, NotFound, RateLimited, ScopeDenied, Unavailable
 from tessera.core.limits import DAY_SECONDS, SECOND_US
+from tessera.core.needs import ANSWER_SCHEMA, RUN
 from tessera.core.purposes import FOR_SENDER
 from tessera.core.times.timestamps import instant_us
 from tessera.landing.dependencies import blocked
@@ -170,7 +171,7 @@ class Gate:
         output = stored_output(store, task.task_id) if task else next(given, None)
         subject = {"task": dependency.task_id}
         may_run = any(
-            (each.purpose, each.subject, each.answer) == ("empty_dependency", subject, blocked.RUN)
+            (each.purpose, each.subject, each.answer) == ("empty_dependency", subject, RUN)
             for each in context.handover.questions
         )
         if (
@@ -184,9 +185,9 @@ class Gate:
             with suppress(Forbidden, NotFound, ScopeDenied):
                 landing_tasks.enqueue_landing(store, task.queue, task.task_id, title, ())
                 return Release(POSTPONE_SECONDS)
-        question = f'Answer "{blocked.RUN}" to start this task, although {delivery.describe(title, output)}'
+        question = f'Answer "{RUN}" to start this task, although {delivery.describe(title, output)}'
         recheck = _recheck_seconds(lease) if dependency.state is State.LANDING else None
-        return Park(question, recheck, {"enum": [blocked.RUN]}, "empty_dependency", subject)
+        return Park(question, recheck, {"enum": [RUN]}, "empty_dependency", subject)
 
     def _must_wait_for(self, dependency: Dependency) -> bool:
         if dependency.state is State.LANDING and dependency.landing is not None:
@@ -235,9 +236,9 @@ class Gate:
             title = title_of(context.handover.title, lease.brief) or lease.task_id
             self._say(f"blocked: {title}: {cause}. No task that needs it will start.{fix}")
         recheck = None if self._may_resume else _recheck_seconds(lease)
-        question = f'This task {cause}. Answer "{blocked.RUN}" to start it without that work.{fix}'
+        question = f'This task {cause}. Answer "{RUN}" to start it without that work.{fix}'
         subject = {"task": failed.task_id, **(FOR_SENDER if has_sender else {})}
-        return Park(question, recheck, blocked.ANSWER_SCHEMA, "dependency", subject)
+        return Park(question, recheck, ANSWER_SCHEMA, "dependency", subject)
 
     @cached_property
     def _may_resume(self) -> bool:

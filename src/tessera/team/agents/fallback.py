@@ -8,10 +8,11 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from tessera.changes.calls import call_in
+from tessera.changes.names import Cause
 from tessera.core.errors import NotFound
 from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
-from tessera.landing.lifecycle.work import Cause, split_brief
+from tessera.landing.lifecycle.work import split_brief
 from tessera.repository.config import FILE, Agents
 from tessera.team.agents.agent_limits import AgentLimits
 from tessera.team.agents.launching.choices import Choice, choices_of, pick

@@ -15,6 +15,7 @@ import msgspec
 
 from tessera.agent_programs import PROGRAMS
 from tessera.changes.calls import CALL_KIND, call_in
+from tessera.changes.names import Cause
 from tessera.changes.rounds import AUTHOR
 from tessera.changes.usage import used_by
 from tessera.core.errors import InvalidRequest, NotFound, StaleLease, TesseraError
@@ -25,7 +26,7 @@ from tessera.core.task_addresses import reserved_address, team_of
 from tessera.landing.lifecycle import agent_checkpoint, resolution
 from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Report
-from tessera.landing.lifecycle.work import Cause, split_brief, title_of
+from tessera.landing.lifecycle.work import split_brief, title_of
 from tessera.models import Budget, Lease
 from tessera.repository import blockers
 from tessera.repository.blockers import Blocked, Kind

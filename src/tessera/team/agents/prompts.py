@@ -16,7 +16,7 @@ from tessera.api.briefing import failures, lessons
 from tessera.api.briefing.sections import as_text, bullets, indented, section
 from tessera.changes.calls import Change, Snapshot, call_in
 from tessera.changes.competing_attempts import rivals_of
-from tessera.changes.names import REASONS, round_of
+from tessera.changes.names import REASONS, Cause, round_of
 from tessera.changes.rounds import Round, landed_rounds, output_of
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied, TesseraError
@@ -31,7 +31,7 @@ from tessera.landing.lifecycle.prompt_text import (
     text_of,
 )
 from tessera.landing.lifecycle.tasks import TITLE_CHARS
-from tessera.landing.lifecycle.work import Cause, Returned, split_brief, stored_output, title_of, work_in
+from tessera.landing.lifecycle.work import Returned, split_brief, stored_output, title_of, work_in
 from tessera.library import Tessera
 from tessera.mcp.answer_authors import attributed, described
 from tessera.plans.identity import SOURCE, source_in

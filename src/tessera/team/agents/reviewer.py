@@ -23,7 +23,7 @@ from typing import Any, Final, Literal
 import msgspec
 
 from tessera.changes.calls import call_in
-from tessera.changes.names import REASONS
+from tessera.changes.names import REASONS, Cause
 from tessera.changes.reviews.diffs import Diff
 from tessera.changes.reviews.display import one_line, revealed
 from tessera.changes.reviews.verdicts import REQUEST_CHANGES, Comment, Review, Verdict
@@ -33,7 +33,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.system.temporary_directories import TemporaryDirectory
 from tessera.landing.lifecycle import issue_messages, tasks
 from tessera.landing.lifecycle.prompt_text import whole_request
-from tessera.landing.lifecycle.work import Cause, Returned, fitted, split_brief
+from tessera.landing.lifecycle.work import Returned, fitted, split_brief
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.review.preview import Preview
 from tessera.landing.review.reviewer import GaveUp, Limited, ReviewFailed

@@ -12,6 +12,7 @@ from tessera.changes.calls import CALL_KIND
 from tessera.changes.names import TEAM_QUEUES
 from tessera.changes.reviews import questions as review_questions
 from tessera.changes.stored import Awaited
+from tessera.core.needs import RUN
 from tessera.landing.dependencies import blocked
 from tessera.landing.dependencies.task_status import UNFINISHED, Status, UserTask
 from tessera.library import Tessera
@@ -80,7 +81,7 @@ class NextSteps:
             commands = {"To unblock": self._command(*blockage.fix)} if blockage.dependency.retry_id else {}
             which = "the first" if len(blockage.task_ids) > 1 else "it"
             drop = self._command("tasks", "cancel", asked.task_id, "--reason", "dropped")
-            commands[f"To start {which} anyway"] = self._command("answer", asked.task_id, blocked.RUN)
+            commands[f"To start {which} anyway"] = self._command("answer", asked.task_id, RUN)
             commands[f"To drop {which}"] = drop
             detail = blocked.describe(self._store, blockage.dependency)
             self._blockages[asked.question_id] = NextStep(detail, commands, needs_you=True)

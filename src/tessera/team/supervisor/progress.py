@@ -9,12 +9,12 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
-from tessera.changes.names import JOIN_KIND
+from tessera.changes.names import JOIN_KIND, Cause
 from tessera.core.errors import TesseraError
 from tessera.core.text.safe_text import shortened
 from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.landing.lifecycle.tasks import TITLE_CHARS, read_title, with_id
-from tessera.landing.lifecycle.work import Cause, split_brief, title_of
+from tessera.landing.lifecycle.work import split_brief, title_of
 from tessera.library import Tessera
 from tessera.queue.models import Lease
 from tessera.repository import blockers
