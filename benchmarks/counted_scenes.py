@@ -145,11 +145,11 @@ def submits(directory: str) -> None:
 
 def worker(directory: str) -> None:
     """Count steps and tasks through a worker."""
-    from tessera.worker import batches, shared_timer, watchdog
+    from tessera.worker import batches, link, watchdog
 
     # Valgrind is so slow that the worker would otherwise react as if its loop or its store had stalled.
     watchdog.TICK_SECONDS = batches.SLOW_SECONDS = 60
-    shared_timer.TICK_SECONDS_MIN = 5
+    link.TICK_SECONDS_MIN = 5
     for name, scene in worker_scenes.SCENES.items():
         if scene.over_http or (scene.unit == "typed task" and scene.concurrency > 8):
             continue  # the service is not counted; the other takes minutes, and runs the same code

@@ -15,8 +15,8 @@ from tessera.worker.batches import HeartbeatBatcher, ResultBatcher
 from tessera.worker.held_lease import HeldLease, LeaseStatus, Link
 from tessera.worker.lease_clock import StoreClock
 from tessera.worker.lease_ending import LeaseEnding
+from tessera.worker.link import SharedTimer
 from tessera.worker.outcomes import Release
-from tessera.worker.shared_timer import SharedTimer
 from tessera.worker.store_access import ThreadedTransport
 
 

@@ -9,7 +9,7 @@ import pytest
 
 import tessera
 from tessera.queue.models import Empty
-from tessera.worker import Worker, idle_line, slots
+from tessera.worker import Worker, idle, slots
 from tessera.worker.store_access import LoopTransport
 
 HOUR = 3_600
@@ -78,12 +78,12 @@ def running(dsn, monkeypatch):
             return Empty(retry_after_seconds=2 * HOUR) if is_quiet else response
 
         def new_line(*args):
-            fleet.lines.append(idle_line.IdleLine(*args))
+            fleet.lines.append(idle.IdleLine(*args))
             return fleet.lines[-1]
 
         monkeypatch.setattr(LoopTransport, "call", counted)
         monkeypatch.setattr(slots, "IdleLine", new_line)
-        monkeypatch.setattr(idle_line, "ALONE_SECONDS", 0)
+        monkeypatch.setattr(idle, "ALONE_SECONDS", 0)
         monkeypatch.setattr("tessera.storage.postgres.listener.LISTEN_SECONDS", HOUR)
         monkeypatch.setattr("tessera.storage.postgres.engine.STALL_SECONDS", HOUR)  # drops no notice
         with tessera.open(dsn) as store:
@@ -102,7 +102,7 @@ def running(dsn, monkeypatch):
 
 @pytest.fixture
 def patient(monkeypatch):
-    monkeypatch.setattr(idle_line, "PATIENCE_SECONDS", HOUR)
+    monkeypatch.setattr(idle, "PATIENCE_SECONDS", HOUR)
 
 
 def test_a_lone_task_wakes_one_of_twelve_workers(running, patient):
@@ -147,7 +147,7 @@ def test_a_worker_waits_neither_for_other_kinds_nor_for_stopped_workers(running,
 def test_a_claim_that_outlasts_its_worker_does_not_rejoin_the_line():
     async def main():
         notices = Mock()
-        line = idle_line.IdleLine(notices, "worker", ["q"], HOUR, wake=Mock())
+        line = idle.IdleLine(notices, "worker", ["q"], HOUR, wake=Mock())
         stopping = asyncio.Event()
         stopping.set()
         await line.close_after(stopping)

@@ -11,10 +11,12 @@ from tessera.client import AsyncTessera
 from tessera.core.errors import TesseraError
 from tessera.worker.store_access import LoopTransport
 
-CHECK_SECONDS: Final = 0.04
+ARRIVAL_CHECK_SECONDS: Final = 0.04
 
 
-async def watch(store: AsyncTessera, queues: Sequence[str], on_arrival: Callable[[], object]) -> None:
+async def watch_arrivals(
+    store: AsyncTessera, queues: Sequence[str], on_arrival: Callable[[], object]
+) -> None:
     """Call `on_arrival` whenever the counts of `queues` change while a task is ready, until cancelled.
 
     This is only a hint, which a service never gives. The worker must also poll.
@@ -22,7 +24,7 @@ async def watch(store: AsyncTessera, queues: Sequence[str], on_arrival: Callable
     transport = store.door
     seen = None
     while isinstance(transport, LoopTransport):
-        await asyncio.sleep(CHECK_SECONDS)
+        await asyncio.sleep(ARRIVAL_CHECK_SECONDS)
         if not await transport.has_changed(queues):
             continue
         with suppress(TesseraError):  # the next claim reports it

@@ -393,12 +393,12 @@ class Attempt:
         text = ""
         cause = None
         if traced is not None:
-            from tessera.worker import error_causes, tracebacks  # imported lazily: only failures need them
+            from tessera.worker import failures, tracebacks  # imported lazily: only failures need them
 
-            text = tracebacks.formatted(traced, self.held.lease.brief)
-            why += tracebacks.advice(text)
+            text = tracebacks.format_traceback(traced, self.held.lease.brief)
+            why += tracebacks.advice_for(text)
             await self._ending.store_output("traceback", [text])
-            cause = await error_causes.identify(traced, self.held.link.store, self.context._replayed_errors)
+            cause = await failures.identify_cause(traced, self.held.link.store, self.context._replayed_errors)
         output: Mapping[str, object] = {ERROR_CAUSE: cause} if cause else {}
         if children.caused(error, self.held.lease):
             output = children.blame(output, self.context._handled_children)
@@ -406,7 +406,7 @@ class Attempt:
         return replace(report, traceback=text)
 
     async def _submit_failure(self, why: str, *, retry: bool = True, output: Any = None) -> Report:
-        error = error_text.storable(why, self.held.lease.brief)
+        error = error_text.storable_error(why, self.held.lease.brief)
         receipt = await self._ending.submit(False, output, error, retry=retry)
         if receipt.replayed and receipt.ok:
             return self._report(reports.HANDED_BACK)

@@ -18,7 +18,7 @@ def redacted(text: str, brief: object) -> str:
     return redaction.redact(redactor.redact(text))
 
 
-def storable(error: str, brief: object) -> str:
+def storable_error(error: str, brief: object) -> str:
     """Redact and truncate an error of the task whose input is `brief`."""
     if len(error) > 2 * ANALYZED_BYTES_MAX:  # redaction blocks the event loop, and the middle is never used
         error = error[:ANALYZED_BYTES_MAX] + error[-ANALYZED_BYTES_MAX:]

@@ -97,7 +97,7 @@ def guarding(loop: asyncio.AbstractEventLoop) -> Iterator[None]:
             loop.set_task_factory(factory.previous)
 
 
-def abandon(runner: object) -> None:
+def abandon_task(runner: object) -> None:
     """If `runner` is a guarded asyncio task, close its coroutine instead of resuming it."""
     if isinstance(runner, asyncio.Task) and isinstance(work := runner.get_coro(), Guarded):
         work.is_abandoned = runner.cancel()
@@ -108,4 +108,4 @@ def close_cancelled(handler: Activity) -> None:
     for task in [each for each in asyncio.all_tasks() if each.cancelling()]:
         work = task.get_coro()
         if isinstance(work, Guarded) and handler in (work.activity, work.activity.handler):
-            abandon(task)
+            abandon_task(task)

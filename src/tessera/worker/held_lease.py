@@ -29,8 +29,8 @@ from tessera.worker.background import Background
 from tessera.worker.batches import TRANSIENT_ERRORS, Batcher
 from tessera.worker.lease_clock import StoreClock, deadline_us, margin_seconds
 from tessera.worker.lease_state import Renewal, State
+from tessera.worker.link import SharedTimer
 from tessera.worker.outcomes import Failed
-from tessera.worker.shared_timer import SharedTimer
 
 HEARTBEAT_TIMEOUT_SECONDS_MIN: Final = 0.5
 RETRY_SECONDS: Final = 1.0  # between retries while the store is unavailable

@@ -40,11 +40,11 @@ from tessera.worker.budget_notices import BudgetNotices
 from tessera.worker.context import Context
 from tessera.worker.free_slots import Slot, Slots
 from tessera.worker.held_lease import HeldLease, Link
-from tessera.worker.idle_line import IdleLine
+from tessera.worker.idle import IdleLine
 from tessera.worker.lease_clock import StoreClock
+from tessera.worker.link import SharedTimer
 from tessera.worker.pauses import ClaimDelay, ReclaimingTransport
 from tessera.worker.reports import Listener, Log, Report, log
-from tessera.worker.shared_timer import SharedTimer
 from tessera.worker.store_access import LoopTransport, OwnLoopTransport, splits_batches, task_ready
 from tessera.worker.watchdog import Watchdog
 
@@ -258,7 +258,7 @@ class WorkerRun:
         self._idle_line = self._new_idle_line()
         if settings.on_arrival is not None:
             self._watching = asyncio.create_task(
-                arrivals.watch(self._async_store, settings.queues, self._wake)
+                arrivals.watch_arrivals(self._async_store, settings.queues, self._wake)
             )
         for slots in self._dispatched:
             self._spawn(self._dispatch(slots))

@@ -25,7 +25,7 @@ _OMISSION: Final = b"\n[...]\n"
 _REDACTED_BYTES_MAX: Final = 4 * TRANSCRIPT_ENTRY_BYTES_MAX  # redaction blocks the event loop
 
 
-def formatted(error: BaseException, brief: object = None) -> str:
+def format_traceback(error: BaseException, brief: object = None) -> str:
     """Return an exception's traceback with its causes and groups, short enough for one transcript entry.
 
     It omits local variables and the frames of the code that runs handlers. Secrets are redacted, including
@@ -38,7 +38,7 @@ def formatted(error: BaseException, brief: object = None) -> str:
     return _without_middle(error_text.redacted(text, brief), TRANSCRIPT_ENTRY_BYTES_MAX)
 
 
-def advice(traceback: str) -> str:
+def advice_for(traceback: str) -> str:
     """Return text to append to an error whose traceback shows a known mistake, or an empty string."""
     return (
         _OTHER_LOOP

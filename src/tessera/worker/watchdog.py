@@ -189,7 +189,7 @@ class Watchdog:
                 None,
                 "{}:{}".format(*ids),
                 False,
-                error_text.storable(why, held.lease.brief),
+                error_text.storable_error(why, held.lease.brief),
                 retry=held.has_retries,
             )
             if held is culprit

@@ -60,7 +60,7 @@ class StallGuard:
         """Close the calling asyncio task at its next `await`, or block the calling thread forever."""
         worker = self._worker
         if asyncio._get_running_loop() is worker.loop:
-            guarded_tasks.abandon(asyncio.current_task())
+            guarded_tasks.abandon_task(asyncio.current_task())
             return
         if not worker.loop.is_closed():
             worker.loop.call_soon_threadsafe(worker.activity.leave_thread, outcome)
@@ -91,7 +91,7 @@ class StallGuard:
             if isinstance(running.runner, asyncio.Task) and len(self._refusals) > callers + SLOW_CALLS_MAX:
                 break  # a loop makes each call in a new asyncio task
         error = self._fail(f"{running.position()}, {seconds:g} s after it was suspended or stopped")
-        guarded_tasks.abandon(running.runner)
+        guarded_tasks.abandon_task(running.runner)
         guarded_tasks.close_cancelled(running)
         running.leave_thread(error)
 

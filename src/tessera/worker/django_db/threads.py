@@ -16,7 +16,7 @@ from django.db import connections
 from django.db.backends.signals import connection_created
 
 from tessera.worker import activity
-from tessera.worker.django_db.sessions import Session
+from tessera.worker.django_connections import Session
 from tessera.worker.reports import log
 
 _local: Final = threading.local()

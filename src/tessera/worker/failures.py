@@ -32,7 +32,7 @@ class _Frame(NamedTuple):
     source: FrameSummary
 
 
-async def identify(
+async def identify_cause(
     error: BaseException, store: AsyncTessera, replayed: Sequence[tuple[BaseException, str]]
 ) -> str | None:
     """Return a cause id for an exception and those behind it, or None if only their text is known.
