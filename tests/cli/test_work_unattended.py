@@ -14,7 +14,7 @@ import pytest
 
 from tessera.client import AsyncTessera
 from tessera.core.failures import provider_outages
-from tessera.worker import agent_accounts, command_limits, lease_clock, program
+from tessera.worker import circuit_breaker, link, program
 from tests.cli.scripts import script
 from tests.wake.conftest import until
 
@@ -47,14 +47,14 @@ def finish(process, code: int = 0) -> str:
 @pytest.fixture
 def short_leases(store, monkeypatch) -> None:
     """Leases of 9 s. They are renewed 3 s early, because a busy machine can miss their last second."""
-    monkeypatch.setattr(command_limits, "RENEWAL_SECONDS_MAX", 3)
+    monkeypatch.setattr(program, "RENEWAL_SECONDS_MAX", 3)
     store.define_queue("q", lease_seconds=9, heartbeat_seconds=60, max_attempts=1)
 
 
 @pytest.mark.usefixtures("short_leases")
 @pytest.mark.parametrize(("name", "state"), [("claude", "done"), ("other", "dead")])
 def test_only_an_agent_program_may_be_silent_for_longer(cli, store, monkeypatch, name, state) -> None:
-    monkeypatch.setattr(command_limits, "DEFAULT_LEASE_SECONDS", 9)
+    monkeypatch.setattr(program, "DEFAULT_LEASE_SECONDS", 9)
     store.enqueue("q", "Think")
 
     cli(*WORK, "--drain", "--", script(name, "sleep 17; echo Answer"))
@@ -102,7 +102,7 @@ def test_output_renews_a_lease_that_is_shorter_than_a_heartbeat(cli, store) -> N
 def test_a_command_starts_under_a_lease_that_is_no_longer_than_its_safety_margin(
     cli, store, monkeypatch
 ) -> None:
-    monkeypatch.setattr(lease_clock, "MARGIN_SECONDS_MAX", 30)
+    monkeypatch.setattr(link, "MARGIN_SECONDS_MAX", 30)
     store.define_queue("q", lease_seconds=30, heartbeat_seconds=600, max_attempts=1)
     store.enqueue("q", "echo ok")
 
@@ -191,7 +191,7 @@ def test_the_command_that_a_pause_names_ends_it(cli, store) -> None:
 
 
 def test_an_outage_uses_no_attempt_until_it_has_lasted_for_hours(cli, store, monkeypatch) -> None:
-    monkeypatch.setattr(agent_accounts, "FIRST_PAUSE_SECONDS", 0)
+    monkeypatch.setattr(circuit_breaker, "FIRST_PAUSE_SECONDS", 0)
     monkeypatch.setattr(provider_outages, "PAUSES_SECONDS", (0.01,) * 4)
     for words in ("4", "5"):
         store.enqueue("q", words)
@@ -203,7 +203,7 @@ def test_an_outage_uses_no_attempt_until_it_has_lasted_for_hours(cli, store, mon
 
 
 def test_an_unwatched_drain_exits_in_a_long_outage(cli, store, monkeypatch) -> None:
-    monkeypatch.setattr(agent_accounts, "FIRST_PAUSE_SECONDS", 120)
+    monkeypatch.setattr(circuit_breaker, "FIRST_PAUSE_SECONDS", 120)
     store.enqueue("q", "a")
 
     result = cli(*WORK, "--drain", "--", script("claude", "echo 'API Error: 529 Overloaded'; exit 1"), code=1)
@@ -213,7 +213,7 @@ def test_an_unwatched_drain_exits_in_a_long_outage(cli, store, monkeypatch) -> N
 
 
 def test_a_rate_limit_without_a_reset_is_waited_out(cli, store, monkeypatch) -> None:
-    monkeypatch.setattr(agent_accounts, "FIRST_PAUSE_SECONDS", 1)
+    monkeypatch.setattr(circuit_breaker, "FIRST_PAUSE_SECONDS", 1)
     store.enqueue("q", "a")
     limited = "test -e seen && exit; touch seen; echo 'API Error: Request rejected (429)'; exit 1"
 
@@ -319,7 +319,7 @@ def test_an_answer_that_a_full_disk_may_have_cut_off_is_no_result(cli, store) ->
 
 @pytest.mark.parametrize("text", ["head -c 50000000 /dev/zero", "head -c 70000000 /dev/zero; sleep 60"])
 def test_an_oversized_answer_is_not_paid_for_again(cli, store, monkeypatch, text) -> None:
-    monkeypatch.setattr(command_limits, "STDOUT_FILE_BYTES_MAX", 60_000_000)
+    monkeypatch.setattr(program, "STDOUT_FILE_BYTES_MAX", 60_000_000)
     store.enqueue("q", text)
 
     cli(*WORK, "--drain", "--", "sh")
@@ -338,7 +338,7 @@ def test_an_oversized_answer_is_logged_without_secrets(cli, store, enqueue) -> N
 
 
 def test_a_task_that_alone_meets_a_rate_limit_fails(cli, store, monkeypatch) -> None:
-    monkeypatch.setattr(agent_accounts, "FIRST_PAUSE_SECONDS", 1)
+    monkeypatch.setattr(circuit_breaker, "FIRST_PAUSE_SECONDS", 1)
     for words in ("huge", "b"):
         store.enqueue("q", words)
     command = script("claude", "test $(cat) = b || { echo 'API Error: Request rejected (429)'; exit 1; }")

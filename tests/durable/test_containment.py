@@ -11,7 +11,7 @@ import pytest
 import tessera
 from tessera.core.errors import InvalidRequest
 from tessera.worker import activity
-from tessera.worker.guarded_tasks import as_failure
+from tessera.worker.activity import as_failure
 from tests.support.waiting import until
 from tests.support.workers import running
 from tests.worker.conftest import Outage

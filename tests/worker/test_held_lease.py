@@ -13,9 +13,8 @@ from tessera.client import AsyncTessera
 from tessera.core.errors import Unavailable
 from tessera.worker.batches import HeartbeatBatcher, ResultBatcher
 from tessera.worker.held_lease import HeldLease, LeaseStatus, Link
-from tessera.worker.lease_clock import StoreClock
 from tessera.worker.lease_ending import LeaseEnding
-from tessera.worker.link import SharedTimer
+from tessera.worker.link import SharedTimer, StoreClock
 from tessera.worker.outcomes import Release
 from tessera.worker.store_access import ThreadedTransport
 

@@ -11,7 +11,7 @@ import tessera
 from tessera.library import Tessera
 from tessera.testing import serving
 from tessera.worker import Worker
-from tessera.worker.lease_clock import StoreClock, deadline_us
+from tessera.worker.link import StoreClock, deadline_us
 
 TIMEOUT_SECONDS = 120
 

@@ -33,7 +33,7 @@ from tessera.durable.running.self_check import check_python
 from tessera.durable.stored.credentials import task_packages
 from tessera.library import Tessera
 from tessera.worker import Worker, monitoring, outages
-from tessera.worker.shutdown import APP_GRACE_SECONDS, EXIT_SECONDS, Shutdown
+from tessera.worker.worker import APP_GRACE_SECONDS, EXIT_SECONDS, Shutdown
 
 P = ParamSpec("P")
 R = TypeVar("R")

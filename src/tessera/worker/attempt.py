@@ -18,7 +18,7 @@ from tessera.core.documents.model_documents import encode_with_models
 from tessera.core.limits import OUTPUT_BYTES_MAX, SECOND_US
 from tessera.core.names import ERROR_CAUSE
 from tessera.queue.models import Lease, Receipt
-from tessera.worker import activity, children, django_db, error_text, guarded_tasks, lease_state, reports
+from tessera.worker import activity, children, django_db, failures, lease_state, reports
 from tessera.worker.batches import TRANSIENT_ERRORS
 from tessera.worker.context import Context
 from tessera.worker.free_slots import Slot
@@ -281,7 +281,7 @@ class Attempt:
                 "%s (%s): abandoned, because it did not stop: %s", lease.task_id, lease.kind, position
             )
             self.context.activity.abandon_threads()
-            guarded_tasks.close_cancelled(self.context.activity)
+            activity.close_cancelled(self.context.activity)
 
     # After the handler has finished
 
@@ -393,10 +393,10 @@ class Attempt:
         text = ""
         cause = None
         if traced is not None:
-            from tessera.worker import failures, tracebacks  # imported lazily: only failures need them
+            from tessera.worker import failures  # imported lazily: only failures need them
 
-            text = tracebacks.format_traceback(traced, self.held.lease.brief)
-            why += tracebacks.advice_for(text)
+            text = failures.format_traceback(traced, self.held.lease.brief)
+            why += failures.advice_for(text)
             await self._ending.store_output("traceback", [text])
             cause = await failures.identify_cause(traced, self.held.link.store, self.context._replayed_errors)
         output: Mapping[str, object] = {ERROR_CAUSE: cause} if cause else {}
@@ -406,7 +406,7 @@ class Attempt:
         return replace(report, traceback=text)
 
     async def _submit_failure(self, why: str, *, retry: bool = True, output: Any = None) -> Report:
-        error = error_text.storable_error(why, self.held.lease.brief)
+        error = failures.storable_error(why, self.held.lease.brief)
         receipt = await self._ending.submit(False, output, error, retry=retry)
         if receipt.replayed and receipt.ok:
             return self._report(reports.HANDED_BACK)

@@ -1,14 +1,34 @@
-"""Stop a misconfigured worker before it fails every task in the queue."""
+"""Keep a problem with a worker's command, or with its account, from failing every task in the queue."""
 
 from __future__ import annotations
 
+import asyncio
+import shlex
+from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
+from tessera.core.errors import InvalidState, TesseraError
+from tessera.core.failures import provider_outages, usage_limits
+from tessera.core.failures.account_errors import AccountError
 from tessera.core.failures.causes import cause_of
+from tessera.core.limits import SECOND_US, WORKER_PAUSE_SECONDS_MAX
+from tessera.core.names import WORKER_RESOURCE_PREFIX
+from tessera.core.operations.paging import all_pages
+from tessera.core.runtime import Runtime
+from tessera.core.times.timestamps import moment, rfc3339
+from tessera.library import Tessera
+from tessera.worker.context import Context
+from tessera.worker.outcomes import Release
 
 FAILURES_AT_FIRST: Final = 3  # similar failures allowed before the command's first success
 FAILURES_LATER: Final = 10  # consecutive similar failures allowed after a success; some tasks may be at fault
 PAUSE_SECONDS: Final = 1.0  # delay before a released task can be claimed again, so that others go first
+FIRST_PAUSE_SECONDS: Final = 15  # without a reset time; it doubles while the problem lasts
+SHORT_PAUSE_SECONDS_MAX: Final = 60  # even a worker that may not wait sits this out
+OTHERS_FIRST_SECONDS: Final = 2  # after a pause, which shows whether a task itself causes a limit
+POLL_SECONDS: Final = 2  # between two checks whether the user has ended a pause
+_SPARED: Final = "No attempt was used."
 
 
 class CircuitBreaker:
@@ -84,3 +104,122 @@ class ImmediateBreaker(CircuitBreaker):
     def reason(self, cause: str) -> str:
         """Return the message to report when the breaker opens. `cause` describes the last failure."""
         return f"the command cannot run: {cause}"
+
+
+class AgentAccount:
+    """The state of the account that one worker's command uses.
+
+    Attributes:
+        problem: Why the worker has stopped claiming for good, if it has.
+    """
+
+    def __init__(
+        self,
+        finish: Callable[[], object],
+        warn: Callable[[str], object],
+        runtime: Runtime,
+        *,
+        program: str | None,
+        may_wait: bool,
+        may_stop: bool,
+    ) -> None:
+        """`finish` ends the worker after its running tasks. `program` is None for any wrapper script."""
+        self._finish = finish
+        self._warn = warn
+        self._runtime = runtime
+        self._program = program
+        self._may_wait = may_wait
+        self._may_stop = may_stop
+        self._until_us = 0
+        self._next_seconds = FIRST_PAUSE_SECONDS
+        self._successes = 0
+        self._limited_at: dict[str, int] = {}  # `_successes` at a task's first limit without a reset
+        self._outages = provider_outages.Backoff()
+        self._watcher: asyncio.Task[None] | None = None
+        self.problem: InvalidState | None = None
+
+    def pause_seconds(self) -> float:
+        """Return for how long the worker must start nothing. The wall clock also runs during sleep."""
+        return max(0, self._until_us - self._runtime.now_us()) / SECOND_US
+
+    def succeeded(self, task_id: str) -> None:
+        """Record that the command has completed a task."""
+        self._successes += 1
+        self._next_seconds = FIRST_PAUSE_SECONDS
+        self._outages.reset(task_id)
+
+    async def excuse(self, error: AccountError, context: Context) -> Release | None:
+        """Return how to give back a task whose command has ended with `error`, or None if it has failed."""
+        if self._program is None and not (self._may_stop and error.is_subscription_limit):
+            return None  # any script can print the other messages
+        if error.remedy:
+            return self._needs_person(error)
+        task_id = context.lease.task_id
+        reset_us = error.reset_us(self._runtime.now_us())
+        delay = 0
+        if reset_us is None:
+            delay = self._outages.next_seconds(task_id) if error.kind == "outage" else self._grace(task_id)
+            if not delay:
+                return None
+        await self._pause(error, reset_us, context)
+        if delay and not self.problem:
+            delay += min(round(self.pause_seconds()), SHORT_PAUSE_SECONDS_MAX)
+        reason = "provider outage" if error.kind == "outage" else "usage limit"
+        return Release(0 if self.problem else delay, reason=reason)
+
+    def _needs_person(self, error: AccountError) -> Release | None:
+        if not self._may_stop:
+            return None
+        self._stop(f"the command cannot use its account. {_SPARED}\n{error.advice(str(self._program))}")
+        return Release(reason=f"no {error.kind}")
+
+    def _grace(self, task_id: str) -> int:
+        """Return a task's delay after a limit without a reset, or 0 if it may be too large for any limit."""
+        is_excused = self._limited_at.setdefault(task_id, self._successes) == self._successes
+        return OTHERS_FIRST_SECONDS if is_excused and self._may_stop else 0
+
+    async def _pause(self, error: AccountError, reset_us: int | None, context: Context) -> None:
+        if self.pause_seconds():  # another command has met the same problem
+            return
+        self._until_us = reset_us or self._runtime.now_us() + self._next_seconds * SECOND_US
+        self._next_seconds = min(2 * self._next_seconds, round(usage_limits.UNKNOWN_SECONDS))
+        until = moment(rfc3339(self._until_us))
+        if not self._may_wait and self.pause_seconds() > SHORT_PAUSE_SECONDS_MAX:
+            is_outage = error.kind == "outage"
+            cause = "the provider is unavailable" if is_outage else f"the account is limited until {until}"
+            self._stop(f"{cause}: {error.message}\n{_SPARED} Add --wait, or start the worker again later")
+            return
+        queue = context.lease.queue
+        resource = WORKER_RESOURCE_PREFIX + context.lease.worker
+        remedy = "start the worker again"
+        if listed_until_us := await asyncio.to_thread(self._list_pause, context.store, queue, resource):
+            remedy = "run: " + shlex.join(["tessera", "limits", "pause", queue, "0", "--resource", resource])
+            self._watcher = asyncio.create_task(self._watch(context.store, queue, resource, listed_until_us))
+        self._warn(f"pausing until {until}: {error.message}\nTo continue sooner, {remedy}")
+
+    def _list_pause(self, store: Tessera, queue: str, resource: str) -> int:
+        """List the pause in the store, for `status`. Return until when it is listed, or 0."""
+        for seconds in (self.pause_seconds(), WORKER_PAUSE_SECONDS_MAX):  # a longer one needs an admin key
+            until_us = self._runtime.now_us() + round(seconds * SECOND_US)
+            with suppress(TesseraError):
+                store.pause_starts(queue, seconds, resource=resource)  # no task uses this resource
+                return until_us
+        return 0
+
+    async def _watch(self, store: Tessera, queue: str, resource: str, listed_until_us: int) -> None:
+        """End the worker's pause when the user ends the listed one."""
+
+        def is_listed() -> bool:
+            used = (each for page in all_pages(store.limits, queue) for each in page.used)
+            return any(each.resource == resource and each.paused_until for each in used)
+
+        while self._runtime.now_us() < listed_until_us:
+            with suppress(TesseraError):
+                if not await asyncio.to_thread(is_listed) and self._runtime.now_us() < listed_until_us:
+                    self._until_us = 0
+                    return
+            await asyncio.sleep(POLL_SECONDS)
+
+    def _stop(self, reason: str) -> None:
+        self.problem = self.problem or InvalidState(f"stopped, because {reason}")
+        self._finish()

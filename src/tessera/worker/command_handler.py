@@ -23,17 +23,23 @@ from tessera.core.system.temporary_directories import sweep
 from tessera.core.text.safe_text import shortened
 from tessera.library import Tessera
 from tessera.queue.models import Lease
-from tessera.worker import error_text, reports
-from tessera.worker.agent_accounts import AgentAccount
+from tessera.worker import failures, reports
 from tessera.worker.agent_runs import AgentRun, record_job
-from tessera.worker.circuit_breaker import PAUSE_SECONDS, CircuitBreaker
+from tessera.worker.circuit_breaker import PAUSE_SECONDS, AgentAccount, CircuitBreaker
 from tessera.worker.command_input import Briefing
-from tessera.worker.command_limits import CommandLimits, Stop
 from tessera.worker.context import Context
 from tessera.worker.outcomes import Failed, Release, Unfit
-from tessera.worker.program import CANNOT_RUN, SCRATCH_PREFIX, Program, Start, Verdict, start_here
-from tessera.worker.shutdown import Shutdown
-from tessera.worker.worker import Worker
+from tessera.worker.program import (
+    CANNOT_RUN,
+    SCRATCH_PREFIX,
+    CommandLimits,
+    Program,
+    Start,
+    Stop,
+    Verdict,
+    start_here,
+)
+from tessera.worker.worker import Shutdown, Worker
 
 GRACE_SECONDS: Final = 5  # between SIGTERM and SIGKILL
 SIGNAL_SECONDS: Final = 0.5  # by which a signal to every process may reach the worker later
@@ -148,7 +154,7 @@ class CommandHandler:
                 program.verdict,
                 is_text,
                 truncate=self._truncate,
-                redact=lambda text: error_text.redacted(self._redact(text), lease.brief),
+                redact=lambda text: failures.redacted(self._redact(text), lease.brief),
             )
         if verdict.warning:
             self._warn(f"{lease.task_id}: {verdict.warning}")

@@ -1,4 +1,4 @@
-"""Identify the bug behind an exception by its type and place, because its message often quotes the data."""
+"""Describe a failure for the store and the log: its text, its traceback and its cause."""
 
 from __future__ import annotations
 
@@ -6,25 +6,94 @@ import asyncio
 import hashlib
 import linecache
 import os
+import re
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from itertools import dropwhile, takewhile
-from traceback import FrameSummary, extract_tb, format_exception_only, walk_tb
+from traceback import FrameSummary, TracebackException, extract_tb, format_exception_only, walk_tb
 from typing import Final, NamedTuple
 
+import msgspec
+
 from tessera.client import AsyncTessera
+from tessera.core.credentials import redaction
 from tessera.core.errors import TaskFailed, TesseraError
-from tessera.core.failures.causes import cause_of
+from tessera.core.failures.causes import ANALYZED_BYTES_MAX, cause_of, truncate_error
 from tessera.core.failures.error_signature import codes
-from tessera.core.limits import ERROR_BYTES_MAX
+from tessera.core.limits import ERROR_BYTES_MAX, TRANSCRIPT_ENTRY_BYTES_MAX
 from tessera.core.names import ERROR_CAUSE
 from tessera.worker.children import causes
 from tessera.worker.held_lease import QUERY_SECONDS
 from tessera.worker.outcomes import Failed
 
+_PACKAGE: Final = os.path.dirname(os.path.dirname(__file__))
+_OWN_FRAMES: Final = (
+    os.path.join(_PACKAGE, "worker", "attempt.py"),
+    os.path.join(_PACKAGE, "worker", "guarded_tasks.py"),
+    os.path.join(_PACKAGE, "durable", ""),
+)
+_OTHER_LOOP: Final = (
+    " (An async client works on only one event loop, and app.background() has its own. Run `app.serve()` on "
+    "the application's loop, or give the tasks their own client.)"
+)
+_OMISSION: Final = b"\n[...]\n"
+_REDACTED_BYTES_MAX: Final = 4 * TRANSCRIPT_ENTRY_BYTES_MAX  # redaction blocks the event loop
 _RUNTIME: Final = {"tessera", *sys.stdlib_module_names}
 _INSTALLED: Final = {"site-packages", "dist-packages"}
+
+
+def redacted(text: str, brief: object) -> str:
+    """Replace all that a page would hide, and the credentials in the environment and in a task's input."""
+    redactor = redaction.for_process()
+    with suppress(TypeError, ValueError, RuntimeError):  # the handler has put other objects into its input
+        redactor = redactor.with_input(msgspec.json.encode(brief).decode())
+    return redaction.redact(redactor.redact(text))
+
+
+def storable_error(error: str, brief: object) -> str:
+    """Redact and truncate an error of the task whose input is `brief`."""
+    if len(error) > 2 * ANALYZED_BYTES_MAX:  # redaction blocks the event loop, and the middle is never used
+        error = error[:ANALYZED_BYTES_MAX] + error[-ANALYZED_BYTES_MAX:]
+    return truncate_error(redacted(error, brief))
+
+
+def format_traceback(error: BaseException, brief: object = None) -> str:
+    """Return an exception's traceback with its causes and groups, short enough for one transcript entry.
+
+    It omits local variables and the frames of the code that runs handlers. Secrets are redacted, including
+    those in `brief`, the task's input.
+    """
+    summary = TracebackException.from_exception(error)
+    for part in _parts(summary):
+        part.stack[:] = [frame for frame in part.stack if not frame.filename.startswith(_OWN_FRAMES)]
+    text = _without_middle("".join(summary.format()), _REDACTED_BYTES_MAX)
+    return _without_middle(redacted(text, brief), TRANSCRIPT_ENTRY_BYTES_MAX)
+
+
+def advice_for(traceback: str) -> str:
+    """Return text to append to an error whose traceback shows a known mistake, or an empty string."""
+    return (
+        _OTHER_LOOP
+        if re.search("bound to a different event loop|attached to a different loop", traceback)
+        else ""
+    )
+
+
+def _parts(summary: TracebackException) -> Iterator[TracebackException]:
+    todo = [summary]
+    while todo:
+        part = todo.pop()
+        yield part
+        todo += filter(None, (part.__cause__, part.__context__, *(part.exceptions or ())))
+
+
+def _without_middle(text: str, bytes_max: int) -> str:
+    data = text.encode(errors="replace")
+    if len(data) > bytes_max:
+        half = (bytes_max - len(_OMISSION)) // 2
+        data = data[:half] + _OMISSION + data[-half:]
+    return data.decode(errors="ignore")
 
 
 class _Frame(NamedTuple):

@@ -25,11 +25,9 @@ from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
 from tessera.library import Tessera
 from tessera.worker import children, lease_state
-from tessera.worker.background import Background
 from tessera.worker.batches import TRANSIENT_ERRORS, Batcher
-from tessera.worker.lease_clock import StoreClock, deadline_us, margin_seconds
 from tessera.worker.lease_state import Renewal, State
-from tessera.worker.link import SharedTimer
+from tessera.worker.link import Background, SharedTimer, StoreClock, deadline_us, margin_seconds
 from tessera.worker.outcomes import Failed
 
 HEARTBEAT_TIMEOUT_SECONDS_MIN: Final = 0.5

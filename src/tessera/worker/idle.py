@@ -1,4 +1,4 @@
-"""Let idle workers take turns, so that a new task or a poll costs one claim instead of one per worker.
+"""What a worker does when a claim finds no task.
 
 A worker that finds nothing to claim announces that, and all workers that can claim the same tasks add it to
 their copies of a line. Each new task, and each poll that becomes due, calls the first worker out of the line.
@@ -13,15 +13,47 @@ Why: docs/decisions/postgres.md#idle-workers-take-turns
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from hashlib import sha256
 from math import inf
 from typing import Final
 
+from tessera.client import AsyncTessera
+from tessera.core.errors import TesseraError
+from tessera.queue.models import Lease
 from tessera.storage.port import CommitSummary, IdleWorker, NotifyingLoopWrites
+from tessera.worker.reports import log
 
 PATIENCE_SECONDS: Final = 0.15  # with the called workers, before twice as many are called
 ALONE_SECONDS: Final = 60.0  # a worker that hears no other announces itself only this often
+
+
+class BudgetNotices:
+    """Logs the open questions about budgets, when a worker first idles and after tasks with a budget."""
+
+    def __init__(self, store: AsyncTessera, *, is_enabled: bool) -> None:
+        self._store = store
+        self._is_enabled = self._is_due = is_enabled
+        self._logged: set[str] = set()
+
+    def claimed(self, leases: Iterable[Lease]) -> None:
+        """Note that these tasks are about to run."""
+        self._is_due |= self._is_enabled and any(lease.has_budget is True for lease in leases)
+
+    async def idle(self, queues: Sequence[str]) -> None:
+        """Log the new questions, if there may be any."""
+        if not self._is_due:
+            return
+        self._is_due = False
+        with suppress(TesseraError):  # claims report such errors
+            for queue in queues:
+                for asked in (await self._store.questions(queue=queue, open=True)).questions:
+                    if asked.purpose == "budget" and asked.question_id not in self._logged:
+                        self._logged.add(asked.question_id)
+                        log.warning(
+                            "%s\nTo allow it: tessera answer %s allow", asked.question, asked.question_id
+                        )
 
 
 class IdleLine:

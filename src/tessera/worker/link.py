@@ -1,4 +1,9 @@
-"""One timer for the heartbeats and timeouts of all of a worker's leases.
+"""`Link`: what all the leases of one worker share.
+
+The store's clock and the local clock need not agree; they only have to run at the same rate.
+
+A response's timestamp shows how much time the lease has left. This module counts that time from when the
+request was sent, not from when the response arrived. Network delay can make the estimate early, but not late.
 
 Most tasks finish before their first heartbeat, so an event loop timer for each would be wasted.
 """
@@ -6,14 +11,76 @@ Most tasks finish before their first heartbeat, so an event loop timer for each 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
 from functools import cached_property
 from math import inf
-from typing import Final
+from typing import Any, Final
 
+from tessera.core.limits import SECOND_US
+from tessera.core.times.timestamps import instant_us
+from tessera.queue.models import Lease
+
+# The safety margin on a deadline is `MARGIN_PART` of the heartbeat interval, up to this maximum.
+MARGIN_SECONDS_MAX: Final = 1.0
+MARGIN_PART: Final = 0.2
 EARLY_PART: Final = 0.25  # of its delay, by which a call may be early in order to happen with others
 TICK_SECONDS_MIN: Final = 0.02  # between two searches for due calls
 Callback = Callable[[], None]
+SETTLE_SECONDS: Final = 1.0  # how long an exiting worker waits for work that is not known to matter
+REPORT_SECONDS: Final = 5.0  # for the last requests, once the work has been asked to end
+
+
+class StoreClock:
+    """The offset between the store's clock and the local clock, estimated from responses."""
+
+    def __init__(self) -> None:
+        self._offset_min_us: int | None = None  # best lower bound on local time minus store time
+        self._offset_max_us: int | None = None  # best upper bound on local time minus store time
+
+    @property
+    def is_unknown(self) -> bool:
+        """True if no response has provided the store's time yet."""
+        return self._offset_min_us is None
+
+    @property
+    def uncertainty_seconds(self) -> float:
+        """The maximum error, in seconds, when a store timestamp is converted to this process's clock."""
+        if self._offset_max_us is None or self._offset_min_us is None:
+            return 0.0
+        return max(0, self._offset_max_us - self._offset_min_us) / SECOND_US
+
+    def observe(self, sent_us: int, stamp: str, received_us: int | None = None) -> None:
+        """Refine the estimated clock offset with a timestamp from one of the store's responses.
+
+        `sent_us` is the local time at which the request was sent. `received_us` is the local time at which
+        the response arrived.
+        """
+        bound = sent_us - instant_us(stamp)
+        self._offset_min_us = bound if self._offset_min_us is None else max(self._offset_min_us, bound)
+        if received_us is not None:
+            other = received_us - instant_us(stamp)
+            if other < self._offset_min_us:  # the local clock has fallen behind, as when a laptop sleeps
+                self._offset_min_us = max(bound, other - int(self.uncertainty_seconds * SECOND_US))
+            self._offset_max_us = other if self._offset_max_us is None else min(self._offset_max_us, other)
+
+    def local_us(self, stamp: str) -> int:
+        """Convert a timestamp from the store's clock to this process's monotonic clock.
+
+        The result errs on the early side, so that a lease never seems to last longer than it does.
+        """
+        assert self._offset_min_us is not None, "no response has provided the store's time"
+        return instant_us(stamp) + self._offset_min_us
+
+
+def deadline_us(clock: StoreClock, lease: Lease) -> int:
+    """Return the lease's deadline on the local clock: its earliest possible expiry, minus a safety margin."""
+    return clock.local_us(lease.expires_at) - int(margin_seconds(lease) * SECOND_US)
+
+
+def margin_seconds(lease: Lease) -> float:
+    """Return the safety margin on a lease's deadline."""
+    return min(MARGIN_SECONDS_MAX, lease.heartbeat_seconds * MARGIN_PART)
 
 
 class SharedTimer:
@@ -74,3 +141,53 @@ class SharedTimer:
             callback()
         if self._times:
             self._tick_at(min(latest for _, latest in self._times.values()))
+
+
+class Background:
+    """The coroutines that a worker waits for before it exits. They occupy none of its slots.
+
+    Attributes:
+        is_closed: True once nothing more can be started.
+    """
+
+    def __init__(self) -> None:
+        self._tasks: dict[asyncio.Task[None], None] = {}
+        self._is_hurried = self.is_closed = False
+
+    @cached_property
+    def exiting(self) -> asyncio.Future[None]:
+        """Resolves shortly after the last attempt of a stopping worker has ended."""
+        return asyncio.Future()
+
+    @cached_property
+    def expired(self) -> asyncio.Future[None]:
+        """Resolves when the worker cannot wait any longer."""
+        return asyncio.Future()
+
+    def start(self, work: Coroutine[Any, Any, None]) -> None:
+        """Run a coroutine. Call this on the worker's loop."""
+        self._tasks[task := asyncio.Task(work)] = None
+        task.add_done_callback(self._tasks.pop)
+
+    def hurry(self) -> None:
+        """End the grace period."""
+        self._is_hurried = True
+
+    async def finish(self, grace_seconds: float) -> None:
+        """Wait for the coroutines, ask them to end, and cancel those that do not."""
+        await self._wait(SETTLE_SECONDS)
+        self.exiting.set_result(None)
+        while self._tasks and not self._is_hurried and (grace_seconds := grace_seconds - SETTLE_SECONDS) > 0:
+            await self._wait(SETTLE_SECONDS)
+        self.expired.set_result(None)
+        await self._wait(REPORT_SECONDS)
+        self.is_closed = True
+        for task in self._tasks:
+            task.cancel()
+        await self._wait(SETTLE_SECONDS)
+
+    async def _wait(self, seconds: float) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                while self._tasks:
+                    await asyncio.wait(self._tasks)

@@ -3,10 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Any, BinaryIO, Final, TypeVar
 
+import msgspec
+
+from tessera.api.operations import SURFACE
+from tessera.client.error_responses import UploadRefused
+from tessera.client.retries import repeatable
 from tessera.core.runtime import Runtime
+from tessera.library import Door, Tessera
 from tessera.worker.batches import TRANSIENT_ERRORS
+from tessera.worker.context import Context
+from tessera.worker.lease_state import DELIVERY_US_MAX
 from tessera.worker.reports import log
 
 T = TypeVar("T")
@@ -40,3 +48,48 @@ def when_available(runtime: Runtime, request: Callable[[], T]) -> T:
         with outage:
             return request()
         runtime.sleep(RETRY_SECONDS)
+
+
+def wait_out_outages(context: Context) -> None:
+    """Make `context` and its store retry every call that is safe to repeat, while the lease is live."""
+    context._store = Tessera(_PatientTransport(context.store.door, context))
+
+
+class _PatientTransport:
+    def __init__(self, transport: Door, context: Context) -> None:
+        self._transport = transport
+        self._context = context
+
+    def call(self, verb: str, ask: bytes, body: bytes | BinaryIO = b"") -> Any:
+        held = self._context.held_lease
+        deadline_us = held.link.runtime.elapsed_us() + DELIVERY_US_MAX  # the lease may be renewed forever
+        while True:
+            try:
+                return self._transport.call(verb, ask, body)
+            except TRANSIENT_ERRORS as error:
+                is_safe = isinstance(body, bytes) and (error.definite or _is_repeatable(verb, ask))
+                is_wanted = held.state.is_patient and held.seconds_left > 0 and not self._context.stopping
+                if (
+                    not (is_safe and is_wanted)
+                    or _will_last(error)
+                    or held.link.runtime.elapsed_us() > deadline_us
+                ):
+                    raise
+            held.link.runtime.sleep(RETRY_SECONDS)
+
+    def as_key(self, secret: str) -> _PatientTransport:
+        return _PatientTransport(self._transport.as_key(secret), self._context)
+
+    def close(self) -> None:
+        self._transport.close()
+
+
+def _is_repeatable(verb: str, ask: bytes) -> bool:
+    fields = msgspec.json.decode(ask, type=dict[str, msgspec.Raw])
+    return repeatable(
+        SURFACE[verb], {name: value for name, value in fields.items() if bytes(value) != b"null"}
+    )
+
+
+def _will_last(error: Exception) -> bool:
+    return getattr(error, "permanent", False) or (isinstance(error, UploadRefused) and error.is_large)

@@ -32,17 +32,15 @@ from tessera.core.runtime import Runtime
 from tessera.core.task_addresses import RECIPIENT
 from tessera.library import Tessera
 from tessera.queue.models import Announced, Counts, Empty, Lease, Leases, QueueCounts
-from tessera.worker import arrivals
+from tessera.worker import store_access
 from tessera.worker.activity import has_too_many_threads
 from tessera.worker.attempt import Attempt, Handler, is_async
 from tessera.worker.batches import TRANSIENT_ERRORS, HeartbeatBatcher, Refill, ResultBatcher
-from tessera.worker.budget_notices import BudgetNotices
 from tessera.worker.context import Context
 from tessera.worker.free_slots import Slot, Slots
 from tessera.worker.held_lease import HeldLease, Link
-from tessera.worker.idle import IdleLine
-from tessera.worker.lease_clock import StoreClock
-from tessera.worker.link import SharedTimer
+from tessera.worker.idle import BudgetNotices, IdleLine
+from tessera.worker.link import SharedTimer, StoreClock
 from tessera.worker.pauses import ClaimDelay, ReclaimingTransport
 from tessera.worker.reports import Listener, Log, Report, log
 from tessera.worker.store_access import LoopTransport, OwnLoopTransport, splits_batches, task_ready
@@ -258,7 +256,7 @@ class WorkerRun:
         self._idle_line = self._new_idle_line()
         if settings.on_arrival is not None:
             self._watching = asyncio.create_task(
-                arrivals.watch_arrivals(self._async_store, settings.queues, self._wake)
+                store_access.watch_arrivals(self._async_store, settings.queues, self._wake)
             )
         for slots in self._dispatched:
             self._spawn(self._dispatch(slots))

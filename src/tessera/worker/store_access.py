@@ -8,8 +8,9 @@ thread pool. The operations are the same in all cases, except that claims can lo
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from typing import Any, BinaryIO, Final
 
 from msgspec import structs
@@ -19,7 +20,7 @@ from tessera.api.operations import SURFACE
 from tessera.client import AsyncTessera
 from tessera.client.asynchronous import async_transport
 from tessera.client.synchronous import HttpTransport
-from tessera.core.errors import Unauthorized
+from tessera.core.errors import TesseraError, Unauthorized
 from tessera.core.limits import LARGE_BATCH_MIN
 from tessera.core.names import LEASE_KEEPERS
 from tessera.library import Door, Tessera
@@ -35,6 +36,7 @@ CLAIMS: Final = frozenset({"claim", "claim_batch"})
 # Commits may keep waking a worker that has nothing to claim. The interval between such wake-ups doubles.
 WAKE_SECONDS_MIN: Final = 0.0005
 WAKE_SECONDS_MAX: Final = 0.25
+ARRIVAL_CHECK_SECONDS: Final = 0.04
 
 
 class ThreadedTransport:
@@ -208,3 +210,24 @@ def async_view(store: Tessera, count_running: Callable[[], int] | None = None) -
             ), False
         return AsyncTessera(LoopTransport(transport, threads, writes)), False
     return AsyncTessera(ThreadedTransport(transport, threads)), False
+
+
+async def watch_arrivals(
+    store: AsyncTessera, queues: Sequence[str], on_arrival: Callable[[], object]
+) -> None:
+    """Call `on_arrival` whenever the counts of `queues` change while a task is ready, until cancelled.
+
+    This is only a hint, which a service never gives. The worker must also poll.
+    """
+    transport = store.door
+    seen = None
+    while isinstance(transport, LoopTransport):
+        await asyncio.sleep(ARRIVAL_CHECK_SECONDS)
+        if not await transport.has_changed(queues):
+            continue
+        with suppress(TesseraError):  # the next claim reports it
+            backlogs = [await store.backlog(queue) for queue in queues]
+            counts = [(each.ready, each.leased) for each in backlogs]
+            if counts != seen and any(each.ready for each in backlogs):
+                on_arrival()
+            seen = counts

@@ -19,10 +19,10 @@ from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.library import Tessera
 from tessera.queue.models import Lease
-from tessera.worker import activity, error_text
+from tessera.worker import activity, failures
+from tessera.worker.activity import Guarded, guarding
 from tessera.worker.attempt import SHUTDOWN_SECONDS, TIMED_OUT, Attempt
 from tessera.worker.batches import HeartbeatBatcher
-from tessera.worker.guarded_tasks import Guarded, guarding
 from tessera.worker.held_lease import QUERY_SECONDS, HeldLease, LeaseStatus, Link
 from tessera.worker.reports import log
 from tessera.worker.store_access import OwnLoopTransport, async_view
@@ -189,7 +189,7 @@ class Watchdog:
                 None,
                 "{}:{}".format(*ids),
                 False,
-                error_text.storable_error(why, held.lease.brief),
+                failures.storable_error(why, held.lease.brief),
                 retry=held.has_retries,
             )
             if held is culprit

@@ -7,11 +7,13 @@ import gc
 import inspect
 import os
 import platform
+import signal
 import threading
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, nullcontext
 from typing import Any, Final, TypeVar
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera.core.errors import TesseraError
@@ -23,12 +25,17 @@ from tessera.opening import open as open_store
 from tessera.worker import monitoring, outages, store_access
 from tessera.worker.attempt import Handler
 from tessera.worker.reports import Listener, Log, Report, log
-from tessera.worker.shutdown import SUBMIT_SECONDS, Shutdown
 from tessera.worker.slots import ANY, MayClaim, Settings, WorkerRun, active_runs
 
 YOUNG_OBJECTS_PER_SLOT: Final = 80  # more than an attempt allocates
 YOUNG_OBJECTS_MAX: Final = 30_000
 AnyHandler = TypeVar("AnyHandler", bound=Callable[..., Any])
+SIGNALS: Final = (signal.SIGINT, signal.SIGTERM)
+APP_GRACE_SECONDS: Final = 60.0  # enough for an ordinary model call
+# Counted from the end of the grace period:
+SUBMIT_SECONDS: Final = 15.0  # an app's worker discards the results that the store has not accepted
+EXIT_SECONDS: Final = 20.0  # it is abandoned
+KILL_SECONDS: Final = 25.0  # a supervised process is killed
 
 
 def default_name() -> str:
@@ -402,3 +409,64 @@ def run_unattended(worker: Worker, pause_seconds: Callable[[], float]) -> None:
     Unlike `survive_pauses`, this leaves the heartbeats, and so a command's first token, as they are.
     """
     worker._settings = replace(worker._settings, pause_seconds=pause_seconds, runner="program")
+
+
+def hang_up() -> tuple[signal.Signals, ...]:
+    """Return the signal of a closed terminal, unless `nohup` ignores it or the application handles it."""
+    return (signal.SIGHUP,) if signal.getsignal(signal.SIGHUP) == signal.SIG_DFL else ()
+
+
+class Shutdown(Struct, frozen=True):
+    """How a worker stops, apart from its grace period.
+
+    Attributes:
+        finish_seconds: How long handlers run undisturbed before they are asked to stop.
+        is_bounded: Whether `SUBMIT_SECONDS` applies. Otherwise a result is retried while its lease lasts.
+        is_supervised: Whether to ignore a repeated SIGTERM. Some platforms signal every process, and the
+            supervisor forwards its own signal too.
+        on_stuck: Ends the process, if it belongs to the worker. Called in another thread, with the reason.
+        ends_with_terminal: Whether SIGHUP stops the worker too. An application may use it for other things.
+        signals: The signals that have arrived.
+    """
+
+    finish_seconds: float = 0
+    is_bounded: bool = False
+    is_supervised: bool = False
+    on_stuck: Callable[[str], None] | None = None
+    ends_with_terminal: bool = False
+    signals: list[int] = []
+
+    @contextmanager
+    def handling_signals(self, stop: Callable[..., None], grace_seconds: float) -> Iterator[None]:
+        """Context manager that calls `stop` on a signal to stop, even while the event loop is blocked."""
+        loop = asyncio.get_running_loop()
+        received = self.signals
+        received.clear()
+        numbers = (*SIGNALS, *(hang_up() if self.ends_with_terminal else ()))
+        previous = {number: signal.getsignal(number) for number in numbers}
+
+        def on_signal(arrived: int, _: object) -> None:
+            may_repeat = arrived == signal.SIGHUP or (self.is_supervised and arrived == signal.SIGTERM)
+            if received and may_repeat:
+                return
+            received.append(arrived)
+            stop(at_once=len(received) > 1)
+            if len(received) > 1:  # a further signal gets the default behaviour
+                for number in SIGNALS:
+                    signal.signal(number, signal.SIG_DFL)
+            elif self.on_stuck:  # never cancelled, because Python's exit waits for the application's threads
+                timer = threading.Timer(
+                    grace_seconds + EXIT_SECONDS, self.on_stuck, ["the shutdown timed out"]
+                )
+                timer.daemon = True
+                timer.start()
+
+        for number in numbers:
+            loop.add_signal_handler(number, lambda: None)  # wakes the loop if another thread gets the signal
+            signal.signal(number, on_signal)
+        try:
+            yield
+        finally:
+            for number in numbers:
+                loop.remove_signal_handler(number)
+                signal.signal(number, previous[number])

@@ -11,7 +11,7 @@ import yaml
 
 from tessera.cli.workers.work import work
 from tessera.core.limits import DATABASE_WAIT_SECONDS_MAX, STOP_SECONDS_MAX
-from tessera.worker.shutdown import KILL_SECONDS
+from tessera.worker.worker import KILL_SECONDS
 from tests.system.deploy import (
     test_cloudflare,
     test_compose,

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from tessera.worker import Report, Worker, outages
-from tessera.worker.shutdown import APP_GRACE_SECONDS, EXIT_SECONDS
+from tessera.worker.worker import APP_GRACE_SECONDS, EXIT_SECONDS
 from tests.support.foreign_responses import FOREIGN
 from tests.support.simulation.cluster import Cluster, Node
 from tests.system.simulation.history import History

@@ -6,7 +6,7 @@ import tessera
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.worker import Failed
-from tessera.worker.patient_store import wait_out_outages
+from tessera.worker.outages import wait_out_outages
 from tests.support.foreign_responses import FOREIGN
 from tests.support.long_runs import costly_after
 from tests.support.simulation.cluster import sleep

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import tessera
-from tessera.worker.shutdown import APP_GRACE_SECONDS, EXIT_SECONDS
+from tessera.worker.worker import APP_GRACE_SECONDS, EXIT_SECONDS
 from tests.support.simulation.cluster import sleep
 
 

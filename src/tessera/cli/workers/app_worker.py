@@ -13,7 +13,8 @@ from tessera.cli.workers.app_loading import load_app
 from tessera.cli.workers.reporter import TerminalReporter
 from tessera.core.runtime import Runtime
 from tessera.durable.app import PARALLEL_DEFAULT
-from tessera.worker import Unfit, monitoring, outages, shutdown
+from tessera.worker import Unfit, monitoring, outages
+from tessera.worker import worker as shutdown
 from tessera.worker.command_handler import run_worker
 from tessera.worker.reports import log
 

@@ -15,14 +15,12 @@ from tessera.core.runtime import Runtime
 from tessera.library import Tessera
 from tessera.team.agents.agent_limits import LimitApprovals
 from tessera.worker import Worker
-from tessera.worker.agent_accounts import AgentAccount
-from tessera.worker.circuit_breaker import CircuitBreaker
+from tessera.worker.circuit_breaker import AgentAccount, CircuitBreaker
 from tessera.worker.command_handler import CommandHandler, Unattended, run_worker, store_environment
 from tessera.worker.command_input import Briefing, starts_agent
-from tessera.worker.command_limits import CommandLimits
+from tessera.worker.program import CommandLimits
 from tessera.worker.reports import log
-from tessera.worker.shutdown import Shutdown
-from tessera.worker.worker import claim_with_handover, run_unattended
+from tessera.worker.worker import Shutdown, claim_with_handover, run_unattended
 
 
 def run(

@@ -23,7 +23,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.system import temporary_directories
 from tessera.core.system.supervised_process import FINISH, SupervisedProcess
-from tessera.worker import metrics, monitoring, program, reports, shutdown
+from tessera.worker import metrics, monitoring, program, reports, worker
 
 BACKOFF_SECONDS_MAX: Final = 8.0  # short, because healthy tasks wait while one task keeps crashing workers
 POLL_SECONDS: Final = 0.1
@@ -41,7 +41,7 @@ class WorkerProcesses:
         self._runtime = runtime
         self._kill_at_us = 0.0
         self._has_loaded = False  # a process writes no metrics until it has loaded the app
-        self._stop_seconds = (shutdown.APP_GRACE_SECONDS if grace is None else grace) + shutdown.KILL_SECONDS
+        self._stop_seconds = (worker.APP_GRACE_SECONDS if grace is None else grace) + worker.KILL_SECONDS
         self._directory = temporary_directories.TemporaryDirectory(program.SCRATCH_PREFIX)
         self._processes = {
             file: SupervisedProcess(
@@ -64,7 +64,7 @@ class WorkerProcesses:
         port = settings.for_worker(os.environ).metrics_port
         if port is not None:
             metrics.serve(port, registry, self._problem)
-        for number in (signal.SIGTERM, signal.SIGINT, FINISH, *shutdown.hang_up()):
+        for number in (signal.SIGTERM, signal.SIGINT, FINISH, *worker.hang_up()):
             signal.signal(number, lambda number, _: signals.append(number))
         final_codes = (*FAILED, ENDED) if drain else FAILED
         with self._directory:

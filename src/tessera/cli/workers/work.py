@@ -329,8 +329,7 @@ def work(
     from tessera.worker.circuit_breaker import CircuitBreaker
     from tessera.worker.command_handler import GRACE_SECONDS, run_worker, store_environment
     from tessera.worker.reports import log
-    from tessera.worker.shutdown import Shutdown
-    from tessera.worker.worker import default_name
+    from tessera.worker.worker import Shutdown, default_name
 
     if agents["live"] and (agents["agent"] is None or parallel > 1):
         raise click.UsageError("--live needs --agent, and does not allow --parallel above 1")

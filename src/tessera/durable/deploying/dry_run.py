@@ -30,11 +30,10 @@ from tessera.durable.running.handler import TaskHandler
 from tessera.durable.running.run import run_async, run_sync
 from tessera.durable.running.threads import in_thread
 from tessera.library import Door, Tessera
-from tessera.worker import Context, error_text
+from tessera.worker import Context, failures
 from tessera.worker.batches import HeartbeatBatcher
 from tessera.worker.held_lease import HeldLease, Link
-from tessera.worker.lease_clock import StoreClock
-from tessera.worker.link import SharedTimer
+from tessera.worker.link import SharedTimer, StoreClock
 from tessera.worker.store_access import async_view
 
 TIMEOUTS_PER_FUNCTION_MAX: Final = 3
@@ -228,8 +227,8 @@ def _explain(error: BaseException | None, view: models.TaskView) -> _Finding | N
     if str(error).startswith(f"invalid arguments for {view.kind}: "):
         return _Finding("invalid_input", str(error))
     text = f"{type(error).__name__}: {error}"
-    shown = error_text.storable_error(text, view.brief)
-    message = error_text.storable_error(str(error), view.brief)
+    shown = failures.storable_error(text, view.brief)
+    message = failures.storable_error(str(error), view.brief)
     # The worker may have had other secrets, or another version's rules.
     stored = "*".join(map(glob.escape, (view.last_error or "").split(MARK)))
     is_repeated = stored and any(fnmatchcase(each, stored) for each in (text, str(error), shown, message))

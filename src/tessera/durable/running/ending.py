@@ -35,8 +35,8 @@ from tessera.durable.stored.exceptions import text_of
 from tessera.durable.waits.kinds import Children, Wait, describe_brief
 from tessera.queue.lineage.retry_plan import PLAN_PREFIX
 from tessera.worker import reports
+from tessera.worker.activity import as_failure
 from tessera.worker.children import causes
-from tessera.worker.guarded_tasks import as_failure
 from tessera.worker.outcomes import Failed, Suspend
 
 AGAIN: Final = object()  # in place of a result: run the function again under the same lease

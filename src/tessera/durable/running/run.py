@@ -18,7 +18,7 @@ from tessera.durable.running.execution import Execution, Policy
 from tessera.durable.scheduling.loop_hooks import current_run
 from tessera.durable.scheduling.scheduler import Scheduler
 from tessera.worker import Context
-from tessera.worker.guarded_tasks import Guarded
+from tessera.worker.activity import Guarded
 
 SAVE_SECONDS: Final = 2.0  # for the results of finished steps, when the worker stops
 

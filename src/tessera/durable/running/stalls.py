@@ -14,7 +14,7 @@ from concurrent.futures import Future
 from typing import Any, Final
 
 from tessera.durable.running.unwinding import stack
-from tessera.worker import Context, Failed, activity, guarded_tasks
+from tessera.worker import Context, Failed, activity
 from tessera.worker.reports import log
 
 # A loop that ends by itself is harmless, so only one that lasts is stopped.
@@ -60,7 +60,7 @@ class StallGuard:
         """Close the calling asyncio task at its next `await`, or block the calling thread forever."""
         worker = self._worker
         if asyncio._get_running_loop() is worker.loop:
-            guarded_tasks.abandon_task(asyncio.current_task())
+            activity.abandon_task(asyncio.current_task())
             return
         if not worker.loop.is_closed():
             worker.loop.call_soon_threadsafe(worker.activity.leave_thread, outcome)
@@ -91,8 +91,8 @@ class StallGuard:
             if isinstance(running.runner, asyncio.Task) and len(self._refusals) > callers + SLOW_CALLS_MAX:
                 break  # a loop makes each call in a new asyncio task
         error = self._fail(f"{running.position()}, {seconds:g} s after it was suspended or stopped")
-        guarded_tasks.abandon_task(running.runner)
-        guarded_tasks.close_cancelled(running)
+        activity.abandon_task(running.runner)
+        activity.close_cancelled(running)
         running.leave_thread(error)
 
     async def _idle(self) -> None:

@@ -57,7 +57,7 @@ from tessera.durable.stored import codec
 from tessera.durable.stored.exceptions import describe_error, rebuild_error, text_of
 from tessera.durable.transactions.tracker import immediately
 from tessera.durable.validation import values
-from tessera.worker import Failed, Stopped, activity, django_db, error_text, failures, reports
+from tessera.worker import Failed, Stopped, activity, django_db, failures, reports
 from tessera.worker.attempt import is_async
 
 # If the history lacks what cancelled a step, a replay waits this much longer for it to happen again.
@@ -502,7 +502,7 @@ class StepCall(Call):
         self._meter = Meter(self._execution, self.name)
         if error is not None:
             text = f"{type(error).__name__}: {text_of(error)}"
-            columns["error"] = error_text.storable_error(text, self._execution.held.lease.brief)
+            columns["error"] = failures.storable_error(text, self._execution.held.lease.brief)
         if error is not None and not self._is_stopped:
             self._withdraw_chunks()
         elif self.identity.key in self._execution.history.streamed:

@@ -51,7 +51,7 @@ from tessera.repository.sandbox.blocked_hosts import HostsNeeded
 from tessera.repository.transcript import recording
 from tessera.repository.workspace import manifests
 from tessera.worker import Context, Failed, Park, Release
-from tessera.worker.patient_store import wait_out_outages
+from tessera.worker.outages import wait_out_outages
 
 SENT_BACK_MAX: Final = 5  # after this many times the landing fails; requeueing it allows one more
 QUESTION_CHARS_MAX: Final = 1_500

@@ -58,7 +58,7 @@ from tessera.team.agents.mailbox import Mailbox
 from tessera.team.agents.permissions import Approvals
 from tessera.team.agents.watchdog import Watchdog
 from tessera.worker import Context, Failed, Park, Release, Stopped, Unfit
-from tessera.worker.patient_store import wait_out_outages
+from tessera.worker.outages import wait_out_outages
 
 PROGRESS_CHARS_MAX: Final = 200
 RELEASE_SECONDS_MAX: Final = 10  # the pause holds a task back for longer, and the user can end that

@@ -71,7 +71,7 @@ class Signals:
         self._interrupts = self._has_arrived = False
 
     def __enter__(self) -> Signals:
-        from tessera.worker.shutdown import hang_up
+        from tessera.worker.worker import hang_up
 
         numbers = [signal.SIGTERM, signal.SIGINT, FINISH, *hang_up()]
         self._previous = {number: signal.signal(number, self._handle) for number in numbers}

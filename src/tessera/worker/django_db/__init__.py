@@ -19,14 +19,14 @@ def is_in_use() -> bool:
 def release() -> None:
     """Release the idle connections of this thread and of the async ORM."""
     if is_in_use():
-        from tessera.worker.django_db import threads
+        from tessera.worker import django_connections
 
-        threads.release()
+        django_connections.release()
 
 
 def close() -> None:
     """Close the connections of this thread, which is about to end."""
     if is_in_use():
-        from tessera.worker.django_db import threads
+        from tessera.worker import django_connections
 
-        threads.close()
+        django_connections.close()
