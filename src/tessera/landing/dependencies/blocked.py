@@ -15,9 +15,7 @@ from tessera.changes.names import JOIN_KIND
 from tessera.core.errors import Forbidden, InvalidState, NotFound, ScopeDenied
 from tessera.core.grouping import group_by
 from tessera.core.limits import SECOND_US
-from tessera.core.needs import ANSWER_SCHEMA as ANSWER_SCHEMA
-from tessera.core.needs import RECHECK
-from tessera.core.needs import RUN as RUN
+from tessera.core.needs import RECHECK, RUN
 from tessera.core.runtime import Runtime
 from tessera.landing.lifecycle import resolution
 from tessera.landing.lifecycle.tasks import read_title, tasks_in

@@ -11,8 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from tessera.changes.stored import Awaited as Awaited
-from tessera.changes.stored import Publication, Record, waiting_text
+from tessera.changes.stored import Awaited, Publication, Record, waiting_text
 from tessera.core.documents import lenient
 from tessera.core.errors import NotFound
 from tessera.landing.lifecycle import checkpoint, resolution, tasks

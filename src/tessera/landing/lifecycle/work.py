@@ -8,8 +8,7 @@ from typing import Annotated, Any, Final
 
 import msgspec
 
-from tessera.changes.names import RETURNED, short_title
-from tessera.changes.names import Cause as Cause
+from tessera.changes.names import RETURNED, Cause, short_title
 from tessera.changes.stored import Record
 from tessera.core.errors import Forbidden, ScopeDenied
 from tessera.library import Tessera

@@ -13,7 +13,7 @@ from typing import Final
 
 import msgspec
 
-from tessera.changes.stored import Advance as Advance
+from tessera.changes.stored import Advance
 from tessera.core.errors import StaleLease
 from tessera.landing.lifecycle import checkpoint
 from tessera.queue.finishing import target_moves

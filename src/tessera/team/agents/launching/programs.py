@@ -41,7 +41,7 @@ _CODEX_LOG_IN: Final = {
     "DEFAULT_AUTH_REQUEST": '{"methodId": "api-key"}'
 }  # the adapter then reads the variable
 _CODEX_SETTINGS: Final = "CODEX_CONFIG"  # JSON that the adapter applies to each session
-_PLUGIN: Final = Path(__file__).with_suffix(".js")
+_PLUGIN: Final = Path(__file__).with_name("opencode_usage.js")
 _PLUGIN_2: Final = _PLUGIN.with_name("opencode2_usage.js")
 _PASSES_ON_STDERR: Final = {"OPENCODE_PRINT_LOGS": "1", "OPENCODE_LOG_LEVEL": "ERROR"}
 # Before it loads any plugin, opencode tries to install an npm package that this one does not need. Without a
