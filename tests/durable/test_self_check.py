@@ -12,7 +12,7 @@ import pytest
 
 import tessera
 from make.programs.catalog import PROGRAMS
-from tessera.durable.running import bytecode
+from tessera.durable.running import control_flow
 from tessera.durable.running.self_check import TESTED_PYTHONS, check_python
 from tessera.testing import run_task
 from tessera.worker import Unfit
@@ -44,9 +44,9 @@ if __name__ == "__main__":
 @pytest.fixture(autouse=True)
 def unchecked():
     check_python.cache_clear()
-    bytecode.read.cache_clear()
+    control_flow.read_code.cache_clear()
     yield
-    bytecode.read.cache_clear()
+    control_flow.read_code.cache_clear()
 
 
 async def check_in_handler():

@@ -23,7 +23,7 @@ from tests.server.running import serving
 from tests.support.waiting import until
 
 TOKENS = {"input_tokens": 1000, "cache_read_tokens": 400, "output_tokens": 500}
-PRICE = prices.usd(MODEL, **TOKENS)
+PRICE = prices.list_price(MODEL, **TOKENS)
 EXPIRY_SECONDS = 601
 
 
@@ -178,7 +178,7 @@ def test_each_job_is_closed_despite_the_problems_of_others(store, provider, swee
     store.register_job(lease.task_id, lease.fencing_token, "another-provider", MODEL)
 
     sweep(EXPIRY_SECONDS, 60)
-    flex = prices.usd(MODEL, tiers={"service_tier": "flex"}, **TOKENS)
+    flex = prices.list_price(MODEL, tiers={"service_tier": "flex"}, **TOKENS)
     closed = [("cancelled", flex), ("cancelled", None), ("completed", PRICE)]
     assert recorded(store) == closed + [("cancel_requested", None)] * 3
     provider.rate_limited.clear()

@@ -162,8 +162,8 @@ def test_a_provider_is_not_guessed():
     assert cost_of(lambda: body).unpriced_models == [model]
     assert cost_of(lambda: record_cost(body, provider="groq")).usd == expected
     assert cost_of(lambda: record_cost(provider="groq") or body).usd == expected
-    assert prices.usd(f"groq/{model}", input_tokens=1_000, output_tokens=100) == expected
-    assert prices.usd("deepseek/deepseek-r1:free", input_tokens=1_000) == 0
+    assert prices.list_price(f"groq/{model}", input_tokens=1_000, output_tokens=100) == expected
+    assert prices.list_price("deepseek/deepseek-r1:free", input_tokens=1_000) == 0
 
 
 def test_usage_without_a_model_counts_its_tokens():

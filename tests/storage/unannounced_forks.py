@@ -13,7 +13,7 @@ from contextlib import closing
 
 import tessera
 from tessera.core.runtime import real_runtime
-from tessera.durable.streams import reader
+from tessera.durable import stream_reader
 from tessera.storage.sqlite.lock_holders import holders
 from tessera.storage.sqlite.thread_engine import DirectEngine
 from tests.storage.forked import Child, fork_in_c, put
@@ -73,13 +73,13 @@ def preloaded_store(url: str) -> None:
 
 def streams(url: str) -> None:
     """The parent's polling thread lingers after a read, but the child does not have it."""
-    reader.LINGER_SECONDS = 600
+    stream_reader.LINGER_SECONDS = 600
     with closing(tessera.App(url)) as app:
         handle = app.task(lambda: None, name="nothing").enqueue()
         handle.cancel()
         events = str(list(handle.stream()))
         # The thread first wakes from a pause. If it did so during the fork, it would block the child.
-        (poller,) = reader._pollers
+        (poller,) = stream_reader._pollers
         until(lambda: poller._changed._waiters)
         output = Child(lambda _: str(list(handle.stream())), fork_in_c).output()
         assert output == events, output

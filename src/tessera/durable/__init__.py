@@ -30,7 +30,7 @@ from tessera.durable.errors import (
 )
 from tessera.durable.handle import Handle
 from tessera.durable.stored.custom import register_codec
-from tessera.durable.streams.reader import Stream
+from tessera.durable.stream_reader import Stream
 
 __all__ = [
     "App",

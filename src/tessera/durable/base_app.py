@@ -23,7 +23,7 @@ from tessera.durable.deploying.connection import Connection
 from tessera.durable.deploying.notices import Notices
 from tessera.durable.deploying.store_setup import StoreSetup
 from tessera.durable.deploying.targets import SettingName, Settings
-from tessera.durable.streams.reader import Poller
+from tessera.durable.stream_reader import Poller
 from tessera.durable.validation.hints import module_name
 from tessera.library import Tessera
 from tessera.worker import slots

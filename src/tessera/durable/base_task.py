@@ -17,12 +17,12 @@ from tessera.core.documents.plain_json import InvalidValue
 from tessera.core.errors import Forbidden, IdempotencyConflict, NotFound, ScopeDenied
 from tessera.core.limits import TITLE_CHARS_MAX
 from tessera.core.text import label_text
+from tessera.durable import options
 from tessera.durable.base_app import BaseApp
 from tessera.durable.costs.usage import idempotency_key
-from tessera.durable.declaring import options
 from tessera.durable.declaring.declaration import Declaration
-from tessera.durable.declaring.options import CallOptions
 from tessera.durable.handle import Handle, refuse_in_task
+from tessera.durable.options import CallOptions
 from tessera.durable.stored import results
 from tessera.durable.validation import values
 from tessera.library import Tessera

@@ -25,7 +25,7 @@ from tessera.durable.declaring.declaration import Declaration
 from tessera.durable.history.entries import RESULT
 from tessera.durable.scheduling.loop_hooks import current_run
 from tessera.durable.stored import results
-from tessera.durable.streams.reader import Stream
+from tessera.durable.stream_reader import Stream
 from tessera.durable.streams.responses import respond
 from tessera.worker import Failed
 from tessera.worker.outages import Outage

@@ -21,7 +21,7 @@ from tessera.queue.inbox import delivery, facts
 from tessera.queue.inbox.entries import Entry
 from tessera.storage.app_connections import Exchange, Visibility, is_sqlalchemy
 from tessera.storage.port import Engine, Transaction
-from tessera.testing.transactions import watch
+from tessera.testing.transactions import _watch_transaction
 
 
 @dataclass(eq=False)
@@ -41,7 +41,7 @@ class TemporaryInbox:
     def run(self, connection: Any, request: _Insertion) -> None:
         """Tie an insertion to the transaction of a synchronous connection."""
         self._insertions.append(request)
-        request.is_pending = watch(connection, partial(self._deliver, request))
+        request.is_pending = _watch_transaction(connection, partial(self._deliver, request))
 
     async def run_async(self, connection: Any, request: _Insertion) -> None:
         """Tie an insertion to the transaction of an asynchronous connection."""

@@ -8,7 +8,7 @@ from typing import Any
 from tessera.storage.app_connections import is_sqlalchemy
 
 
-def watch(connection: Any, on_commit: Callable[[], None]) -> Callable[[], bool]:
+def _watch_transaction(connection: Any, on_commit: Callable[[], None]) -> Callable[[], bool]:
     """Call `on_commit` if a write made now commits. Return a function that checks if it is pending.
 
     A bare driver reports neither commits nor rollbacks, so its writes count as committed.

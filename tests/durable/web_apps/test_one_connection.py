@@ -53,7 +53,7 @@ def db(dsn):
 
 @pytest.fixture(autouse=True)
 def patient(monkeypatch):
-    monkeypatch.setattr(side_calls, "WAIT_SECONDS_MAX", 300)
+    monkeypatch.setattr(side_calls, "SIDE_CALL_SECONDS_MAX", 300)
 
 
 @pytest.fixture
@@ -110,7 +110,7 @@ def test_a_busy_pool_behind_a_pooler_does_not_advise_a_larger_one(dsn):
 
 @pytest.mark.parametrize("level", [None, psycopg.IsolationLevel.SERIALIZABLE])
 def test_threads_share_one_pooled_connection_for_a_new_queue(store, dsn, monkeypatch, level):
-    monkeypatch.setattr(side_calls, "WAIT_SECONDS_MAX", 0.01)
+    monkeypatch.setattr(side_calls, "SIDE_CALL_SECONDS_MAX", 0.01)
     with pgbouncer(dsn, default_pool_size=1) as pooled:
         task = declared(pooled.replace("127.0.0.1", "localhost"))
 

@@ -251,7 +251,7 @@ def sleep(seconds: float) -> None:
 @contextmanager
 def simulated(url: str, seed: int = 0) -> Iterator[Cluster]:
     """Open a store, and simulate the calling thread. Raise any error that another thread left unhandled."""
-    prices.load_soon()  # starts a thread once per interpreter, which must not be part of one seed's history
+    prices.preload_prices()  # starts a thread once per interpreter, which must not be part of one seed's history
     cluster = Cluster(url, seed)
     scheduler = cluster.scheduler
     with ExitStack() as stack:

@@ -45,7 +45,7 @@ def script(model, *endings):
 
 
 def price(calls):
-    return pytest.approx(calls * prices.usd("gpt-4o", input_tokens=900, output_tokens=100))
+    return pytest.approx(calls * prices.list_price("gpt-4o", input_tokens=900, output_tokens=100))
 
 
 @pytest.fixture

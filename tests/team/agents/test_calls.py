@@ -210,7 +210,7 @@ def test_a_budget_counts_the_tokens_of_a_run_that_never_ends(project):
 
     job.note(AgentRun("session", "gpt-5.5", usage={"total_tokens": 100_000}))
 
-    assert 0 < store.costs().total_usd < prices.usd("gpt-5.5", input_tokens=100_000) / 2
+    assert 0 < store.costs().total_usd < prices.list_price("gpt-5.5", input_tokens=100_000) / 2
 
 
 def test_a_pull_request_waits_for_the_workflow_to_start_its_repair(project, make_team):  # noqa: F811

@@ -63,7 +63,7 @@ _ENVELOPES: Final[tuple[Mapping[str, type | str], ...]] = (
 )
 
 
-def has_envelope(value: object) -> bool:
+def _has_envelope(value: object) -> bool:
     """Return True if a value or its usage is an SDK's object, or it is an error or a whole response."""
     return (
         isinstance(value, BaseException)
@@ -76,7 +76,7 @@ def has_envelope(value: object) -> bool:
     )
 
 
-def is_chunk(value: object) -> bool:
+def _is_chunk(value: object) -> bool:
     """Return True for a chunk of a streamed completion. Without `object`, its choices show that."""
     if tag := find(value, "object", kind=str):
         return bool(tag == "chat.completion.chunk")

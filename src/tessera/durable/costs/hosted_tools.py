@@ -9,7 +9,7 @@ from tessera.durable.costs.usage_formats import amount, find
 
 WEB_SEARCH: Final = "web search"
 FILE_SEARCH: Final = "file search"
-UNITS: Final = {WEB_SEARCH: "web_searches", FILE_SEARCH: "storage_searches"}  # in the price list
+_TOOL_UNITS: Final = {WEB_SEARCH: "web_searches", FILE_SEARCH: "storage_searches"}  # in the price list
 # The billed tools, by the names that providers and frameworks give to their calls.
 _TOOLS: Final = {
     "web_search": WEB_SEARCH,
@@ -29,7 +29,7 @@ _BILLED_PER_PROMPT: Final = ("gemini-1", "gemini-2")  # later models are billed 
 _ALWAYS_SEARCHING: Final = ("-search-preview", "-search-api")
 
 
-def uses_in(response: object, model: str) -> Counter[str]:
+def _hosted_tool_uses(response: object, model: str) -> Counter[str]:
     """Return the number of billed uses of each tool in a response."""
     if "gemini" in model:
         return +_gemini_uses(response, model)

@@ -11,7 +11,7 @@ from msgspec import Struct
 from tessera.core.limits import MODEL_CHARS_MAX
 from tessera.durable.costs import hosted_tools, prices
 from tessera.durable.costs.usage_formats import amount, counts_in, find
-from tessera.durable.stored.http_messages import is_raw_response
+from tessera.durable.stored.exception_parts import is_raw_response
 
 # LangChain keeps the provider's own usage, which has more detail than its summary, in `response_metadata`.
 _USAGE: Final = (
@@ -132,9 +132,9 @@ def _calls(
         cost = None
     if cost is None and model and not find(usage, "unmeasured_requests"):
         if is_batched:
-            cost = prices.batch_usd(model, provider=provider, **counts)
+            cost = prices._batch_price(model, provider=provider, **counts)
         else:
-            cost = prices.usd(model, provider=provider, tiers=tiers, **counts)
+            cost = prices.list_price(model, provider=provider, tiers=tiers, **counts)
     tokens = [int(amount(counts, name) or 0) for name in ("input_tokens", "output_tokens")]
     calls = [ModelCall(model, tokens[0], tokens[1], cost)]
     for part in find(usage, "iterations", kind=list) or ():
@@ -147,15 +147,15 @@ def _calls(
 
 def _fees(response: object, usage: object, model: str | None, provider: str | None) -> list[ModelCall]:
     """Return the fees for hosted tools that the price of `usage` leaves out."""
-    uses = hosted_tools.uses_in(response, model or "")
+    uses = hosted_tools._hosted_tool_uses(response, model or "")
     if amount(usage, "server_tool_use.web_search_requests", "web_searches") is not None:
         del uses[hosted_tools.WEB_SEARCH]
     fees = []
     for tool, count in uses.items():
         usd = None
-        if model and tool in hosted_tools.UNITS:
-            counts: dict[str, Any] = {hosted_tools.UNITS[tool]: count}
-            usd = prices.usd(model, provider=provider, **counts) or None  # 0 if the list lacks the fee
+        if model and tool in hosted_tools._TOOL_UNITS:
+            counts: dict[str, Any] = {hosted_tools._TOOL_UNITS[tool]: count}
+            usd = prices.list_price(model, provider=provider, **counts) or None  # 0 if the list lacks the fee
         name = model if usd else f"{tool} ({model or 'unknown'})"[:MODEL_CHARS_MAX]
         fees.append(ModelCall(name, 0, 0, usd, tool))
     return fees

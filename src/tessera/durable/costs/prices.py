@@ -18,7 +18,7 @@ _LOCAL_NAME: Final = re.compile(
 )  # Ollama's tags, or a file
 
 
-def usd(
+def list_price(
     model: str, *, provider: str | None = None, tiers: dict[str, str] | None = None, **tokens: Any
 ) -> float | None:
     """Return the list price of one call, or None if it has none or depends on an unknown provider.
@@ -64,10 +64,10 @@ def usd(
     return None
 
 
-def batch_usd(model: str, *, provider: str | None, **tokens: Any) -> float | None:
+def _batch_price(model: str, *, provider: str | None, **tokens: Any) -> float | None:
     """Return the price of one call in a batch job, or None if the list has only the standard price."""
-    price = usd(model, provider=provider, tiers={"processing": "batch"}, **tokens)
-    return None if price and price == usd(model, provider=provider, **tokens) else price
+    price = list_price(model, provider=provider, tiers={"processing": "batch"}, **tokens)
+    return None if price and price == list_price(model, provider=provider, **tokens) else price
 
 
 def is_local(model: str, provider: str | None) -> bool:
@@ -85,7 +85,7 @@ def provider_id(name: str) -> str | None:
 
 
 @cache
-def load_soon() -> None:
+def preload_prices() -> None:
     """Load the price list in the background if a model's SDK is in use. It takes a moment."""
     if any(name in sys.modules for name in _SDKS):
-        threading.Thread(target=lambda: usd("gpt-4o", input_tokens=1), name="tessera-prices").start()
+        threading.Thread(target=lambda: list_price("gpt-4o", input_tokens=1), name="tessera-prices").start()

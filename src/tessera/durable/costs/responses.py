@@ -16,7 +16,7 @@ from itertools import chain
 from typing import Any, Final
 
 from tessera.core.documents.plain_json import fields_of
-from tessera.durable.costs.envelopes import has_envelope, is_chunk
+from tessera.durable.costs.envelopes import _has_envelope, _is_chunk
 from tessera.durable.costs.model_calls import RESPONSE_FIELDS, ModelCall, calls_in
 from tessera.durable.costs.usage_formats import find
 from tessera.durable.history.entries import Entry, Outcome, digest
@@ -96,7 +96,7 @@ def responses_in(
         if response.key and forms.setdefault(response.key, type(value)) is not type(value):
             continue  # a response beside its own dump
         # The chunks of a stream share an id, and the last one has the total.
-        is_streamed = find(value, *_GEMINI_ID, kind=str) or is_chunk(value)
+        is_streamed = find(value, *_GEMINI_ID, kind=str) or _is_chunk(value)
         is_unique = response.id and (is_streamed or response.is_retrievable)
         distinct[response.id if is_unique else id(value)] = response
     return list(distinct.values())
@@ -142,7 +142,7 @@ def _nested(result: object, model: str | None, provider: str | None, is_paid: bo
                 continue
             seen[id(part)] = part
             if _may_be_response(part) and (calls := calls_in(part, model, provider, is_batched=is_batched)):
-                if is_paid or is_batched or has_envelope(part):
+                if is_paid or is_batched or _has_envelope(part):
                     found.append((part, calls))
                     continue
                 yield Response(part, calls, is_nested=True, is_doubtful=True)

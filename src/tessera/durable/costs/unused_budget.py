@@ -12,16 +12,16 @@ from tessera.durable.running.execution import Execution
 from tessera.durable.running.interception import interceptor
 from tessera.worker.outcomes import Park, Release, Split
 
-_ANSWER: Final = "finish"
-_QUESTION: Final = (
+_UNUSED_BUDGET_ANSWER: Final = "finish"
+_UNUSED_BUDGET_QUESTION: Final = (
     "This workflow has run all its steps, but none recorded a cost, so its budget limited nothing. Answer "
-    f'"{_ANSWER}" to accept its result; no step runs again. For later tasks, return the model\'s whole '
+    f'"{_UNUSED_BUDGET_ANSWER}" to accept its result; no step runs again. For later tasks, return the model\'s whole '
     "response from each step (with include_raw=True in LangChain, or include_usage in a stream), or call "
     "tessera.durable.record_cost, with 0 for free work."
 )
 
 
-async def unused_budget_question(execution: Execution) -> Park | None:
+async def _unused_budget_question(execution: Execution) -> Park | None:
     """Return the question that holds back the result of a task that may have a budget, or None."""
     lease = execution.held.lease
     is_test = interceptor.get() is not None  # its model may be a mock
@@ -29,7 +29,7 @@ async def unused_budget_question(execution: Execution) -> Park | None:
     if execution.has_recorded_cost or not owns_budget or is_test:
         return None
     if isinstance(execution.result, Park | Release | Split) or any(
-        each.input == _ANSWER for each in lease.inputs
+        each.input == _UNUSED_BUDGET_ANSWER for each in lease.inputs
     ):
         return None
     history = execution.history
@@ -43,5 +43,5 @@ async def unused_budget_question(execution: Execution) -> Park | None:
         budget = cost.budget
         is_unmeasured = cost.calls == 0 or cost.unpriced_models
         if is_unmeasured and budget and not (budget.spent_usd or budget.spent_tokens):
-            return Park(_QUESTION, input_schema={"enum": [_ANSWER]})
+            return Park(_UNUSED_BUDGET_QUESTION, input_schema={"enum": [_UNUSED_BUDGET_ANSWER]})
     return None

@@ -226,7 +226,8 @@ def _priced(call: ModelCall, provider: str | None = None) -> ModelCall:
         return call
     sent, received = call.tokens
     return replace(
-        call, cost_usd=prices.usd(call.model, provider=provider, input_tokens=sent, output_tokens=received)
+        call,
+        cost_usd=prices.list_price(call.model, provider=provider, input_tokens=sent, output_tokens=received),
     )
 
 

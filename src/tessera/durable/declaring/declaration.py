@@ -8,11 +8,11 @@ from typing import Any, Final
 
 from tessera import models
 from tessera.core.errors import InvalidRequest
+from tessera.durable import options
 from tessera.durable.costs.pauses import exception_classes
-from tessera.durable.declaring import options
-from tessera.durable.declaring.options import RETRIES_MAX, TaskOptions
-from tessera.durable.declaring.parameters import Parameters
+from tessera.durable.declaration import Parameters
 from tessera.durable.history.replay import OnChange
+from tessera.durable.options import RETRIES_MAX, TaskOptions
 
 _NAME_CHARS_MAX: Final = 64
 

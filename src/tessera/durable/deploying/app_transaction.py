@@ -18,8 +18,8 @@ from tessera.core.documents.model_documents import encode_with_models
 from tessera.core.errors import Unauthorized
 from tessera.core.names import APP_SIGNATURES
 from tessera.core.text import label_text
+from tessera.durable import options
 from tessera.durable.base_app import BaseApp
-from tessera.durable.declaring import options
 from tessera.durable.declaring.declaration import Declaration
 from tessera.durable.declaring.signatures import Signature, Version, is_listed, version_of
 from tessera.durable.deploying.store_setup import new_queue

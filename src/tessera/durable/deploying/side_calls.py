@@ -15,7 +15,7 @@ from tessera.core.errors import Unavailable
 
 T = TypeVar("T")
 
-WAIT_SECONDS_MAX: Final = 2
+SIDE_CALL_SECONDS_MAX: Final = 2
 
 
 class SideCalls:
@@ -29,14 +29,16 @@ class SideCalls:
         if self._overdue is not None and not self._overdue.done():
             return None
         future: Future[T | None] = Future()
-        threading.Thread(target=_run, args=(function, future), name="tessera-side-call", daemon=True).start()
-        if wait([future], WAIT_SECONDS_MAX).done:
+        threading.Thread(
+            target=_run_side_call, args=(function, future), name="tessera-side-call", daemon=True
+        ).start()
+        if wait([future], SIDE_CALL_SECONDS_MAX).done:
             return future.result()
         self._overdue = future
         return None
 
 
-def _run(function: Callable[[], T], future: Future[T | None]) -> None:
+def _run_side_call(function: Callable[[], T], future: Future[T | None]) -> None:
     try:
         future.set_result(function())
     except Exception as error:

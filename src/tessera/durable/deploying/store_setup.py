@@ -27,7 +27,7 @@ from tessera.durable.deploying.targets import (
     Declared,
     SettingName,
     Settings,
-    command,
+    _command,
 )
 from tessera.library import Tessera
 from tessera.queue import queue_settings
@@ -73,7 +73,7 @@ class StoreSetup:
             self._of_tasks[SettingName(LIMIT, task.name, task.queue)] = task.limit
             self._of_tasks[SettingName(SCHEDULE, task.schedule_name, task.queue)] = task.schedule
         self._wanted = {target: settings for target, settings in self._of_tasks.items() if settings} | {
-            SettingName(SHARED_LIMIT, limit.resource): targets.numbers(limit) for limit in limits
+            SettingName(SHARED_LIMIT, limit.resource): targets.limit_settings(limit) for limit in limits
         }
         self._wanted |= budgets
 
@@ -110,7 +110,7 @@ class StoreSetup:
             self._define_queue(name, is_needed=name in served, max_attempts=max_attempts)
             entries += raised
         known = [*self._wanted, *(entry.target for entry in recorded or () if self._is_mine(entry))]
-        current = targets.read(
+        current = targets.read_targets(
             self._store,
             self._queues.keys() & {*names, *(target.queue for target in known)},
             set(known),
@@ -192,7 +192,7 @@ class StoreSetup:
         except (Forbidden, ScopeDenied):
             if is_needed:
                 (self._different if current else self._missing).append(
-                    command("queues define", name, **changes | budget)
+                    _command("queues define", name, **changes | budget)
                 )
 
     def _define(
@@ -201,7 +201,7 @@ class StoreSetup:
         has_queue = not target.queue or target.queue in self._queues
         if has_queue:
             with suppress(Forbidden, ScopeDenied):
-                targets.define(self._store, target, settings, current)
+                targets.define_target(self._store, target, settings, current)
                 if current is not None:
                     log.warning("Changed %s to what the app declares.", target)
                 return True
@@ -245,7 +245,7 @@ class StoreSetup:
                 _warn_of(target, "the app no longer declares it. It is kept because it was changed by hand")
             elif mine:
                 try:
-                    targets.remove(self._store, target)
+                    targets.remove_target(self._store, target)
                     log.warning("Removed %s, which the app no longer declares.", target)
                 except (Forbidden, ScopeDenied):
                     self._different.append(targets.remove_command(target))

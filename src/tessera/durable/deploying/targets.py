@@ -63,7 +63,7 @@ class Declared(msgspec.Struct, frozen=True):
     is_applied: bool = False  # the store has had these settings, so any difference is a later change
 
 
-def read(
+def read_targets(
     store: Tessera, queues: Iterable[str], known: Collection[SettingName]
 ) -> dict[SettingName, Settings]:
     """Read the current settings of limits and schedules from the store.
@@ -85,13 +85,15 @@ def read(
     }
     for queue in queues:
         limits = store.limits(queue, limit=1).limits
-        found |= {SettingName(LIMIT, limit.kind, queue): numbers(limit) for limit in limits if limit.kind}
+        found |= {
+            SettingName(LIMIT, limit.kind, queue): limit_settings(limit) for limit in limits if limit.kind
+        }
     for target in (each for each in known if each.form == BUDGET):
         for rule in store.budgets(*target.name.split("=", 1)).rules:
             found[target] = {"usd": rule.usd, "tokens": rule.tokens, "per": rule.per}
     for resource in (each.name for each in known if each.form == SHARED_LIMIT):
         shared = store.shared_limits(resource).limits
-        found |= {SettingName(SHARED_LIMIT, limit.resource): numbers(limit) for limit in shared}
+        found |= {SettingName(SHARED_LIMIT, limit.resource): limit_settings(limit) for limit in shared}
     return found
 
 
@@ -110,7 +112,7 @@ def is_named_like_declared(target: SettingName, settings: Settings, queues: Coll
     return is_candidate and target.name == f"{target.queue}.{settings['task']['kind']}"
 
 
-def define(store: Tessera, target: SettingName, settings: Settings, current: Settings | None) -> None:
+def define_target(store: Tessera, target: SettingName, settings: Settings, current: Settings | None) -> None:
     """Create or update a limit or schedule in the store. A paused schedule stays paused."""
     if target.form == LIMIT:
         store.define_limit(target.queue, kind=target.name, **settings)
@@ -124,11 +126,11 @@ def define(store: Tessera, target: SettingName, settings: Settings, current: Set
         store.define_schedule(target.name, **fields)
 
 
-def remove(store: Tessera, target: SettingName) -> None:
+def remove_target(store: Tessera, target: SettingName) -> None:
     """Remove `target`, a limit or schedule, from the store. Do nothing if it is already gone."""
     with suppress(NotFound):
         if target.form in (LIMIT, BUDGET):
-            define(store, target, {}, None)
+            define_target(store, target, {}, None)
         elif target.form == SHARED_LIMIT:
             store.remove_shared_limit(target.name)
         else:
@@ -138,25 +140,25 @@ def remove(store: Tessera, target: SettingName) -> None:
 def define_command(target: SettingName, settings: Settings) -> str:
     """Return the `tessera` shell command that creates or updates a limit or schedule."""
     if target.form == LIMIT:
-        return command("limits define", target.queue, kind=target.name, **settings)
+        return _command("limits define", target.queue, kind=target.name, **settings)
     if target.form == SHARED_LIMIT:
-        return command("limits define --all-queues", resource=target.name, **settings)
+        return _command("limits define --all-queues", resource=target.name, **settings)
     if target.form == BUDGET:
-        return command("limits budget", target.name, **settings)
+        return _command("limits budget", target.name, **settings)
     times = {name: value for name, value in settings.items() if name != "task" and value != "UTC"}
-    return command("schedules define", target.name, **times, **settings["task"] | {"brief": "{}"})
+    return _command("schedules define", target.name, **times, **settings["task"] | {"brief": "{}"})
 
 
 def remove_command(target: SettingName) -> str:
     """Return the `tessera` shell command that removes a limit or schedule."""
     if target.form == LIMIT:
-        return command("limits define", target.queue, kind=target.name)
+        return _command("limits define", target.queue, kind=target.name)
     if target.form == BUDGET:
-        return command("limits budget --remove", target.name)
-    return command("limits unshare" if target.form == SHARED_LIMIT else "schedules remove", target.name)
+        return _command("limits budget --remove", target.name)
+    return _command("limits unshare" if target.form == SHARED_LIMIT else "schedules remove", target.name)
 
 
-def command(words: str, *arguments: str, **options: Any) -> str:
+def _command(words: str, *arguments: str, **options: Any) -> str:
     """Return a `tessera` command line. An option is left out if it is None, and repeated if it is a list."""
     parts = ["tessera", *words.split(), *arguments]
     for name, given in options.items():
@@ -207,7 +209,7 @@ def _task(schedule: models.Schedule) -> Any:
     return schedule.task  # the library has decoded it
 
 
-def numbers(limit: models.QueueLimit | models.SharedLimit | Limit) -> Settings:
+def limit_settings(limit: models.QueueLimit | models.SharedLimit | Limit) -> Settings:
     """Return a limit's settings. Earlier releases recorded them without `tokens_per_minute`."""
     tokens = getattr(limit, "tokens_per_minute", None)
     return {"at_once": limit.at_once, "per_minute": limit.per_minute} | (

@@ -10,10 +10,10 @@ from tessera.durable.history.branches import outline
 from tessera.durable.inputs.lifetimes import Lifetimes
 from tessera.durable.inputs.snapshot import Snapshot
 from tessera.durable.inputs.traits import outline_of, short_hash, traits_of
-from tessera.durable.running import bytecode
+from tessera.durable.running import control_flow
 
 
-def hash_of_items(frames: list[FrameType], lifetimes: Lifetimes) -> str:
+def _hash_of_items(frames: list[FrameType], lifetimes: Lifetimes) -> str:
     """Return a hash of the variables of the `for` loops in the application's `frames`, innermost first.
 
     A concurrent branch counts as a loop over its arguments. Recorded histories fix what is hashed.
@@ -23,10 +23,10 @@ def hash_of_items(frames: list[FrameType], lifetimes: Lifetimes) -> str:
     # Without the task function on the stack, the outermost frame is that of a concurrent branch.
     if frames and all(frame.f_code is not lifetimes.code for frame in frames):
         branch = frames[-1]
-        items += map(branch.f_locals.get, bytecode.read(branch.f_code).parameters)
+        items += map(branch.f_locals.get, control_flow.read_code(branch.f_code).parameters)
         identifying += _traits(outline(branch)[1:], lifetimes)
     for frame in reversed(frames):
-        for variables in bytecode.read(frame.f_code).loops(frame.f_lasti):
+        for variables in control_flow.read_code(frame.f_code).loops(frame.f_lasti):
             values = list(map(frame.f_locals.get, variables))
             items += values
             identifying += _traits(values, lifetimes)

@@ -22,12 +22,12 @@ from typing import Any, Final
 from tessera.durable.inputs.comparison import FUNCTION, Inputs
 from tessera.durable.inputs.growing_lists import GrowingLists
 from tessera.durable.inputs.lifetimes import Lifetimes
-from tessera.durable.inputs.loop_items import hash_of_items
+from tessera.durable.inputs.loop_items import _hash_of_items
 from tessera.durable.inputs.objects import is_own_module
 from tessera.durable.inputs.run_state import RunState
 from tessera.durable.inputs.snapshot import Snapshot, is_simple, name_of, skimmer
 from tessera.durable.inputs.surroundings import Surroundings
-from tessera.durable.running import bytecode
+from tessera.durable.running import control_flow
 from tessera.durable.running.unwinding import stack
 from tessera.durable.validation.hints import cells_of
 
@@ -64,7 +64,7 @@ class InputReader:
 
     def current_item(self) -> str:
         """Return a hash of the items of the loops and the concurrent branch around the calling code."""
-        return hash_of_items(self.frames(), self.run.lifetimes)
+        return _hash_of_items(self.frames(), self.run.lifetimes)
 
     def _confirm(self, function: partial[Any], expected: str) -> Inputs | None:
         """Skim a step's inputs. Return None, and forget what was found, if a full reading might differ."""
@@ -162,7 +162,7 @@ class _Call:
             for value in gc.get_referents(cell):  # none if the variable is not assigned yet
                 if is_local or id(value) not in older or id(cell) not in older:
                     self._add(name, value, is_local=is_local)
-            if name in bytecode.read(code).assigned:
+            if name in control_flow.read_code(code).assigned:
                 self._watch(self._unused(f"*{name}"), cell)
         for name, value in _defaults(function).items() if outer or not is_near_task else ():
             self._add(name, value, is_local=bool(outer))

@@ -26,11 +26,10 @@ from tessera.durable.context import SyncTaskContext, TaskContext, current_contex
 from tessera.durable.costs.usage import passed_on
 from tessera.durable.costs.usage_formats import find
 from tessera.durable.declaring.step_options import StepOptions
-from tessera.durable.pydantic_ai import tool_calls
-from tessera.durable.pydantic_ai.identity import identify, options_digest
-from tessera.durable.running import groups
-from tessera.durable.running.changed_calls import run_again
+from tessera.durable.pydantic_ai import groups, tool_calls
+from tessera.durable.pydantic_ai.identity import _identify, _options_digest
 from tessera.durable.running.execution import Execution
+from tessera.durable.running.replay_checks import run_again
 from tessera.durable.running.steps import StepCall
 
 _NO_CONFIG: Final = RoleBasedOperationConfig(model=None, event=None, capability=None, tool=None)
@@ -87,7 +86,7 @@ class StepBackend(JournalCallableOperationBackend[None]):
         context = task_context()
         parameters = cache_key[0]
         executed = False
-        options = options_digest(parameters) if isinstance(parameters, ModelRequestParams) else None
+        options = _options_digest(parameters) if isinstance(parameters, ModelRequestParams) else None
 
         async def run() -> object:
             nonlocal executed
@@ -96,7 +95,7 @@ class StepBackend(JournalCallableOperationBackend[None]):
                 return {"result": await body(), "options": options}
 
         name = self._step_name(operation_id, name, parameters)
-        operation = partial(_operation, identify(parameters, cache_key[1:]))
+        operation = partial(_operation, _identify(parameters, cache_key[1:]))
         agent_run = getattr(parameters, "ctx", None)  # what a tool receives
         state = (
             {"the `deps` object": agent_run.deps, "the `usage` object": agent_run.usage} if agent_run else {}

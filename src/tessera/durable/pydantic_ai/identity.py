@@ -24,28 +24,28 @@ _VOLATILE_FIELDS: Final = {"timestamp", "run_id", "conversation_id", "record_id"
 _TRANSPORT_SETTINGS: Final = {"timeout", "extra_headers"}
 
 
-def stable(value: Any) -> Any:
+def stable_parts(value: Any) -> Any:
     """Return a value without the timestamps and ids that Pydantic AI generates."""
     match value:
         case RunContext():
             return [value.run_step, value.tool_call_id]
         case ModelRequest() | ModelResponse():
-            return [value.kind, stable(value.parts)]
+            return [value.kind, stable_parts(value.parts)]
         case ModelRequestContextProjection():
             return [value.model_id, value.attempt]
         case RetryPromptPart():  # has a random `tool_call_id` if it concerns the output
             return [value.tool_name, value.content]
         case list() | tuple():
-            return [stable(item) for item in value]
+            return [stable_parts(item) for item in value]
         case Mapping():
-            return {key: stable(item) for key, item in value.items()}
+            return {key: stable_parts(item) for key, item in value.items()}
     if dataclasses.is_dataclass(value) and type(value).__module__.startswith("pydantic_ai."):
         names = (field.name for field in dataclasses.fields(value) if field.compare)
-        return {name: stable(getattr(value, name)) for name in names if name not in _VOLATILE_FIELDS}
+        return {name: stable_parts(getattr(value, name)) for name in names if name not in _VOLATILE_FIELDS}
     return value
 
 
-def identify(parameters: object, cache_key: tuple[object, ...]) -> str:
+def _identify(parameters: object, cache_key: tuple[object, ...]) -> str:
     """Return the hash by which a replay recognises a model request or tool call in an agent run.
 
     The hash covers the call's position in the run, not its content. For example, a replay still reuses the
@@ -56,13 +56,13 @@ def identify(parameters: object, cache_key: tuple[object, ...]) -> str:
         case ModelRequestParams():
             identity = [parameters.run_context.run_step, parameters.attempt]
         case ToolsetCallToolParams() | DynamicToolsetCallToolParams():
-            identity = [parameters.name, stable(parameters.ctx)]
+            identity = [parameters.name, stable_parts(parameters.ctx)]
         case _:
-            identity = stable(cache_key)
+            identity = stable_parts(cache_key)
     return fingerprint(identity)[0]
 
 
-def options_digest(request: ModelRequestParams) -> str:
+def _options_digest(request: ModelRequestParams) -> str:
     """Return a digest of a model request's model id, static instructions, settings and output type.
 
     A replay compares this digest to check that a recorded response was made with the same options. Dynamic

@@ -13,12 +13,12 @@ from pydantic_ai import ApprovalRequired, RetryPromptPart, RunContext, ToolRetur
 from pydantic_ai.durable_exec import DynamicToolsetCallToolParams, ModelRequestParams, ToolsetCallToolParams
 
 from tessera.durable.context import TaskContext
-from tessera.durable.running import groups
+from tessera.durable.pydantic_ai import groups
 
 _ToolCall = ToolsetCallToolParams | DynamicToolsetCallToolParams
 
 
-def label(event: Literal["asked", "ran", "rejected"], run_step: int, call_id: str | None) -> str:
+def tool_call_label(event: Literal["asked", "ran", "rejected"], run_step: int, call_id: str | None) -> str:
     """Return the label that says what happened to a tool call. Call ids are unique only in a run step."""
     return f"{event} {run_step} {call_id}"
 
@@ -35,20 +35,20 @@ def check_before_step(context: TaskContext, parameters: object) -> list[str]:
         run_step = parameters.run_context.run_step - 1
         rejected = _rejected_calls(parameters.run_context)
         for call_id, name in rejected.items():
-            if groups.is_unreached(context, label("ran", run_step, call_id)):
+            if groups.is_unreached(context, tool_call_label("ran", run_step, call_id)):
                 difference = f"tool {name!r} ran in an earlier attempt, but the same call is now rejected"
                 groups.reject_change(context, difference)
-        return [label("rejected", run_step, call_id) for call_id in rejected]
+        return [tool_call_label("rejected", run_step, call_id) for call_id in rejected]
     if not isinstance(parameters, _ToolCall):
         return []
     call = parameters.ctx.run_step, parameters.ctx.tool_call_id
-    if not groups.is_unreached(context, label("ran", *call)):
-        if groups.is_unreached(context, label("asked", *call)):
+    if not groups.is_unreached(context, tool_call_label("ran", *call)):
+        if groups.is_unreached(context, tool_call_label("asked", *call)):
             raise ApprovalRequired
-        if groups.is_unreached(context, label("rejected", *call)):
+        if groups.is_unreached(context, tool_call_label("rejected", *call)):
             difference = f"a call of tool {parameters.name!r} was rejected in an earlier attempt"
             groups.reject_change(context, f"{difference}, but now passes")
-    return [label("ran", *call)]
+    return [tool_call_label("ran", *call)]
 
 
 def _rejected_calls(run: RunContext[Any]) -> dict[str, str]:

@@ -22,13 +22,13 @@ from tessera.durable.history.calls import Call
 from tessera.durable.history.decisions import Decisions
 from tessera.durable.history.entries import Entry, Patched, Returned, digest
 from tessera.durable.inputs import InputReader
-from tessera.durable.running import changed_calls, unwinding
-from tessera.durable.running.bytecode import Ending
+from tessera.durable.running import replay_checks, unwinding
+from tessera.durable.running.control_flow import Ending
 from tessera.durable.running.execution import EFFECTS, Execution
+from tessera.durable.running.pending_waits import PendingWaits
 from tessera.durable.running.step_writes import open_doubts
 from tessera.durable.scheduling.scheduler import Scheduler
 from tessera.durable.waits.kinds import Wait
-from tessera.durable.waits.pending import PendingWaits
 from tessera.worker import activity
 from tessera.worker.children import causes
 from tessera.worker.outcomes import Failed
@@ -339,8 +339,8 @@ class Dispatcher:
             is_known = call.record is not None or replay.match(call)
             if outer is not None and not (is_known or replay.search(call)):
                 replaced = replay.replaced_inside(call)
-                if replaced and not changed_calls.reuse(execution, replay, call):
-                    changed_calls.replace(execution, replay, call, replaced)
+                if replaced and not replay_checks.reuse_changed(execution, replay, call):
+                    replay_checks.replace_record(execution, replay, call, replaced)
             may_be_changed = not (is_known or replay.is_empty)
         if outer is None and may_be_changed:
             yield from self._wait_for_threads(call)
@@ -385,7 +385,7 @@ class Dispatcher:
             # What follows a cancellation was recorded by handlers, even if it looks like this call.
             if call.record or replay.search(call, lambda record: record.index > before):
                 return
-            if changed_calls.reuse(execution, replay, call):
+            if replay_checks.reuse_changed(execution, replay, call):
                 return
             if replaced := replay.replaced_by(call, before):
-                changed_calls.replace(execution, replay, call, replaced)
+                replay_checks.replace_record(execution, replay, call, replaced)

@@ -10,7 +10,7 @@ from typing import Any, Final
 from tessera.core.errors import TaskFailed, TesseraError
 from tessera.core.names import CALL_KIND, SUSPECT_PREFIX
 from tessera.durable.costs.pauses import leaves
-from tessera.durable.costs.unused_budget import unused_budget_question
+from tessera.durable.costs.unused_budget import _unused_budget_question
 from tessera.durable.errors import (
     ApprovalTimeout,
     CodeChanged,
@@ -156,7 +156,7 @@ async def _conclude(calls: Dispatcher) -> tuple[Any, BaseException | None]:
     if isinstance(execution.result, ContinueAsNew):
         await _continue(calls, execution.result)
         return AGAIN, None
-    if execution.may_have_budget and (question := await unused_budget_question(execution)):
+    if execution.may_have_budget and (question := await _unused_budget_question(execution)):
         return question, None
     return execution.result, None
 

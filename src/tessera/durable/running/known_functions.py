@@ -12,8 +12,8 @@ from contextlib import closing, contextmanager, suppress
 from typing import Any, Literal
 
 from tessera.durable.history.branches import outline
-from tessera.durable.running import bytecode, unwinding
-from tessera.durable.running.bytecode import Ending
+from tessera.durable.running import control_flow, unwinding
+from tessera.durable.running.control_flow import Ending
 from tessera.durable.scheduling.loop_hooks import LOCK_RELEASES
 from tessera.worker.activity import frames_of
 
@@ -84,7 +84,7 @@ def check_context_managers() -> bool:
 def check_try_blocks() -> bool:
     """Find the `except` block around a running call, and around one that has failed."""
     frame = sys._getframe()
-    code = bytecode.read(frame.f_code)
+    code = control_flow.read_code(frame.f_code)
     try:
         guards = code.guards(frame.f_lasti)
         is_handling = code.is_handling(frame.f_lasti)
@@ -121,7 +121,7 @@ def check_unused_results() -> bool:
 
     def call() -> Coroutine[Any, Any, int]:
         caller = sys._getframe(1)
-        found.append(bytecode.read(caller.f_code).discards_result(caller.f_lasti))
+        found.append(control_flow.read_code(caller.f_code).discards_result(caller.f_lasti))
         return asyncio.sleep(0, 1)
 
     async def use() -> int:
@@ -139,7 +139,7 @@ def check_loops() -> bool:
 
     async def call(*items: object) -> object:
         caller = sys._getframe(1)
-        loops = bytecode.read(caller.f_code).loops(caller.f_lasti)
+        loops = control_flow.read_code(caller.f_code).loops(caller.f_lasti)
         found.append([[caller.f_locals[name] for name in names] for names in loops])
         return items
 
@@ -170,7 +170,7 @@ def check_variables() -> bool:
 
         return add
 
-    code = bytecode.read(counter.__code__)
+    code = control_flow.read_code(counter.__code__)
     return (code.parameters, code.assigned) == (["total", "step"], {"total", "add"})
 
 

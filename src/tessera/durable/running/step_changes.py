@@ -16,7 +16,7 @@ _PROBLEM: Final = "step {!r} changed {}, and a replay cannot repeat that change"
 _ADVICE: Final = "Return the data from the step, or create the object inside it"
 
 
-def repeat(execution: Execution, step: Call, changes: Changes, entry: Entry) -> bool:
+def repeat_changes(execution: Execution, step: Call, changes: Changes, entry: Entry) -> bool:
     """Repeat the changes. Return False if an operator has decided that the step must run again instead."""
     event = entry.event
     assert isinstance(event, End)
@@ -39,7 +39,7 @@ def repeat(execution: Execution, step: Call, changes: Changes, entry: Entry) -> 
     return True
 
 
-def watch(execution: Execution, step: Call, changes: Changes) -> None:
+def watch_changes(execution: Execution, step: Call, changes: Changes) -> None:
     """Start watching a step that is about to run. Stop if an interrupted try may have left its change."""
     changes.start()
     if label := changes.overlapped_input(step.after):

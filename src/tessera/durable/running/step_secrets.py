@@ -11,15 +11,15 @@ from tessera.durable.inputs import environment
 from tessera.durable.running.execution import Execution
 
 
-def conceal(step: Call, event: Outcome, output: Any) -> Any:
+def conceal_secrets(step: Call, event: Outcome, output: Any) -> Any:
     """Replace the secrets in JSON with their variables' names, and list those in the event."""
     output, names = environment.conceal(output)
     event.secrets = {name: _hash_of_variable(step, name) for name in names} or None
     return output
 
 
-def reveal(execution: Execution, step: Call, event: Outcome, output: Any) -> Any:
-    """Undo `conceal`. Stop if a variable is missing, or has changed although it may hold data."""
+def reveal_secrets(execution: Execution, step: Call, event: Outcome, output: Any) -> Any:
+    """Undo `conceal_secrets`. Stop if a variable is missing, or has changed although it may hold data."""
     for name, hashed in (event.secrets or {}).items():
         problem = f"the recorded outcome of step {step.name!r} contains the environment variable {name}"
         if name not in os.environ:

@@ -8,8 +8,8 @@ from tessera.core.names import DOUBT_PREFIX
 from tessera.durable.history.calls import Call
 from tessera.durable.history.entries import Returned
 from tessera.durable.history.journal import Journal
-from tessera.durable.running.changed_calls import run_again
 from tessera.durable.running.execution import Execution
+from tessera.durable.running.replay_checks import run_again
 from tessera.durable.transactions.statements import Listener
 from tessera.durable.transactions.watches import Watch
 from tessera.worker import Failed, django_db

@@ -171,7 +171,7 @@ class StepCall(Call):
     async def _replay_or_run(self) -> Any:
         while (entry := await self._calls.outcome(self)) is not None:
             check_earlier_write(self._execution, self)
-            if not step_changes.repeat(self._execution, self, self._changes, entry):
+            if not step_changes.repeat_changes(self._execution, self, self._changes, entry):
                 inside = _InsideStep(self._execution, self, self._calls.scheduler(), asyncio.current_task())
                 with inside, self._running_again(entry):
                     await self._run_tries()
@@ -183,7 +183,7 @@ class StepCall(Call):
         task = asyncio.current_task()
         scheduler = self._calls.scheduler()
         assert task is not None
-        step_changes.watch(self._execution, self, self._changes)
+        step_changes.watch_changes(self._execution, self, self._changes)
         self.cancellations = task.cancelling()
         value = None
         error = None
@@ -225,7 +225,7 @@ class StepCall(Call):
         entry = self._calls.outcome_blocking(self)
         if entry is not None:
             check_earlier_write(self._execution, self)
-            if not step_changes.repeat(self._execution, self, self._changes, entry):
+            if not step_changes.repeat_changes(self._execution, self, self._changes, entry):
                 with self._running_again(entry):
                     self._run_tries_blocking()
             return self._replay(entry)
@@ -234,7 +234,7 @@ class StepCall(Call):
         execution = self._execution
         value = None
         error = None
-        step_changes.watch(self._execution, self, self._changes)
+        step_changes.watch_changes(self._execution, self, self._changes)
         writes = self._writes = StepWrites.of(execution, self, is_async=False)
         try:
             if writes:
@@ -277,13 +277,13 @@ class StepCall(Call):
         except InvalidValue as error:
             execution.changed(f"the recorded result of step {self.name!r} does not fit its type: {error}")
         raise execution.raising(
-            rebuild_error(step_secrets.reveal(execution, self, event, entry.output)), entry
+            rebuild_error(step_secrets.reveal_secrets(execution, self, event, entry.output)), entry
         )
 
     def _restore(self, entry: Entry, event: events.Returned) -> Any:
         """Rebuild a result from its JSON and its recorded types."""
         hint = values.return_hint(self._function.func)
-        output, types = step_secrets.reveal(
+        output, types = step_secrets.reveal_secrets(
             self._execution, self, event, [self._take_output(entry), event.types]
         )
         if entry.is_legacy:
@@ -406,7 +406,7 @@ class StepCall(Call):
         step = RunningStep(
             key, self.name, self._idempotency_key, meter.usage, emit, execution.history, self._replies
         )
-        prices.load_soon()
+        prices.preload_prices()
         if running_step.get() is None:  # an outer step may rely on its session
             django_db.release()
         records_inputs = self._options.record_inputs
@@ -472,7 +472,9 @@ class StepCall(Call):
             is_final = self._options.retries is not None or isinstance(error, self._options.no_retry)
             failure = events.Raised(call, was_cancelled, changes, is_final)
             place = failures.place_of(error, self.run_state.lifetimes.package)
-            description = step_secrets.conceal(self, failure, describe_error(error) | {"place": place})
+            description = step_secrets.conceal_secrets(
+                self, failure, describe_error(error) | {"place": place}
+            )
             return self._append(failure, description, error), None
         if self._writes and (problem := self._writes.reject()):
             self._append(events.Retried(call), None, problem)
@@ -485,7 +487,7 @@ class StepCall(Call):
             message = f"the result of step {self.name!r} cannot be recorded: {invalid}{advice}"
             execution.interrupt(Failed(message, retry=False))
         returned = events.Returned(call, was_cancelled, changes)
-        output, returned.types = step_secrets.conceal(self, returned, [output, types])
+        output, returned.types = step_secrets.conceal_secrets(self, returned, [output, types])
         entry = self._append(returned, output)
         self._take_output(entry)
         return entry, result

@@ -12,7 +12,7 @@ import sys
 from collections.abc import Iterator
 from types import FrameType
 
-from tessera.durable.running.bytecode import Ending, read
+from tessera.durable.running.control_flow import Ending, read_code
 from tessera.worker.children import causes
 
 
@@ -30,13 +30,13 @@ def handler_endings() -> set[Ending]:
     for frame in stack():
         if package_of(frame) == "tessera":
             continue
-        code = read(frame.f_code)
+        code = read_code(frame.f_code)
         if code.is_handling(frame.f_lasti):
             if not code.is_leaving_with(frame.f_lasti):
                 return code.endings(frame)
             if callee and callee.f_code.co_flags & (inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR):
                 break  # a `contextmanager` that has already caught the exception
-            return read(callee.f_code).endings(callee) if callee else {Ending.RERAISES}
+            return read_code(callee.f_code).endings(callee) if callee else {Ending.RERAISES}
         if package_of(frame) != "contextlib":
             callee = frame
     return {Ending.RECOVERS}
@@ -46,7 +46,7 @@ def is_result_unused() -> bool:
     """Return True if the application discards the result of the call that it is making."""
     for frame in stack():
         if package_of(frame) != "tessera" or frame.f_code.co_flags & inspect.CO_COROUTINE:
-            is_unused = read(frame.f_code).discards_result(frame.f_lasti)
+            is_unused = read_code(frame.f_code).discards_result(frame.f_lasti)
             if is_unused is not None:
                 return is_unused
     return False
@@ -55,12 +55,12 @@ def is_result_unused() -> bool:
 def is_guarded(frame: FrameType) -> bool:
     """Return True if the application has an `except` block in `frame` that may recover at this point."""
     is_library = package_of(frame) in ("tessera", "asyncio", "contextlib")
-    return not is_library and bool(read(frame.f_code).guards(frame.f_lasti))
+    return not is_library and bool(read_code(frame.f_code).guards(frame.f_lasti))
 
 
 def is_closing(frame: FrameType) -> bool:
     """Return True if a frame is in `finally` or leaves a `with` block, however it got there."""
-    return frame.f_code.co_name in ("__exit__", "__aexit__") or read(frame.f_code).is_in_finally(
+    return frame.f_code.co_name in ("__exit__", "__aexit__") or read_code(frame.f_code).is_in_finally(
         frame.f_lasti
     )
 
@@ -70,7 +70,7 @@ def has_rest(frames: list[FrameType]) -> bool:
     closing = [index for index, frame in enumerate(frames) if is_closing(frame)]
     for frame in frames[: closing[-1] + 1] if closing else ():
         contexts = [name for name, value in frame.f_locals.items() if hasattr(type(value), "continue_as_new")]
-        if read(frame.f_code).has_rest(frame.f_lasti, contexts):
+        if read_code(frame.f_code).has_rest(frame.f_lasti, contexts):
             return True
     return False
 
@@ -81,7 +81,7 @@ def is_next_item(error: BaseException) -> bool:
     if caught is None or sys.exception() is not None:
         return False
     frame = caught.tb_frame
-    code = read(caught.tb_frame.f_code)
+    code = read_code(caught.tb_frame.f_code)
     return frame in stack() and any(
         each in code.guards(frame.f_lasti) for each in code.guards(caught.tb_lasti)[:1]
     )

@@ -11,10 +11,10 @@ from tessera.core.limits import DELAY_SECONDS_MAX, SECOND_US
 from tessera.durable.history.calls import Call
 from tessera.durable.history.entries import Entry
 from tessera.durable.running.execution import Execution
+from tessera.durable.running.pending_waits import PendingWaits
 from tessera.durable.scheduling.timers import Timer
 from tessera.durable.scheduling.turns import Turns
 from tessera.durable.waits.kinds import Wait
-from tessera.durable.waits.pending import PendingWaits
 
 # While steps run, the store is polled for answers and children.
 POLL_SECONDS_MIN: Final = 0.05

@@ -17,15 +17,15 @@ from tessera.durable.history.entries import Entry
 from tessera.durable.running.crashes import Crash
 from tessera.durable.running.execution import Execution
 from tessera.durable.running.hidden import Hidden, hide
+from tessera.durable.running.pending_waits import PendingWaits
 from tessera.durable.running.unwinding import is_cancelling
 from tessera.durable.scheduling import loop_hooks
+from tessera.durable.scheduling.delivery import RECHECK_SECONDS, Playback
 from tessera.durable.scheduling.live import Live
-from tessera.durable.scheduling.playback import RECHECK_SECONDS, Playback
 from tessera.durable.scheduling.tasks import Task
 from tessera.durable.scheduling.timers import RECORDED_TICKS_MAX, Timer
 from tessera.durable.scheduling.turns import Turns
 from tessera.durable.waits.kinds import Wait
-from tessera.durable.waits.pending import PendingWaits
 from tessera.worker.outcomes import Stopped
 
 LINGER_SECONDS: Final = 2.0  # a shorter `asyncio.sleep` is not worth a suspension

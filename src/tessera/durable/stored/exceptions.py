@@ -12,7 +12,7 @@ from typing import Any, Final
 import msgspec
 
 from tessera.durable.inputs import environment
-from tessera.durable.stored import classes, codec, gaps, http_messages, validation_errors
+from tessera.durable.stored import classes, codec, exception_parts, gaps, validation_errors
 from tessera.durable.stored.credentials import (
     is_credential,
     is_from_library,
@@ -64,7 +64,7 @@ def describe_error(error: BaseException, outer: tuple[int, ...] = ()) -> dict[st
             BaseException.__init__(error, *arguments)
             description["arguments"] = [_describe(value, outer, is_own=is_own) for value in arguments]
         description["cause"] = None if error.__cause__ is None else _describe(error.__cause__, outer)
-        description["validation"] = validation_errors.describe(error)
+        description["validation"] = validation_errors.describe_validation(error)
     return description
 
 
@@ -93,7 +93,7 @@ def _describe(
         if isinstance(value, BaseException):
             is_too_deep = id(value) in outer or len(outer) >= _NESTING_LEVELS_MAX
             return None if is_too_deep else {"error": describe_error(value, outer)}
-        if message := http_messages.describe(value):
+        if message := exception_parts.describe_http(value):
             output, types, _ = codec.dump(message)
             return {"http": output, "types": types}
         if is_own and name not in _RESPONSE_BODIES:
@@ -120,7 +120,7 @@ def _restore(part: Any) -> Any:
         if "error" in part:
             return rebuild_error(part["error"])
         if "http" in part:
-            return http_messages.rebuild(codec.load(part["http"], part["types"]))
+            return exception_parts.rebuild_http(codec.load(part["http"], part["types"]))
         if "concealed" in part:
             return codec.load(*environment.reveal(part["concealed"], part["variables"]))
         return codec.load(part["value"], part["types"])
@@ -147,7 +147,7 @@ def rebuild_error(description: Mapping[str, Any]) -> BaseException:
             error = _create(kind, description, arguments, state)
             if missing or text_of(error) != text:
                 with suppress(TypeError):  # the class is final
-                    members = validation_errors.members(description.get("validation"))
+                    members = validation_errors.validation_members(description.get("validation"))
                     stand_in = gaps.with_gaps(kind, missing, __str__=lambda _: text, **members)
                     error = _create(stand_in, description, arguments, state)
             cause = _restore(description.get("cause"))

@@ -17,7 +17,7 @@ from tessera.core.canonical_json import canonical
 from tessera.core.documents.plain_json import InvalidValue
 from tessera.core.errors import TesseraError
 from tessera.core.limits import OUTPUT_BYTES_MAX
-from tessera.durable.declaring.parameters import Parameters
+from tessera.durable.declaration import Parameters
 from tessera.durable.stored import changes, codec, objects
 from tessera.durable.validation import values
 

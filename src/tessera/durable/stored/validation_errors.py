@@ -15,7 +15,7 @@ _CAUSES: Final = {"value_error": ValueError, "assertion_error": AssertionError} 
 _OPTIONAL_PARTS: Final = {"include_url": "url", "include_context": "ctx", "include_input": "input"}
 
 
-def describe(error: Any) -> dict[str, str] | None:
+def describe_validation(error: Any) -> dict[str, str] | None:
     """Return the title and problems of a `ValidationError`, or None for any other exception."""
     if hasattr(error, "from_exception_data") and hasattr(error, "error_count"):
         with suppress(ValueError):  # an input cannot be converted to JSON
@@ -23,7 +23,7 @@ def describe(error: Any) -> dict[str, str] | None:
     return None
 
 
-def members(details: Mapping[str, str] | None) -> dict[str, Any]:
+def validation_members(details: Mapping[str, str] | None) -> dict[str, Any]:
     """Return the members for a subclass of `ValidationError` that reports the recorded `details`."""
     if details is None:
         return {}

@@ -23,7 +23,7 @@ import msgspec
 from tessera.core.documents.plain_json import InvalidValue
 from tessera.durable.stored import classes, custom, objects
 from tessera.durable.stored.credentials import is_credential, is_from_library, without_url_credentials
-from tessera.durable.stored.http_messages import is_raw_response
+from tessera.durable.stored.exception_parts import is_raw_response
 from tessera.durable.validation import values
 from tessera.durable.validation.shape_builder import shape_of
 

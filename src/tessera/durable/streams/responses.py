@@ -15,7 +15,7 @@ from tessera import models
 from tessera.core import limits
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.network.asgi_servers import EXIT_POLL_SECONDS, is_server_exiting
-from tessera.durable.streams.reader import Poller
+from tessera.durable.stream_reader import Poller
 from tessera.queue.transcripts import server_sent
 from tessera.worker.outages import Outage
 

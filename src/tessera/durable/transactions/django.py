@@ -9,7 +9,7 @@ from django.db import connections
 
 from tessera.durable.running.interception import interceptor
 from tessera.durable.transactions import postgres
-from tessera.durable.transactions.libraries import Wrapper
+from tessera.durable.transactions.observers import Wrapper
 
 
 def depths() -> dict[Any, int]:

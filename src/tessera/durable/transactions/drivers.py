@@ -65,7 +65,7 @@ class Asyncpg(Driver):
 
     def _log(self, record: Any) -> None:
         self._has_logged |= bool(statements.listeners(self._connection))
-        statements.note(self._connection, "" if record.exception else record.query)
+        statements.note_statement(self._connection, "" if record.exception else record.query)
 
 
 class Psycopg(Driver):
@@ -100,4 +100,4 @@ def _noting(connection: Any, operation: Any) -> Iterator[None]:
     yield
     if is_readable:
         sql = getattr(getattr(cursor, "_query", None), "query", b"")
-        statements.note(connection, sql.decode(errors="replace"))
+        statements.note_statement(connection, sql.decode(errors="replace"))

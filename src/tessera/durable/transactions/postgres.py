@@ -31,7 +31,7 @@ def before_statement(dbapi: Any, driver: object, sql: str) -> Callable[[], None]
         if not any(write.is_certain for write in listener.writes_on(driver))
     ]
     if not (unproven and _can_measure(dbapi, driver) and _is_worth_measuring(sql)):
-        return partial(statements.note, driver, sql)
+        return partial(statements.note_statement, driver, sql)
     ledger = statements.Ledger.of(driver)
     pending = ledger.pending
     (rows_before,) = _row(dbapi, _PROGRESS)
@@ -66,7 +66,7 @@ def _can_measure(dbapi: Any, driver: object) -> bool:
 
 
 def _is_worth_measuring(sql: str) -> bool:
-    parts = sql_text.split(sql)
+    parts = sql_text._split_sql(sql)
     return all(map(sql_text.takes_snapshot, parts)) and any(map(sql_text.may_write, parts))
 
 

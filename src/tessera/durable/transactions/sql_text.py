@@ -15,7 +15,7 @@ _QUERY: Final = re.compile(r"(select|with|insert|update|delete|merge|call|do|exe
 _DEFINITION: Final = re.compile(r"(create(?!\s+temp)|alter|drop|truncate|refresh)\b")
 
 
-def split(sql: str) -> list[str]:
+def _split_sql(sql: str) -> list[str]:
     """Return the statements in lower case, without comments and strings. The other functions take these."""
     parts = _COMMENT_OR_STRING.sub(" ", sql).lower().split(";")
     return [each.strip() for each in parts if each.strip()]

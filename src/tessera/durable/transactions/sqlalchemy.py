@@ -15,8 +15,8 @@ from sqlalchemy.orm import Session
 
 from tessera.durable.inputs.library_objects import columns_of
 from tessera.durable.transactions import postgres, statements
-from tessera.durable.transactions.libraries import Wrapper
 from tessera.durable.transactions.observer import Observer
+from tessera.durable.transactions.observers import Wrapper
 from tessera.worker import activity
 
 # The observers of the connections in each session's outermost transaction, by id.

@@ -112,11 +112,11 @@ def note_status(driver: object) -> None:
         ledger.pending = frozenset()
 
 
-def note(driver: object, sql: str) -> None:
+def note_statement(driver: object, sql: str) -> None:
     """Judge statements that have succeeded by their text."""
     is_anonymous = activity.current.get() is None  # perhaps a thread that a step has started
     found = listeners(driver, of_any_step=is_anonymous)
-    for statement in sql_text.split(sql) if found or id(driver) in _ledgers else ():
+    for statement in sql_text._split_sql(sql) if found or id(driver) in _ledgers else ():
         Ledger.of(driver).follow(statement)
         for listener in found if sql_text.may_write(statement) else ():
             listener.add(driver, is_certain=sql_text.is_write(statement) and not is_anonymous)

@@ -11,7 +11,7 @@ from typing import Any, TypeVar, cast
 from tessera.durable.inputs.lifetimes import Lifetimes
 from tessera.durable.inputs.snapshot import Snapshot
 from tessera.durable.running.interception import interceptor
-from tessera.durable.transactions.libraries import connections_in
+from tessera.durable.transactions.observers import connections_in
 from tessera.durable.transactions.watches import Watch
 from tessera.worker import django_db
 

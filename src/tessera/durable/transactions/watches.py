@@ -10,7 +10,7 @@ from weakref import WeakValueDictionary
 
 from tessera.durable.history.calls import Call
 from tessera.durable.transactions import postgres
-from tessera.durable.transactions.libraries import observer_of
+from tessera.durable.transactions.observers import observer_of
 from tessera.durable.transactions.statements import Listener
 from tessera.worker.reports import log
 

@@ -62,7 +62,9 @@ def price_of(run: AgentRun) -> float | None:
     output = run.usage.get("output_tokens", 0)
     # An unfinished turn has only the sum of its requests' context sizes, nearly all of which is cached.
     cached = run.usage.get("cached_read_tokens", 0) if "output_tokens" in run.usage else total
-    return prices.usd(run.model, input_tokens=total - output, output_tokens=output, cache_read_tokens=cached)
+    return prices.list_price(
+        run.model, input_tokens=total - output, output_tokens=output, cache_read_tokens=cached
+    )
 
 
 def spent_on(store: Tessera, queue: str, since: str | None = None) -> Used:

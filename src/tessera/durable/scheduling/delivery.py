@@ -11,7 +11,7 @@ from typing import Final
 from tessera.durable.history import entries as events
 from tessera.durable.history.calls import Call
 from tessera.durable.history.entries import Entry
-from tessera.durable.running import changed_calls
+from tessera.durable.running import replay_checks
 from tessera.durable.running.execution import Execution
 from tessera.durable.scheduling.live import Live
 from tessera.durable.scheduling.tasks import Task
@@ -127,12 +127,12 @@ class Playback:
             return not is_idle
         if limit == math.inf and self._search(is_final=True):
             return True
-        if self._claim(list(self._held), partial(changed_calls.reuse, self._execution, replay)):
+        if self._claim(list(self._held), partial(replay_checks.reuse_changed, self._execution, replay)):
             return True
         is_excused = turns.branches.excuse(delayed)
         for call in (call for call in self._held if call.record is None):
             if replaced := replay.replaced_by(call, limit, is_excused):
-                changed_calls.replace(self._execution, replay, call, replaced)
+                replay_checks.replace_record(self._execution, replay, call, replaced)
         replay.skip_to(limit)
         return False
 

@@ -13,7 +13,7 @@ from tessera.durable.inputs.run_state import cause_of
 from tessera.durable.running.execution import Execution
 
 
-def reuse(execution: Execution, replay: Replay, call: Call) -> bool:
+def reuse_changed(execution: Execution, replay: Replay, call: Call) -> bool:
     """Give a changed call its record, if the task declares `reuse_changed`."""
     is_reused = execution.policy.on_change == "reuse" and replay.reuse(call)
     if is_reused:
@@ -21,7 +21,7 @@ def reuse(execution: Execution, replay: Replay, call: Call) -> bool:
     return is_reused
 
 
-def replace(execution: Execution, replay: Replay, call: Call, replaced: Record) -> None:
+def replace_record(execution: Execution, replay: Replay, call: Call, replaced: Record) -> None:
     """Let a call run in place of a recorded one if that is allowed, or else raise `CodeChanged`."""
     placed = replay.reusable(call)
     is_placed = bool(placed) and (replaced in placed or replaced.name == call.name)

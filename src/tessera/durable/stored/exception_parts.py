@@ -26,7 +26,7 @@ def is_raw_response(value: object) -> bool:
     return type(value).__name__.endswith("APIResponse") and hasattr(value, "http_response")
 
 
-def describe(value: Any) -> dict[str, Any] | None:
+def describe_http(value: Any) -> dict[str, Any] | None:
     """Describe a request, a response or headers as JSON. Return None for any other value."""
     package = type(value).__module__.partition(".")[0]
     form = _FORMS.get(type(value).__name__)
@@ -47,12 +47,12 @@ def describe(value: Any) -> dict[str, Any] | None:
         if isinstance(content, bytes):  # never reads a stream
             parts |= {"content": content.decode("latin-1"), "encoding": value.encoding}
         with suppress(RuntimeError):  # the response has no request
-            parts["request"] = describe(value.request_info if package == "aiohttp" else value.request)
+            parts["request"] = describe_http(value.request_info if package == "aiohttp" else value.request)
     return parts
 
 
-def rebuild(parts: dict[str, Any]) -> Any:
-    """Create the request, response or headers that `describe` described."""
+def rebuild_http(parts: dict[str, Any]) -> Any:
+    """Create the request, response or headers that `describe_http` described."""
     package = parts["package"]
     httpx = import_module("httpx2" if package == "httpx2" else "httpx")
     if parts["form"] == "request":
@@ -68,7 +68,7 @@ def rebuild(parts: dict[str, Any]) -> Any:
     headers = with_header_gaps(httpx.Headers, withheld)(parts["headers"], encoding="utf-8")
     if parts["form"] == "headers":
         return headers
-    request = parts.get("request") and rebuild(parts["request"])
+    request = parts.get("request") and rebuild_http(parts["request"])
     common = {"reason": parts["reason"], "url": request and request.url}
     if package == "aiohttp":
         return _without_content(SimpleNamespace)(status=parts["status"], headers=headers, **common)

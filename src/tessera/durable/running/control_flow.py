@@ -55,7 +55,9 @@ class Code:
         self._in_handler = lru_cache(self._find_in_handler)
         self.loops = lru_cache(self._loops)
         nested = (
-            read(each).assigned & {*each.co_freevars} for each in code.co_consts if type(each) is CodeType
+            read_code(each).assigned & {*each.co_freevars}
+            for each in code.co_consts
+            if type(each) is CodeType
         )
         self.assigned: set[str] = set(_stored(self._instructions)).union(*nested)
 
@@ -165,7 +167,7 @@ class Code:
         return bisect_right(self._instructions, offset, key=lambda each: each.offset) - 1
 
 
-read: Final = lru_cache(maxsize=1024)(Code)
+read_code: Final = lru_cache(maxsize=1024)(Code)
 
 
 def _reachable(start: int, edges: Mapping[int, list[int]], barred: Container[int]) -> set[int]:
