@@ -12,7 +12,7 @@ from examples.coding_agents.migrate import migrate
 from examples.coding_agents.nightly import update_dependencies
 from tessera.durable import Work
 from tessera.testing import run_task
-from tessera.testing.fake_agents import FakeAgents
+from tessera.testing.functions import FakeAgents
 from tessera.worker import Failed
 
 coder = tessera.CodingAgent()

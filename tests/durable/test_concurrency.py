@@ -12,7 +12,7 @@ import pytest
 import uvloop
 
 from tessera.durable.scheduling import tasks
-from tessera.durable.scheduling.awaits import Awaited, awaited_by
+from tessera.durable.scheduling.tasks import Awaited, awaited_by
 from tessera.testing import run_task, serving
 from tests.support.waiting import until
 

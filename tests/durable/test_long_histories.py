@@ -14,7 +14,7 @@ import tessera
 from tessera.core import limits
 from tessera.core.sized_cache import SizedCache
 from tessera.durable.history import journal, replay
-from tessera.durable.inputs import InputReader, growing_lists, snapshot
+from tessera.durable.inputs import InputReader, snapshot
 from tessera.testing import World, temporary_store
 from tests.durable.pipelines import Pipeline
 from tests.system.cloudflare.databases import Databases
@@ -180,7 +180,7 @@ def test_unusual_items_keep_their_hashes(item):
 
 @pytest.mark.parametrize("form", [dict, Model])
 def test_a_captured_list_becomes_too_large_at_the_same_step(monkeypatch, form):
-    for module in (snapshot, growing_lists):
+    for module in (snapshot, snapshot):
         monkeypatch.setattr(module, "READ_VALUES_MAX", 100)
     first, second, messages = InputReader(collect), InputReader(collect), []
     for _ in range(15):

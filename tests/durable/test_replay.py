@@ -14,7 +14,7 @@ import pytest
 from tessera.durable.context import record_cost
 from tessera.durable.errors import ApprovalTimeout
 from tessera.durable.running.execution import Policy
-from tessera.durable.running.run import run_async, run_sync
+from tessera.durable.running.handler import run_async, run_sync
 from tessera.durable.stored.exceptions import text_of
 from tessera.errors import Unavailable
 from tessera.testing import World, temporary_store

@@ -103,7 +103,7 @@ def test_a_limit_changed_by_hand_lasts_until_its_declaration_changes(
 def test_an_interrupted_setup_is_not_a_change_by_hand(store: tessera.Tessera) -> None:
     declare(store, shared=8).setup()
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("tessera.durable.deploying.targets.define_target", lambda *_: 1 / 0)
+        patch.setattr("tessera.durable.deploying.store_setup.define_target", lambda *_: 1 / 0)
         with pytest.raises(ZeroDivisionError):
             declare(store, shared=2).setup()
     declare(store, shared=2).setup()

@@ -12,8 +12,8 @@ from pydantic import BaseModel, PrivateAttr, SecretStr
 from tessera.durable import App
 from tessera.durable.stored import credentials
 from tessera.durable.stored.codec import dump
+from tessera.durable.stored.exception_parts import NotRecorded
 from tessera.durable.stored.exceptions import describe_error
-from tessera.durable.stored.gaps import NotRecorded
 from tests.durable.round_trips import copies, replayed
 
 pytestmark = pytest.mark.external

@@ -15,8 +15,8 @@ import pytest
 
 from tessera.durable import App, is_rate_limit
 from tessera.durable.costs.pauses import release_for
+from tessera.durable.stored.exception_parts import NotRecorded
 from tessera.durable.stored.exceptions import rebuild_error
-from tessera.durable.stored.gaps import NotRecorded
 from tests.durable.round_trips import replayed
 
 

@@ -12,7 +12,7 @@ from langgraph.graph import START, StateGraph
 from pydantic import BaseModel
 
 import tessera
-from tessera.durable.declaring.step_options import StepOptions
+from tessera.durable.options import StepOptions
 from tessera.testing import run_task
 from tests.system.manual.blocks import ROOT, block
 

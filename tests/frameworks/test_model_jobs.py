@@ -15,7 +15,7 @@ from openai import OpenAI
 import tessera
 from examples.model_jobs.sweeper import Sweeper
 from examples.model_jobs.worker import MODEL, research
-from tessera.durable.costs import prices
+from tessera.durable.costs import model_calls
 from tessera.errors import StaleLease
 from tessera.testing import World
 from tests.frameworks.background_server import KEY, Provider
@@ -23,7 +23,7 @@ from tests.server.running import serving
 from tests.support.waiting import until
 
 TOKENS = {"input_tokens": 1000, "cache_read_tokens": 400, "output_tokens": 500}
-PRICE = prices.list_price(MODEL, **TOKENS)
+PRICE = model_calls.list_price(MODEL, **TOKENS)
 EXPIRY_SECONDS = 601
 
 
@@ -178,7 +178,7 @@ def test_each_job_is_closed_despite_the_problems_of_others(store, provider, swee
     store.register_job(lease.task_id, lease.fencing_token, "another-provider", MODEL)
 
     sweep(EXPIRY_SECONDS, 60)
-    flex = prices.list_price(MODEL, tiers={"service_tier": "flex"}, **TOKENS)
+    flex = model_calls.list_price(MODEL, tiers={"service_tier": "flex"}, **TOKENS)
     closed = [("cancelled", flex), ("cancelled", None), ("completed", PRICE)]
     assert recorded(store) == closed + [("cancel_requested", None)] * 3
     provider.rate_limited.clear()

@@ -25,11 +25,11 @@ from pydantic_ai.models.function import FunctionModel
 
 from tessera import App, CodingAgent
 from tessera.durable import record_cost
-from tessera.durable.costs import prices
+from tessera.durable.costs import model_calls
 from tessera.durable.costs.model_calls import ModelCall, calls_in
 from tessera.durable.pydantic_ai import TesseraDurability
 from tessera.testing import run_task
-from tessera.testing.fake_agents import FakeAgents
+from tessera.testing.functions import FakeAgents
 from tests.frameworks.response_costs import CHAT, ON_BEDROCK, SONNET, cost_of, listed
 
 ONE_HOUR = dict(
@@ -162,8 +162,8 @@ def test_a_provider_is_not_guessed():
     assert cost_of(lambda: body).unpriced_models == [model]
     assert cost_of(lambda: record_cost(body, provider="groq")).usd == expected
     assert cost_of(lambda: record_cost(provider="groq") or body).usd == expected
-    assert prices.list_price(f"groq/{model}", input_tokens=1_000, output_tokens=100) == expected
-    assert prices.list_price("deepseek/deepseek-r1:free", input_tokens=1_000) == 0
+    assert model_calls.list_price(f"groq/{model}", input_tokens=1_000, output_tokens=100) == expected
+    assert model_calls.list_price("deepseek/deepseek-r1:free", input_tokens=1_000) == 0
 
 
 def test_usage_without_a_model_counts_its_tokens():

@@ -10,7 +10,7 @@ import httpx
 import pytest
 
 import tessera
-from tessera.durable.streams.responses import EventResponse
+from tessera.durable.stream_reader import EventResponse
 from tessera.errors import Unavailable
 from tests.frameworks import stream_server
 from tests.frameworks.stream_server import app, chat

@@ -18,15 +18,14 @@ from tessera import models
 from tessera.api.typed_arguments import QueueSettings
 from tessera.core.locations.store_urls import Where
 from tessera.durable import options
-from tessera.durable.base_app import BaseApp
+from tessera.durable.base_app import BackgroundWorker, BaseApp
 from tessera.durable.base_task import BaseTask
 from tessera.durable.context import SyncTaskContext, TaskContext
 from tessera.durable.costs.pauses import ExceptionClasses, Limit, exception_classes
-from tessera.durable.declaring.declaration import Declaration
-from tessera.durable.deploying.background import BackgroundWorker
+from tessera.durable.declaration import Declaration
 from tessera.durable.deploying.connection import Connection
 from tessera.durable.deploying.notices import NoticeLog
-from tessera.durable.deploying.targets import BUDGET, SettingName
+from tessera.durable.deploying.store_setup import BUDGET, SettingName
 from tessera.durable.options import Duration, TaskOptions
 from tessera.durable.running.handler import TaskHandler
 from tessera.durable.running.self_check import check_python

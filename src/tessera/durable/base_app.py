@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import shlex
 import sys
+import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -16,17 +18,16 @@ from tessera.core.locations.store_urls import Where
 from tessera.core.loggers import get_logger
 from tessera.core.times.timestamps import instant_us
 from tessera.durable.costs.pauses import Limit
-from tessera.durable.declaring.declaration import Declaration
+from tessera.durable.declaration import Declaration
 from tessera.durable.declaring.signatures import Signature
-from tessera.durable.deploying.background import BackgroundWorker
 from tessera.durable.deploying.connection import Connection
 from tessera.durable.deploying.notices import Notices
-from tessera.durable.deploying.store_setup import StoreSetup
-from tessera.durable.deploying.targets import SettingName, Settings
+from tessera.durable.deploying.store_setup import SettingName, Settings, StoreSetup
 from tessera.durable.stream_reader import Poller
 from tessera.durable.validation.hints import module_name
 from tessera.library import Tessera
-from tessera.worker import slots
+from tessera.worker import Worker, slots
+from tessera.worker.attempt import SHUTDOWN_SECONDS
 
 log = get_logger("tessera")
 
@@ -145,3 +146,45 @@ class BaseApp:
         if file and not names.get("__package__") and Path(file).resolve().parent != Path.cwd():
             return f"{os.path.relpath(file)}:{variable}"
         return f"{module_name(self._module) if file else 'MODULE'}:{variable}"
+
+
+class BackgroundWorker:
+    """A worker on its own thread and event loop.
+
+    Attributes:
+        error: The exception that ended the worker early, or None.
+    """
+
+    def __init__(self, worker: Worker) -> None:
+        self.error: BaseException | None = None
+        self._worker = worker
+        self._started = threading.Event()
+        self._ended = threading.Event()
+        self._thread = threading.Thread(target=self._run, name="tessera-worker", daemon=True)
+
+    def start(self) -> None:
+        """Start the worker's thread, and block until the worker is running or has failed."""
+        self._thread.start()
+        self._started.wait()
+
+    def stop(self, seconds: float) -> None:
+        """Stop the worker as SIGTERM would, and wait up to `seconds`. Ctrl-C skips the grace period."""
+        self._worker.stop()
+        try:
+            self._ended.wait(seconds)  # an interrupted `join` cannot be repeated before Python 3.13
+        finally:
+            self._worker.stop(at_once=True)
+            self._thread.join(SHUTDOWN_SECONDS)
+
+    def _run(self) -> None:
+        try:
+            asyncio.run(self._serve())
+        except BaseException as error:  # raised again in the thread that waits for a result
+            self.error = error
+        finally:
+            self._started.set()
+            self._ended.set()
+
+    async def _serve(self) -> None:
+        asyncio.get_running_loop().call_soon(self._started.set)  # `serve` is running by its first `await`
+        await self._worker.serve()

@@ -20,7 +20,7 @@ from tessera.core.text import label_text
 from tessera.durable import options
 from tessera.durable.base_app import BaseApp
 from tessera.durable.costs.usage import idempotency_key
-from tessera.durable.declaring.declaration import Declaration
+from tessera.durable.declaration import Declaration
 from tessera.durable.handle import Handle, refuse_in_task
 from tessera.durable.options import CallOptions
 from tessera.durable.stored import results

@@ -21,13 +21,12 @@ from tessera.core.names import DEFAULT_MAILBOX, NAME_PATTERN, RESOURCE_PATTERN
 from tessera.durable.base_task import BaseTask, OneArgumentTask
 from tessera.durable.costs import usage
 from tessera.durable.costs.pauses import ExceptionClasses, exception_classes
-from tessera.durable.declaring.step_options import StepOptions
 from tessera.durable.errors import ApprovalTimeout, ContinueAsNew, InvalidMessage, MessageTimeout
 from tessera.durable.handle import Handle
 from tessera.durable.history import entries as events
 from tessera.durable.history.entries import Entry
 from tessera.durable.inputs import Inputs
-from tessera.durable.options import Duration, Resources, resource_names
+from tessera.durable.options import Duration, Resources, StepOptions, resource_names
 from tessera.durable.running.await_guard import GuardedCall, tracked
 from tessera.durable.running.dispatch import Dispatcher
 from tessera.durable.running.steps import StepCall

@@ -21,12 +21,11 @@ from tessera.core.operations.paging import all_items
 from tessera.core.states import ENDED_STATES, state_word
 from tessera.durable.base_app import BaseApp
 from tessera.durable.costs.usage import running_step
-from tessera.durable.declaring.declaration import Declaration
+from tessera.durable.declaration import Declaration
 from tessera.durable.history.entries import RESULT
 from tessera.durable.scheduling.loop_hooks import current_run
 from tessera.durable.stored import results
-from tessera.durable.stream_reader import Stream
-from tessera.durable.streams.responses import respond
+from tessera.durable.stream_reader import Stream, respond
 from tessera.worker import Failed
 from tessera.worker.outages import Outage
 

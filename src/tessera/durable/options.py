@@ -1,9 +1,10 @@
-"""Define and validate the options for declaring a task and for enqueuing it."""
+"""Define and validate the options of tasks, of their calls and of steps."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from difflib import get_close_matches
 from functools import cache
 from typing import Any, Final, Protocol, TypedDict
@@ -13,12 +14,14 @@ import msgspec
 from tessera import models
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import InvalidRequest
-from tessera.core.limits import BATCH_BYTES_MAX, RESOURCES_PER_TASK_MAX, TASKS_PER_BATCH_MAX
+from tessera.core.limits import BATCH_BYTES_MAX, RESOURCES_PER_TASK_MAX, SECOND_US, TASKS_PER_BATCH_MAX
 from tessera.core.loggers import get_logger
 from tessera.core.names import NAME_PATTERN
+from tessera.core.runtime import Runtime
 from tessera.core.text import label_text
 from tessera.core.text.text_sizes import fitting
-from tessera.durable.costs.pauses import ExceptionClasses, Limit
+from tessera.durable.costs.pauses import ExceptionClasses, Limit, retry_after
+from tessera.worker.outcomes import Failed
 
 RETRIES_MAX: Final = 19
 _DURATIONS: Final = {
@@ -39,6 +42,8 @@ _SAME_NAMES: Final = (
     "labels",
     *BUDGET_NAMES,
 )
+BACKOFF_SECONDS_MAX: Final = 60.0
+RETRY_AFTER_SECONDS_MAX: Final = 600.0  # the worker keeps its lease meanwhile
 
 
 class Timedelta(Protocol):
@@ -171,3 +176,28 @@ def keep_limits(where: str, uses: list[str], declared: Sequence[str], limits: Co
         )
         return uses
     return uses + omitted
+
+
+@dataclass(frozen=True)
+class StepOptions:
+    """A call's explicit key, and a step's retries, timeout and resources. Durations are in seconds."""
+
+    key: str | None = None
+    retries: int | None = None
+    timeout: float | None = None
+    backoff: float = 1.0
+    no_retry: tuple[type[BaseException], ...] = ()
+    uses: tuple[str, ...] = ()
+    record_inputs: bool | None = None
+    stoppable: bool = False
+    ignore_budget: bool = False
+
+    def is_retryable(self, error: Exception) -> bool:
+        """Return True unless `error` rules out another try."""
+        return not isinstance(error, self.no_retry) and (not isinstance(error, Failed) or error.retry)
+
+    def pause(self, failures: int, error: Exception, runtime: Runtime) -> float:
+        """Return the seconds until the next try: exponential backoff, or longer if the error asks for it."""
+        backoff = min(self.backoff * 2 ** min(failures - 1, 32), max(self.backoff, BACKOFF_SECONDS_MAX))
+        asked = retry_after(error, runtime.now_us() / SECOND_US) or 0
+        return max(backoff * runtime.uniform(0.5, 1.0), min(asked, RETRY_AFTER_SECONDS_MAX))

@@ -19,10 +19,15 @@ from tessera.testing.subprocesses import DEATH, Service, die_at, serving
 from tessera.testing.world import World, temporary_store
 
 if TYPE_CHECKING:
-    from tessera.testing.answers import TIMEOUT
-    from tessera.testing.capture import CapturedTasks, capture_tasks
-    from tessera.testing.runs import run_handler, run_handler_async, run_task, run_task_async
-    from tessera.testing.simulation import TaskRun
+    from tessera.testing.runs import (
+        CapturedTasks,
+        capture_tasks,
+        run_handler,
+        run_handler_async,
+        run_task,
+        run_task_async,
+    )
+    from tessera.testing.simulation import TIMEOUT, TaskRun
 
 __all__ = [
     "DEATH", "TIMEOUT", "CapturedTasks", "LoopThread", "Service", "TaskRun", "World", "capture_tasks",

@@ -3,21 +3,27 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import inspect
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any, Final, Literal
 
 from tessera import models
-from tessera.core.documents.plain_json import InvalidValue
-from tessera.durable.declaring.declaration import Declaration
-from tessera.durable.errors import CodeChanged, ContinueAsNew, Suspended
+from tessera.changes.calls import CALL_KIND, CHECK_KIND, CORRECTION, call_in
+from tessera.changes.names import LANDING_KIND
+from tessera.core.canonical_json import json_text
+from tessera.core.documents.plain_json import InvalidValue, plain_json
+from tessera.durable.costs.usage import running_step
+from tessera.durable.declaration import Declaration
+from tessera.durable.errors import CodeChanged, ContinueAsNew, Rerun, Suspended
+from tessera.durable.history.calls import Call
+from tessera.durable.running.execution import Execution
 from tessera.durable.stored.changes import adapted
 from tessera.durable.validation import values
-from tessera.testing.restarts import Restart
-from tessera.worker import Context, Park, Release, Split
+from tessera.worker import Context, Failed, Park, Release, Split, Worker
 from tessera.worker.attempt import Handler, is_async
 from tessera.worker.outcomes import Suspend
 
@@ -221,3 +227,94 @@ def fake_call(fake: Any, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> pa
 
 def _raise(error: BaseException | type[BaseException]) -> None:
     raise error
+
+
+class Restart:
+    """Ends one run of a task function at its first new call after a step. A replay follows immediately.
+
+    Ending the run that late includes the effects of the code between the two calls. Overlapping steps all
+    finish first, so that no step runs twice and none waits for a step that cannot start.
+    """
+
+    def __init__(self, execution: Execution, run_number: int) -> None:
+        self._execution = execution
+        self._run_number = run_number
+        self._steps: list[Call] = []
+
+    def before_call(self, call: Call) -> None:
+        """End the run if it has started steps and they have all ended."""
+        if running_step.get() is not None:
+            return
+        if self._steps and all(step.end for step in self._steps):
+            self._execution.interrupt(Rerun())
+        if call.kind == "step":
+            self._steps.append(call)
+
+    def before_raise(self, error: BaseException) -> None:
+        """Add a frame to the traceback of a step's exception in every second run.
+
+        In production, a replay's traceback differs from the original. Here, the steps after a failure only
+        ever see replays, so those must differ from each other to expose a step that depends on a traceback.
+        """
+        if self._run_number % 2 == 0:
+            with suppress(BaseException):
+                raise error
+
+
+class FakeAgents:
+    """Gives each prompt the fake's output and a made-up commit, and lets all work land.
+
+    Attributes:
+        prompts: The prompts that the agents got, in order.
+        landed: The titles of the work that has landed, in order.
+    """
+
+    def __init__(self, agent: Any, check: Any, fail: Callable[[AssertionError], object]) -> None:
+        """`agent` and `check` are fakes that take a prompt. `fail` receives a mistake in the test."""
+        self.prompts: list[str] = []
+        self.landed: list[str] = []
+        self._agent = agent
+        self._check = check
+        self._fail = fail
+        self._prompt_of: dict[str, str] = {}  # by commit
+
+    def serve(self, worker: Worker) -> None:
+        """Add the handlers to a worker, unless its app has tasks of the same names."""
+        for kind, handler in (
+            (CALL_KIND, self._run),
+            (CHECK_KIND, self._run_check),
+            (LANDING_KIND, self._land),
+        ):
+            if kind not in worker._handlers:
+                worker.handles(kind)(handler)
+
+    def _run(self, lease: models.Lease, context: Context) -> Any:
+        prompt = lease.brief["prompt"]
+        commit = _commit(lease.task_id)
+        if self._agent is None:
+            self._fail(AssertionError("the task runs a coding agent, so pass `fake_agent` to run_task"))
+        self.prompts.append(self._prompt_of.setdefault(commit, prompt))
+        asked = [each for each in (*call_in(lease.brief).prompts, prompt) if not each.startswith(CORRECTION)]
+        try:
+            output = fake_call(self._agent, (asked[-1],), {})()
+        except Exception as error:
+            raise Failed(f"the agent gave up: {error}", retry=False) from error
+        is_text = isinstance(output, str) and (
+            "```json block" not in prompt or output.startswith(tuple("[{`"))
+        )
+        answer = output if is_text else f"```json\n{json_text(plain_json(output))}\n```"
+        work = {"branch": None} if call_in(lease.brief).is_read_only else {"branch": commit, "commit": commit}
+        return {"answer": answer, "task": lease.task_id, "cost_usd": 0, **work}
+
+    def _run_check(self, lease: models.Lease, context: Context) -> Any:
+        prompt = self._prompt_of.get((lease.brief["work"] or {}).get("commit", ""), "")
+        passed = bool(fake_call(self._check, (prompt,), {})())
+        return {"passed": passed, "output": "" if passed else "The fake check fails."}
+
+    def _land(self, lease: models.Lease, context: Context) -> Any:
+        self.landed.append(context.handover.title.removeprefix("Land: "))
+        return {"landed": _commit(lease.brief["task"])}
+
+
+def _commit(task_id: str) -> str:
+    return hashlib.sha256(task_id.encode()).hexdigest()[:40]

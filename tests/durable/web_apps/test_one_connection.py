@@ -12,7 +12,7 @@ import pytest
 import tessera
 from conformance.backends.pgbouncer import pgbouncer
 from tessera.core.names import APP_SIGNATURES
-from tessera.durable.deploying import side_calls
+from tessera.durable.deploying import connection
 from tessera.errors import Forbidden, IdempotencyConflict, InvalidRequest, NotFound, Unauthorized
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.pool import Busy, Use
@@ -53,7 +53,7 @@ def db(dsn):
 
 @pytest.fixture(autouse=True)
 def patient(monkeypatch):
-    monkeypatch.setattr(side_calls, "SIDE_CALL_SECONDS_MAX", 300)
+    monkeypatch.setattr(connection, "SIDE_CALL_SECONDS_MAX", 300)
 
 
 @pytest.fixture
@@ -110,7 +110,7 @@ def test_a_busy_pool_behind_a_pooler_does_not_advise_a_larger_one(dsn):
 
 @pytest.mark.parametrize("level", [None, psycopg.IsolationLevel.SERIALIZABLE])
 def test_threads_share_one_pooled_connection_for_a_new_queue(store, dsn, monkeypatch, level):
-    monkeypatch.setattr(side_calls, "SIDE_CALL_SECONDS_MAX", 0.01)
+    monkeypatch.setattr(connection, "SIDE_CALL_SECONDS_MAX", 0.01)
     with pgbouncer(dsn, default_pool_size=1) as pooled:
         task = declared(pooled.replace("127.0.0.1", "localhost"))
 
@@ -125,7 +125,7 @@ def test_threads_share_one_pooled_connection_for_a_new_queue(store, dsn, monkeyp
 
 
 def test_the_delivery_sets_up_what_the_call_could_not(store, db, dsn, monkeypatch):
-    monkeypatch.setattr(side_calls.SideCalls, "attempt", lambda *_: None)
+    monkeypatch.setattr(connection.SideCalls, "attempt", lambda *_: None)
     declared(dsn, max_attempts=7).options(connection=db).enqueue("x")
     assert db.execute("select action from inbox").fetchall() == [(None,)]  # hidden from version 0.6
     db.commit()

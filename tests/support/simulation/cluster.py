@@ -23,7 +23,7 @@ from tessera.client.http_messages import Received, Wire
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.durable.costs import prices
+from tessera.durable.costs import model_calls
 from tessera.testing import World
 from tessera.worker import Report, Worker, activity
 from tests.support.simulation.loops import ScheduledLoop, SeededTask
@@ -251,7 +251,7 @@ def sleep(seconds: float) -> None:
 @contextmanager
 def simulated(url: str, seed: int = 0) -> Iterator[Cluster]:
     """Open a store, and simulate the calling thread. Raise any error that another thread left unhandled."""
-    prices.preload_prices()  # starts a thread once per interpreter, which must not be part of one seed's history
+    model_calls.preload_prices()  # starts a thread once per interpreter, which must not be part of one seed's history
     cluster = Cluster(url, seed)
     scheduler = cluster.scheduler
     with ExitStack() as stack:

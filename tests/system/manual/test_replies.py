@@ -8,7 +8,7 @@ from openai import AsyncOpenAI, OpenAI
 
 import tessera
 from examples.offline_model import USAGE, Completions
-from tessera.durable.costs import prices
+from tessera.durable.costs import model_calls
 from tessera.testing import World, run_task, temporary_store
 from tessera.worker import Failed
 from tests.system.manual.blocks import ROOT
@@ -45,7 +45,7 @@ def script(model, *endings):
 
 
 def price(calls):
-    return pytest.approx(calls * prices.list_price("gpt-4o", input_tokens=900, output_tokens=100))
+    return pytest.approx(calls * model_calls.list_price("gpt-4o", input_tokens=900, output_tokens=100))
 
 
 @pytest.fixture

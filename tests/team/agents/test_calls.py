@@ -16,7 +16,7 @@ from tessera.changes.stages import Stage
 from tessera.core.limits import DAY_SECONDS, SECOND_US
 from tessera.core.runtime import real_runtime
 from tessera.core.times.timestamps import instant_us
-from tessera.durable.costs import prices
+from tessera.durable.costs import model_calls
 from tessera.errors import InvalidState
 from tessera.landing.lifecycle import call_branches
 from tessera.repository.config import Landing
@@ -210,7 +210,7 @@ def test_a_budget_counts_the_tokens_of_a_run_that_never_ends(project):
 
     job.note(AgentRun("session", "gpt-5.5", usage={"total_tokens": 100_000}))
 
-    assert 0 < store.costs().total_usd < prices.list_price("gpt-5.5", input_tokens=100_000) / 2
+    assert 0 < store.costs().total_usd < model_calls.list_price("gpt-5.5", input_tokens=100_000) / 2
 
 
 def test_a_pull_request_waits_for_the_workflow_to_start_its_repair(project, make_team):  # noqa: F811

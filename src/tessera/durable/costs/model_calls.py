@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import re
+import sys
+import threading
+from collections import Counter
 from contextlib import suppress
+from functools import cache
 from typing import Any, Final
 
 from msgspec import Struct
 
 from tessera.core.limits import MODEL_CHARS_MAX
-from tessera.durable.costs import hosted_tools, prices
 from tessera.durable.costs.usage_formats import amount, counts_in, find
 from tessera.durable.stored.exception_parts import is_raw_response
 
@@ -52,6 +55,33 @@ _PROVIDER: Final = ("provider_name", "_hidden_params.custom_llm_provider", "resp
 _PROVIDER_FIELDS: Final = {"x_groq": "groq", "usage.is_byok": "openrouter", "usage.inputTokens": "aws"}
 _UNCOUNTED_ITERATIONS: Final = ("compaction", "advisor_message")  # not in Anthropic's top-level counts
 _XAI_TICKS_PER_USD: Final = 10**10
+_SDKS: Final = ("openai", "anthropic", "google.genai", "litellm", "pydantic_ai")
+_BEDROCK_ID: Final = re.compile(r"^([a-z-]+\.)?(anthropic|deepseek|mistral|openai)\.|^arn:aws:bedrock:")
+LOCAL: Final = "local"  # in place of a provider: the user's own server, which has no list price
+LOCAL_SERVERS: Final = ("ollama", "ollama_chat", "vllm", "hosted_vllm", "lm_studio", "llamafile", LOCAL)
+_LOCAL_NAME: Final = re.compile(
+    r":(latest|e?[\d.x]+[bm])(-|$)|gguf", re.IGNORECASE
+)  # Ollama's tags, or a file
+WEB_SEARCH: Final = "web search"
+FILE_SEARCH: Final = "file search"
+_TOOL_UNITS: Final = {WEB_SEARCH: "web_searches", FILE_SEARCH: "storage_searches"}  # in the price list
+# The billed tools, by the names that providers and frameworks give to their calls.
+_TOOLS: Final = {
+    "web_search": WEB_SEARCH,
+    "google_search": WEB_SEARCH,
+    "file_search": FILE_SEARCH,
+    "x_search": "X search",
+    "google_maps": "maps",
+    "retrieval": "retrieval",
+    "image_generation": "image generation",
+    "code_interpreter": "container",
+    "code_execution": "container",
+    "bash_code_execution": "container",
+    "text_editor_code_execution": "container",
+}
+_ITEMS: Final = ("output", "content", "parts", "additional_kwargs.tool_outputs")
+_BILLED_PER_PROMPT: Final = ("gemini-1", "gemini-2")  # later models are billed per query
+_ALWAYS_SEARCHING: Final = ("-search-preview", "-search-api")
 
 
 class ModelCall(Struct, frozen=True):
@@ -126,15 +156,13 @@ def _calls(
     }
     is_batched = is_batched or find(usage, "service_tier") == "batch"
     cost = reported = _reported_cost(response, usage)
-    if _is_from_pydantic_ai(response) and prices.is_local(
-        model or "", provider
-    ):  # it would use the same list
+    if _is_from_pydantic_ai(response) and is_local(model or "", provider):  # it would use the same list
         cost = None
     if cost is None and model and not find(usage, "unmeasured_requests"):
         if is_batched:
-            cost = prices._batch_price(model, provider=provider, **counts)
+            cost = _batch_price(model, provider=provider, **counts)
         else:
-            cost = prices.list_price(model, provider=provider, tiers=tiers, **counts)
+            cost = list_price(model, provider=provider, tiers=tiers, **counts)
     tokens = [int(amount(counts, name) or 0) for name in ("input_tokens", "output_tokens")]
     calls = [ModelCall(model, tokens[0], tokens[1], cost)]
     for part in find(usage, "iterations", kind=list) or ():
@@ -147,15 +175,15 @@ def _calls(
 
 def _fees(response: object, usage: object, model: str | None, provider: str | None) -> list[ModelCall]:
     """Return the fees for hosted tools that the price of `usage` leaves out."""
-    uses = hosted_tools._hosted_tool_uses(response, model or "")
+    uses = _hosted_tool_uses(response, model or "")
     if amount(usage, "server_tool_use.web_search_requests", "web_searches") is not None:
-        del uses[hosted_tools.WEB_SEARCH]
+        del uses[WEB_SEARCH]
     fees = []
     for tool, count in uses.items():
         usd = None
-        if model and tool in hosted_tools._TOOL_UNITS:
-            counts: dict[str, Any] = {hosted_tools._TOOL_UNITS[tool]: count}
-            usd = prices.list_price(model, provider=provider, **counts) or None  # 0 if the list lacks the fee
+        if model and tool in _TOOL_UNITS:
+            counts: dict[str, Any] = {_TOOL_UNITS[tool]: count}
+            usd = list_price(model, provider=provider, **counts) or None  # 0 if the list lacks the fee
         name = model if usd else f"{tool} ({model or 'unknown'})"[:MODEL_CHARS_MAX]
         fees.append(ModelCall(name, 0, 0, usd, tool))
     return fees
@@ -190,9 +218,9 @@ def _provider_of(response: object) -> str | None:
         return "openrouter"
     name = find(response, *_PROVIDER, kind=str) or ""
     fingerprint = find(response, *_FINGERPRINT, kind=str) or ""
-    if name in prices.LOCAL_SERVERS or _LOCAL_FINGERPRINT.fullmatch(fingerprint):
-        return prices.LOCAL
-    named = prices.provider_id(name)
+    if name in LOCAL_SERVERS or _LOCAL_FINGERPRINT.fullmatch(fingerprint):
+        return LOCAL
+    named = provider_id(name)
     return None if named == "openai" else named  # frameworks use this name for any compatible server
 
 
@@ -206,3 +234,139 @@ def _should_have_usage(value: object) -> bool:
         or not isinstance(find(value, *_USAGE), str | int | float | list | None)
         or any(find(each, "content.parts", kind=list) for each in find(value, "candidates", kind=list) or ())
     )
+
+
+def list_price(
+    model: str, *, provider: str | None = None, tiers: dict[str, str] | None = None, **tokens: Any
+) -> float | None:
+    """Return the list price of one call, or None if it has none or depends on an unknown provider.
+
+    Args:
+        model: The model's name, which may start with its provider, as in `groq/NAME` or `groq:NAME`.
+        provider: The provider whose prices apply.
+        tiers: What selects other prices than the standard ones, such as `service_tier`.
+        tokens: `input_tokens`, including cached ones, `output_tokens`, and other counts of `genai-prices`.
+    """
+    from genai_prices import Usage, calc_price
+    from genai_prices.data_snapshot import get_snapshot
+
+    if model.endswith(":free"):  # OpenRouter's free variants, which the list may match to the paid model
+        return 0.0
+    if provider is None and _BEDROCK_ID.match(model):  # the list would also match it to the maker's prices
+        provider = "aws"
+    prefix, *rest = re.split("[/:]", model, maxsplit=1)
+    if is_local(model, provider):
+        return None
+    # Ways to read the name, most specific first. For the provider None, the list uses the model's maker.
+    readings: list[list[tuple[str, str | None]]] = (
+        [[(name, provider)] for name in (model, *rest)]
+        if provider
+        else [
+            [(name, prefix) for name in rest],
+            [(model, None)],
+            [(model, each.id) for each in get_snapshot().providers],
+            [(name, None) for name in (model.rpartition("/")[2], model.partition(":")[2])],
+        ]
+    )
+    if provider == "openrouter":  # it passes on the price of the maker, whose name is the prefix
+        readings.append([(name, prefix) for name in rest])
+    for candidates in readings:
+        found = set()
+        for name, seller in candidates:
+            with suppress(Exception):  # an unknown model or inconsistent counts must not discard a result
+                found.add(
+                    calc_price(Usage(**tokens), name, provider_id=seller, price_context=tiers).total_price
+                )
+        if found:
+            return float(found.pop()) if len(found) == 1 else None
+    return None
+
+
+def _batch_price(model: str, *, provider: str | None, **tokens: Any) -> float | None:
+    """Return the price of one call in a batch job, or None if the list has only the standard price."""
+    price = list_price(model, provider=provider, tiers={"processing": "batch"}, **tokens)
+    return None if price and price == list_price(model, provider=provider, **tokens) else price
+
+
+def is_local(model: str, provider: str | None) -> bool:
+    """Return True if the provider, or else the model's name, shows that the user runs the model."""
+    if provider:
+        return provider in LOCAL_SERVERS
+    return re.split("[/:]", model)[0] in LOCAL_SERVERS or bool(_LOCAL_NAME.search(model))
+
+
+def provider_id(name: str) -> str | None:
+    """Return the price list's id for a provider, such as `aws` for `bedrock`, or None if it is not listed."""
+    from genai_prices.data_snapshot import find_provider_by_id, get_snapshot
+
+    return getattr(find_provider_by_id(get_snapshot().providers, name), "id", None)
+
+
+@cache
+def preload_prices() -> None:
+    """Load the price list in the background if a model's SDK is in use. It takes a moment."""
+    if any(name in sys.modules for name in _SDKS):
+        threading.Thread(target=lambda: list_price("gpt-4o", input_tokens=1), name="tessera-prices").start()
+
+
+def _hosted_tool_uses(response: object, model: str) -> Counter[str]:
+    """Return the number of billed uses of each tool in a response."""
+    if "gemini" in model:
+        return +_gemini_uses(response, model)
+    uses = _called_tools(response)
+    if searches := amount(response, "tool_usage.web_search.num_requests"):
+        uses[WEB_SEARCH] = searches
+    elif searches == 0:  # any searches were discounted, at a price that the response does not state
+        uses["discounted search"] = uses.pop(WEB_SEARCH, 0)
+    if any(suffix in model for suffix in _ALWAYS_SEARCHING):
+        uses[WEB_SEARCH] = 1
+    is_preview = any("web_search_preview" in str(find(tool, "type")) for tool in _list(response, "tools"))
+    if is_preview and model.startswith("gpt-4"):  # the listed price covers it only for reasoning models
+        uses["search preview"] = uses.pop(WEB_SEARCH, 0)
+    return +uses
+
+
+def _called_tools(response: object) -> Counter[str]:
+    items = (item for path in _ITEMS for item in _list(response, path))
+    return Counter(filter(None, map(_tool_of, items)))
+
+
+def _tool_of(item: object) -> str | None:
+    """Return the billed tool that a part of a response calls, or None."""
+    kind = find(item, "type", "part_kind", kind=str) or ""
+    is_reading = find(item, "action.type", "args.type") in ("open_page", "find_in_page", "find")
+    if is_reading or find(item, "status") == "failed":
+        return None
+    if kind == "shell_call":
+        return "container" if find(item, "environment.container_id") else None
+    if kind in ("server_tool_use", "server_tool_call", "builtin-tool-call"):
+        return _TOOLS.get(find(item, "name", "tool_name", kind=str))
+    return _TOOLS.get(kind.removesuffix("_call")) if kind.endswith("_call") else None
+
+
+def _gemini_uses(response: object, model: str) -> Counter[str]:
+    """Count Gemini's grounding. Its code execution and file search cost only tokens."""
+    uses: Counter[str] = Counter()
+    for tool in _list(response, "usage.grounding_tool_count"):
+        uses[_TOOLS.get(find(tool, "type"), "grounding")] += amount(tool, "count") or 0
+    for holder in (*_list(response, "candidates"), find(response, "response_metadata")):
+        grounding = find(holder, "grounding_metadata", "groundingMetadata")
+        web_queries = _list(grounding, "web_search_queries", "webSearchQueries")
+        image_queries = _list(grounding, "image_search_queries", "imageSearchQueries")
+        sources = _list(grounding, "grounding_chunks", "groundingChunks")
+        queries = len({*web_queries} - {""}) + len({*image_queries} - {""})
+        if not queries and any(find(source, "web") for source in sources):
+            uses["grounding"] += 1
+        uses[WEB_SEARCH] += queries
+        uses["maps"] += any(find(source, "maps") for source in sources)
+        uses["retrieval"] += len(_list(grounding, "retrieval_queries", "retrievalQueries"))
+    if not uses.total():  # without counts, the calls show only that there is a fee
+        kinds = [find(step, "type") for step in _list(response, "steps", "outputs")]
+        uses["grounding"] = kinds.count("google_search_call") + kinds.count("google_maps_call")
+    if any(prefix in model for prefix in _BILLED_PER_PROMPT):
+        uses[WEB_SEARCH] = min(uses[WEB_SEARCH], 1)
+    return uses
+
+
+def _list(value: object, *paths: str) -> list[Any]:
+    return find(value, *paths, kind=list) or []

@@ -13,7 +13,7 @@ from typing import Any, Final, SupportsFloat
 from msgspec.structs import replace
 
 from tessera.core.limits import MODEL_CHARS_MAX
-from tessera.durable.costs import prices
+from tessera.durable.costs import model_calls
 from tessera.durable.costs.model_calls import ModelCall, calls_in
 from tessera.durable.costs.responses import (
     ChargedResponses,
@@ -227,7 +227,9 @@ def _priced(call: ModelCall, provider: str | None = None) -> ModelCall:
     sent, received = call.tokens
     return replace(
         call,
-        cost_usd=prices.list_price(call.model, provider=provider, input_tokens=sent, output_tokens=received),
+        cost_usd=model_calls.list_price(
+            call.model, provider=provider, input_tokens=sent, output_tokens=received
+        ),
     )
 
 

@@ -21,8 +21,8 @@ from tessera.core.limits import SECOND_US
 from tessera.core.loggers import get_logger
 from tessera.core.names import APP_SIGNATURES
 from tessera.core.runtime import Runtime
-from tessera.durable.declaring.declaration import Declaration
-from tessera.durable.deploying.targets import read_list
+from tessera.durable.declaration import Declaration
+from tessera.durable.deploying.store_setup import read_list
 from tessera.durable.inputs import Inputs
 from tessera.library import Tessera
 from tessera.worker import Release

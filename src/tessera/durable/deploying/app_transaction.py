@@ -20,7 +20,7 @@ from tessera.core.names import APP_SIGNATURES
 from tessera.core.text import label_text
 from tessera.durable import options
 from tessera.durable.base_app import BaseApp
-from tessera.durable.declaring.declaration import Declaration
+from tessera.durable.declaration import Declaration
 from tessera.durable.declaring.signatures import Signature, Version, is_listed, version_of
 from tessera.durable.deploying.store_setup import new_queue
 from tessera.opening import LocalTransport, decode_operation

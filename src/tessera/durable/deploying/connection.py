@@ -1,21 +1,31 @@
-"""An app's store, which is opened on first use and again after a fork."""
+"""An app's store, which is opened on first use and again after a fork.
+
+Behind a pooler, a second connection may not be free until the caller commits. So such a call runs in another
+thread, and the caller waits for it only briefly.
+"""
 
 from __future__ import annotations
 
 import threading
 import weakref
+from collections.abc import Callable
+from concurrent.futures import Future, wait
+from typing import Any, Final, TypeVar
 from urllib.parse import urlsplit
 
 from tessera.access.key_lookup import digest
+from tessera.core.errors import Unavailable
 from tessera.core.locations.store_urls import Where, is_database, path_of, resolve_store_url
 from tessera.core.runtime import Runtime, runtime_of
 from tessera.core.system.fork_detection import after_fork, notice_fork
-from tessera.durable.deploying.side_calls import SideCalls
 from tessera.library import Tessera
 from tessera.opening import LocalTransport, app_inbox
 from tessera.opening import open as open_store
 from tessera.storage.app_connections import AppInbox
 from tessera.storage.postgres.redacted import shown
+
+T = TypeVar("T")
+SIDE_CALL_SECONDS_MAX: Final = 2
 
 
 class Connection:
@@ -127,3 +137,33 @@ def _forget_all() -> None:
 
 
 after_fork(_forget_all)
+
+
+class SideCalls:
+    """Runs calls that the caller can do without. While one is overdue, no other starts."""
+
+    def __init__(self) -> None:
+        self._overdue: Future[Any] | None = None
+
+    def attempt(self, function: Callable[[], T]) -> T | None:
+        """Return the function's result, or None if the store does not respond in time."""
+        if self._overdue is not None and not self._overdue.done():
+            return None
+        future: Future[T | None] = Future()
+        threading.Thread(
+            target=_run_side_call, args=(function, future), name="tessera-side-call", daemon=True
+        ).start()
+        if wait([future], SIDE_CALL_SECONDS_MAX).done:
+            return future.result()
+        self._overdue = future
+        return None
+
+
+def _run_side_call(function: Callable[[], T], future: Future[T | None]) -> None:
+    try:
+        future.set_result(function())
+    except Exception as error:
+        if isinstance(error, Unavailable) and not error.permanent:
+            future.set_result(None)
+        else:
+            future.set_exception(error)

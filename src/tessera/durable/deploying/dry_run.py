@@ -24,10 +24,9 @@ from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
 from tessera.core.operations.paging import all_items
 from tessera.durable.app import App
-from tessera.durable.declaring.declaration import Declaration
+from tessera.durable.declaration import Declaration
 from tessera.durable.errors import CodeChanged, Suspended
-from tessera.durable.running.handler import TaskHandler
-from tessera.durable.running.run import run_async, run_sync
+from tessera.durable.running.handler import TaskHandler, run_async, run_sync
 from tessera.durable.running.threads import in_thread
 from tessera.library import Door, Tessera
 from tessera.worker import Context, failures

@@ -2,38 +2,34 @@
 
 Settings that the code does not declare are left as they are. If the API key does not allow a change, the user
 is shown the command that an administrator must run.
+
+When a declaration is deleted from the code, its limit or schedule must be removed from the store. Anything
+that an operator created by hand must stay. So the store keeps a list of what each app has declared, and only
+listed targets are removed.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+import shlex
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
-from typing import Any, Final
+from types import GenericAlias
+from typing import Any, Final, NamedTuple
 
+import msgspec
 from msgspec import to_builtins
 
 from tessera import models
-from tessera.core.errors import Forbidden, NotFound, ScopeDenied
+from tessera.core.errors import Forbidden, NotFound, ScopeDenied, VersionConflict
 from tessera.core.limits import APP_HEARTBEAT_SECONDS
 from tessera.core.loggers import get_logger
+from tessera.core.names import APP_DECLARATIONS
 from tessera.durable.costs.pauses import Limit
-from tessera.durable.declaring.declaration import Declaration
-from tessera.durable.deploying import targets
-from tessera.durable.deploying.targets import (
-    LIMIT,
-    RETRIES,
-    SCHEDULE,
-    SHARED_LIMIT,
-    Declared,
-    SettingName,
-    Settings,
-    _command,
-)
+from tessera.durable.declaration import Declaration
 from tessera.library import Tessera
 from tessera.queue import queue_settings
 
 log = get_logger("tessera")
-
 # A killed worker's lease expires after 20 s, and its task is retried after another 10 s.
 NEW_QUEUE: Final = {
     "heartbeat_seconds": APP_HEARTBEAT_SECONDS,
@@ -42,6 +38,14 @@ NEW_QUEUE: Final = {
     "lease_seconds": 3_600,
 }
 MAX_CRASHES: Final = 4
+LIMIT = "limit"
+SHARED_LIMIT = "shared limit"
+SCHEDULE = "schedule"
+BUDGET = "budget"
+RETRIES: Final = "retries"  # a queue's `max_attempts`, raised for a task's retries
+RECORD: Final = (APP_DECLARATIONS, "limits-and-schedules")
+_FLAGS: Final = {"effect_class": "effect", "cancel_after_seconds": "cancel-after", "every_seconds": "every"}
+Settings = dict[str, Any]
 
 
 class StoreSetup:
@@ -73,7 +77,7 @@ class StoreSetup:
             self._of_tasks[SettingName(LIMIT, task.name, task.queue)] = task.limit
             self._of_tasks[SettingName(SCHEDULE, task.schedule_name, task.queue)] = task.schedule
         self._wanted = {target: settings for target, settings in self._of_tasks.items() if settings} | {
-            SettingName(SHARED_LIMIT, limit.resource): targets.limit_settings(limit) for limit in limits
+            SettingName(SHARED_LIMIT, limit.resource): limit_settings(limit) for limit in limits
         }
         self._wanted |= budgets
 
@@ -98,7 +102,7 @@ class StoreSetup:
                 not create it. A setting that is merely outdated causes only a warning.
         """
         names = [*dict.fromkeys([*served, *queues])]
-        recorded = targets.read_record(self._store)
+        recorded = read_record(self._store)
         applied = {
             entry.target
             for entry in recorded or ()
@@ -110,7 +114,7 @@ class StoreSetup:
             self._define_queue(name, is_needed=name in served, max_attempts=max_attempts)
             entries += raised
         known = [*self._wanted, *(entry.target for entry in recorded or () if self._is_mine(entry))]
-        current = targets.read_targets(
+        current = read_targets(
             self._store,
             self._queues.keys() & {*names, *(target.queue for target in known)},
             set(known),
@@ -124,9 +128,9 @@ class StoreSetup:
                 log.warning(
                     "Kept %s, which was changed by hand. To restore the declared limit, run: %s",
                     target,
-                    targets.define_command(target, settings),
+                    define_command(target, settings),
                 )
-            elif targets.are_same(found, settings) or self._define(
+            elif are_same(found, settings) or self._define(
                 target, settings, found, target.queue in ("", *served)
             ):
                 applied.add(target)
@@ -201,19 +205,19 @@ class StoreSetup:
         has_queue = not target.queue or target.queue in self._queues
         if has_queue:
             with suppress(Forbidden, ScopeDenied):
-                targets.define_target(self._store, target, settings, current)
+                define_target(self._store, target, settings, current)
                 if current is not None:
                     log.warning("Changed %s to what the app declares.", target)
                 return True
         if is_needed:
-            (self._different if current else self._missing).append(targets.define_command(target, settings))
+            (self._different if current else self._missing).append(define_command(target, settings))
         return False
 
     def _record(self, applied: Collection[SettingName], more: list[Declared]) -> None:
         entries = [
             Declared(each, self._owner, wanted, each in applied) for each, wanted in self._wanted.items()
         ]
-        targets.write_record(self._store, self._is_mine, entries + more)
+        write_record(self._store, self._is_mine, entries + more)
 
     def _is_mine(self, entry: Declared) -> bool:
         return entry.owner == self._owner or entry.target in self._of_tasks
@@ -234,21 +238,19 @@ class StoreSetup:
             mine = [entry for entry in entries if self._is_mine(entry)]
             others = ", ".join(entry.owner for entry in entries if not self._is_mine(entry))
             if recorded is None:
-                if target in self._of_tasks or targets.is_named_like_declared(
-                    target, current[target], queues
-                ):
+                if target in self._of_tasks or is_named_like_declared(target, current[target], queues):
                     _warn_of(target, "the app does not declare it")
             elif others:
                 if mine or target.queue in queues:
                     _warn_of(target, f"only the app {others} declares it")
-            elif mine and not targets.are_same(current[target], mine[0].settings):
+            elif mine and not are_same(current[target], mine[0].settings):
                 _warn_of(target, "the app no longer declares it. It is kept because it was changed by hand")
             elif mine:
                 try:
-                    targets.remove_target(self._store, target)
+                    remove_target(self._store, target)
                     log.warning("Removed %s, which the app no longer declares.", target)
                 except (Forbidden, ScopeDenied):
-                    self._different.append(targets.remove_command(target))
+                    self._different.append(remove_command(target))
                     remaining += mine
         return remaining
 
@@ -267,9 +269,201 @@ def _is_overridden(target: SettingName, current: Settings | None, recorded: list
 
 def _warn_of(target: SettingName, remark: str) -> None:
     log.warning(
-        "The store has %s, but %s. If it is obsolete, run: %s", target, remark, targets.remove_command(target)
+        "The store has %s, but %s. If it is obsolete, run: %s", target, remark, remove_command(target)
     )
 
 
 def _advice(problem: str, commands: list[str]) -> str:
     return f"{problem}. With an admin key, call app.setup() or run:\n  " + "\n  ".join(commands)
+
+
+class SettingName(NamedTuple):
+    """Identifies a limit, schedule or retry setting that an app declares in code.
+
+    `form` is one of:
+
+    - "limit": a limit on one task function in one queue.
+    - "shared limit": a limit on a resource in all queues. `queue` is empty.
+    - "budget": the amounts for the label `KEY` or `KEY=VALUE`. `queue` is empty.
+    - "schedule": a recurring task.
+    - "retries": a queue's `max_attempts`.
+    """
+
+    form: str
+    name: str
+    queue: str = ""
+
+    def __str__(self) -> str:
+        if self.form == SCHEDULE:
+            return f"the schedule {self.name}"
+        return f"the {self.form} on {self.name}" + (f" in queue {self.queue}" if self.queue else "")
+
+
+class Declared(msgspec.Struct, frozen=True):
+    """A stored note that the app `owner` declared a limit, a schedule or a retry count."""
+
+    target: SettingName
+    owner: str
+    settings: Settings
+    is_applied: bool = False  # the store has had these settings, so any difference is a later change
+
+
+def read_targets(
+    store: Tessera, queues: Iterable[str], known: Collection[SettingName]
+) -> dict[SettingName, Settings]:
+    """Read the current settings of limits and schedules from the store.
+
+    Every schedule that the API key can see is included.
+
+    Args:
+        queues: The queues whose per-function limits to read.
+        known: The shared limits and budgets to read. Other targets are ignored.
+    """
+    found = {
+        SettingName(SCHEDULE, each.name, _task(each)["queue"]): {
+            "task": _task(each),
+            "cron": each.cron,
+            "timezone": each.timezone,
+            "every_seconds": each.every_seconds,
+        }
+        for each in store.schedules()
+    }
+    for queue in queues:
+        limits = store.limits(queue, limit=1).limits
+        found |= {
+            SettingName(LIMIT, limit.kind, queue): limit_settings(limit) for limit in limits if limit.kind
+        }
+    for target in (each for each in known if each.form == BUDGET):
+        for rule in store.budgets(*target.name.split("=", 1)).rules:
+            found[target] = {"usd": rule.usd, "tokens": rule.tokens, "per": rule.per}
+    for resource in (each.name for each in known if each.form == SHARED_LIMIT):
+        shared = store.shared_limits(resource).limits
+        found |= {SettingName(SHARED_LIMIT, limit.resource): limit_settings(limit) for limit in shared}
+    return found
+
+
+def are_same(first: Settings | None, second: Settings) -> bool:
+    """Return True if two limits or schedules have equal settings once defaults are filled in."""
+    return first is not None and _normal(first) == _normal(second)
+
+
+def is_named_like_declared(target: SettingName, settings: Settings, queues: Collection[str]) -> bool:
+    """Return True if `target` is a schedule whose name suggests that `@app.task` created it.
+
+    For example, a task `report` in the queue `mail` gets the schedule "mail.report". Only schedules in
+    `queues` count.
+    """
+    is_candidate = target.form == SCHEDULE and target.queue in queues
+    return is_candidate and target.name == f"{target.queue}.{settings['task']['kind']}"
+
+
+def define_target(store: Tessera, target: SettingName, settings: Settings, current: Settings | None) -> None:
+    """Create or update a limit or schedule in the store. A paused schedule stays paused."""
+    if target.form == LIMIT:
+        store.define_limit(target.queue, kind=target.name, **settings)
+    elif target.form == SHARED_LIMIT:
+        store.define_shared_limit(target.name, **settings)
+    elif target.form == BUDGET:
+        store.define_budget(*target.name.split("=", 1), **settings)
+    else:  # the store merges the task's fields with the old ones, and null removes a field
+        task = dict.fromkeys(current["task"] if current else ()) | settings["task"]
+        fields: Any = settings | {"task": task}
+        store.define_schedule(target.name, **fields)
+
+
+def remove_target(store: Tessera, target: SettingName) -> None:
+    """Remove `target`, a limit or schedule, from the store. Do nothing if it is already gone."""
+    with suppress(NotFound):
+        if target.form in (LIMIT, BUDGET):
+            define_target(store, target, {}, None)
+        elif target.form == SHARED_LIMIT:
+            store.remove_shared_limit(target.name)
+        else:
+            store.remove_schedule(target.name)
+
+
+def define_command(target: SettingName, settings: Settings) -> str:
+    """Return the `tessera` shell command that creates or updates a limit or schedule."""
+    if target.form == LIMIT:
+        return _command("limits define", target.queue, kind=target.name, **settings)
+    if target.form == SHARED_LIMIT:
+        return _command("limits define --all-queues", resource=target.name, **settings)
+    if target.form == BUDGET:
+        return _command("limits budget", target.name, **settings)
+    times = {name: value for name, value in settings.items() if name != "task" and value != "UTC"}
+    return _command("schedules define", target.name, **times, **settings["task"] | {"brief": "{}"})
+
+
+def remove_command(target: SettingName) -> str:
+    """Return the `tessera` shell command that removes a limit or schedule."""
+    if target.form == LIMIT:
+        return _command("limits define", target.queue, kind=target.name)
+    if target.form == BUDGET:
+        return _command("limits budget --remove", target.name)
+    return _command("limits unshare" if target.form == SHARED_LIMIT else "schedules remove", target.name)
+
+
+def _command(words: str, *arguments: str, **options: Any) -> str:
+    """Return a `tessera` command line. An option is left out if it is None, and repeated if it is a list."""
+    parts = ["tessera", *words.split(), *arguments]
+    for name, given in options.items():
+        for value in given if isinstance(given, list) else [given]:
+            if value is not None:
+                parts += [f"--{_FLAGS.get(name, name.replace('_', '-'))}", str(value)]
+    return shlex.join(parts)
+
+
+def read_record(store: Tessera) -> list[Declared] | None:
+    """Read the stored list of the limits and schedules that all apps have declared.
+
+    Return None if the API key has no permission to read records.
+    """
+    try:
+        return read_list(store, *RECORD, Declared)[0]
+    except (Forbidden, ScopeDenied):
+        return None
+
+
+def write_record(store: Tessera, replaces: Callable[[Declared], bool], entries: list[Declared]) -> None:
+    """Update the stored list of the limits and schedules that apps have declared.
+
+    The list shows what to remove from the store when a declaration is deleted from the code. Existing entries
+    for which `replaces` returns True are dropped, and `entries` are added.
+    """
+    while True:
+        before, version = read_list(store, *RECORD, Declared)
+        after = [entry for entry in before if not replaces(entry)] + entries
+        after.sort(key=lambda entry: (entry.target, entry.owner))
+        with suppress(VersionConflict):  # another worker is starting too
+            if after != before:
+                store.put_record(*RECORD, msgspec.to_builtins(after), version)
+            return
+
+
+def read_list(store: Tessera, record_store: str, key: str, item: type) -> tuple[list[Any], int | None]:
+    """Return the list in a record, and the record's version. A missing or invalid record counts as empty."""
+    version = None
+    with suppress(NotFound, msgspec.ValidationError):  # the next write repairs a record edited by hand
+        record = store.get_record(record_store, key)
+        version = record.version
+        return msgspec.convert(record.value, GenericAlias(list, item)), version
+    return [], version
+
+
+def _task(schedule: models.Schedule) -> Any:
+    return schedule.task  # the library has decoded it
+
+
+def limit_settings(limit: models.QueueLimit | models.SharedLimit | Limit) -> Settings:
+    """Return a limit's settings. Earlier releases recorded them without `tokens_per_minute`."""
+    tokens = getattr(limit, "tokens_per_minute", None)
+    return {"at_once": limit.at_once, "per_minute": limit.per_minute} | (
+        {"tokens_per_minute": tokens} if tokens else {}
+    )
+
+
+def _normal(settings: Settings) -> Settings:
+    if "task" not in settings:
+        return settings
+    spec = msgspec.json.decode(msgspec.json.encode(settings["task"]), type=models.TaskSpec)
+    return settings | {"task": spec}

@@ -1,15 +1,22 @@
-"""`Call`: a step, wait or timer that the task function has asked for in this run."""
+"""`Call`: a step, wait or timer that the task function has asked for in this run.
+
+Why: docs/decisions/waits.md#a-retry-from-the-failure-follows-a-plan
+"""
 
 from __future__ import annotations
 
+import dis
+from collections.abc import Collection, Container, Iterator
 from contextvars import ContextVar
+from typing import NamedTuple
 
 from tessera.core.limits import STEP_NAME_CHARS_MAX
 from tessera.durable.history.branches import Branch
 from tessera.durable.history.entries import Entry, Identity, Kind, digest
 from tessera.durable.history.log import History, Record
 from tessera.durable.inputs import Inputs
-from tessera.durable.inputs.run_state import RunState
+from tessera.durable.inputs.comparison import RunState
+from tessera.worker.children import causes
 
 # The key of the step that opened the current group of calls, and the labels for new calls. See `groups.py`.
 group_key: ContextVar[str] = ContextVar("tessera_group_key", default="")
@@ -122,3 +129,74 @@ class Call:
         """Take a matching record. Return False if it is outdated, so that the call must start again."""
         self.record = record
         return True
+
+
+class Reaction(NamedTuple):
+    """What led to a call. Unlike a `Call`, this does not keep the inputs in memory.
+
+    Attributes:
+        handling: The exception whose handler made the call.
+        is_passing: True if that handler cannot recover.
+        is_cleanup: True if it handles a cancellation.
+        seen: The set of entries that may have led to the call.
+        set_aside: The failures among those after which a loop has only moved on to its next items.
+        after: The position of the entry that was delivered last before the call.
+    """
+
+    handling: BaseException | None
+    is_passing: bool
+    is_cleanup: bool
+    seen: int
+    set_aside: int
+    after: int
+
+    @classmethod
+    def of(cls, call: Call) -> Reaction:
+        """Describe a call that is starting, or is receiving its outcome."""
+        is_passing = call.passing is not None
+        return cls(call.handling, is_passing, call.is_cleanup, call.seen, call.set_aside, call.after)
+
+    def depends_on(self, failures: int) -> int:
+        """Return `seen`. If the task has failed with what a loop set aside, leave out all of that."""
+        return self.seen & ~self.set_aside if self.set_aside & failures else self.seen
+
+    def handles(self, errors: Container[int]) -> bool:
+        """Return True if the call is inside a handler of one of the exceptions with these ids."""
+        return self.handling is not None and any(id(each) in errors for each in causes(self.handling))
+
+
+def unrecovered(
+    error: BaseException, recorded: Container[int], passing: Collection[int] = ()
+) -> Iterator[BaseException]:
+    """Yield an exception and those that it replaced, but not one whose fallback raised it.
+
+    Args:
+        error: The exception that has ended the function.
+        recorded: The ids of the exceptions that came from calls.
+        passing: The ids of the exceptions whose handlers could not have recovered.
+    """
+    todo = [error]
+    found = set()
+    while todo:
+        each = todo.pop()
+        if id(each) in found:
+            continue
+        found.add(id(each))
+        yield each
+        todo += each.exceptions if isinstance(each, BaseExceptionGroup) else ()
+        todo += filter(None, [each.__cause__])
+        if context := each.__context__:
+            is_replaced = id(each) not in recorded and _is_raised_by_handler(each, context)
+            if is_replaced or id(context) in passing:
+                todo.append(context)
+
+
+def _is_raised_by_handler(error: BaseException, handled: BaseException) -> bool:
+    """Return True if `error` comes from a `raise` statement in the function that caught `handled`."""
+    last = error.__traceback__
+    caught = handled.__traceback__
+    while last and last.tb_next:
+        last = last.tb_next
+    if last is None or caught is None or last.tb_frame is not caught.tb_frame:
+        return False
+    return last.tb_frame.f_code.co_code[last.tb_lasti] == dis.opmap["RAISE_VARARGS"]

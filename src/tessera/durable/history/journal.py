@@ -1,6 +1,9 @@
 """Read and write a task's history on behalf of the worker that holds its lease.
 
 Coroutines run on the worker's event loop. The other methods are safe in any thread.
+
+Nothing is ever invalidated. Rows are only appended, so a copy is valid if the store still has its last row at
+the same position. The copy is JSON, so a run cannot change it.
 """
 
 from __future__ import annotations
@@ -12,16 +15,16 @@ from contextlib import suppress
 from functools import cached_property, partial
 from itertools import count
 from math import ceil
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
 from tessera import models
 from tessera.core import limits
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, TesseraError
+from tessera.core.sized_cache import SizedCache
 from tessera.core.text.text_sizes import fitting
 from tessera.durable.history import legacy
-from tessera.durable.history.cache import Copy, histories
 from tessera.durable.history.entries import (
     CONTINUED,
     FORMAT,
@@ -50,6 +53,7 @@ _OVERSIZED: Final = {"type": "oversized"}  # in place of a large detail, which i
 _FORMAT_ROW: Final = {"key": FORMAT, "name": FORMAT, "kind": "internal", "output": 2, "detail": {"run": None}}
 _UPGRADE_ROW: Final = {"key": "upgraded", "name": "upgraded", "kind": "internal"}
 _COST_FIELDS: Final[tuple[str, ...]] = ("model", "input_tokens", "output_tokens", "cost_usd", "permit")
+CACHE_BYTES_MAX: Final = 32 << 20
 
 
 class Journal:
@@ -324,3 +328,24 @@ class Journal:
 def _costs(rows: Iterable[Row]) -> list[Row]:
     costs = ({name: row[name] for name in ("key", *_COST_FIELDS) if name in row} for row in rows)
     return [cost for cost in costs if len(cost) > 1]
+
+
+class Copy(NamedTuple):
+    """The rows of a history up to a position.
+
+    Attributes:
+        cursor: The position of the last row.
+        last_row: That row as JSON. Its key, attempt and time tell it from any row that takes its place.
+        entries: The rows that have an event, as JSON lines of `Entry`.
+        other_rows: The remaining rows, as JSON lines of `Step`.
+        is_inherited: True if a row was copied from another task.
+    """
+
+    cursor: int = 0
+    last_row: bytes = b""
+    entries: bytes = b""
+    other_rows: bytes = b""
+    is_inherited: bool = False
+
+
+histories: Final = SizedCache[Copy](CACHE_BYTES_MAX)  # by store and task

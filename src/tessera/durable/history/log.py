@@ -3,6 +3,10 @@
 A *failure* is an outcome that another attempt could improve: an exception, a timeout or a cancelled step. It
 is *retryable* until an effect relies on it. When the function fails, its retryable failures are withdrawn, so
 that the next attempt makes those calls again.
+
+A worker records the causes of each stop, and a requeue with `on_change` adds the decision after it.
+
+Why: docs/decisions/replay.md#stops
 """
 
 from __future__ import annotations
@@ -11,13 +15,16 @@ import threading
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, Final, Literal
 
+from tessera import models
+from tessera.core.names import DECISION_PREFIX
 from tessera.durable.history import entries as events
-from tessera.durable.history.decisions import Decisions
 from tessera.durable.history.entries import Entry, Event, Identity
 
 _DISCARDED: Final = "discarded"  # in place of a call's group and inputs, so that no call matches its record
+STOP_PREFIX: Final = "stopped:"
+Remedy = Literal["reuse", "rerun"]
 
 
 @dataclass(eq=False, slots=True)
@@ -253,3 +260,24 @@ class History:
             record.end, record.missed = record.missed, None
             if record.identity.kind not in ("children", "step"):  # these keep their ids and keys
                 record.start = None
+
+
+class Decisions:
+    """The decisions in a journal's rows.
+
+    Attributes:
+        by_cause: The latest decision about each cause.
+        rerun_before: Calls that were recorded before this position may be replaced.
+    """
+
+    def __init__(self, rows: Iterable[models.Step] = ()) -> None:
+        self.by_cause: dict[str, Remedy] = {}
+        self.rerun_before = 0
+        stop = None
+        for row in rows:
+            if row.key.startswith(STOP_PREFIX):
+                stop = row.output
+            elif row.key.startswith(DECISION_PREFIX) and stop:
+                self.by_cause |= dict.fromkeys(stop["causes"], row.output)
+                if row.output == "rerun":
+                    self.rerun_before = stop["entries"]

@@ -16,8 +16,7 @@ from typing import Final, Literal
 from tessera.durable.history.calls import Call
 from tessera.durable.history.entries import Diverged
 from tessera.durable.history.log import History, Record
-from tessera.durable.inputs.comparison import ARGUMENTS, FUNCTION
-from tessera.durable.inputs.run_state import cause_of, phrase
+from tessera.durable.inputs.comparison import ARGUMENTS, FUNCTION, cause_of, phrase
 
 _AFTER_KEYS: Final = ". If it follows a loop whose calls have keys, give it a key too"
 NAMED_DIFFERENCES_MAX: Final = 5

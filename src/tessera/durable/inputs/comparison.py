@@ -1,12 +1,15 @@
-"""Compare the arguments of a call with those of a recorded call, of which only hashes are known."""
+"""Compare the inputs of a call with those of a recorded call, of which only hashes are known."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import cached_property
 from typing import Any, Final
 
-from tessera.durable.inputs.lifetimes import changing_globals
+from tessera.durable.history.entries import Identity, digest
+from tessera.durable.history.log import History
+from tessera.durable.inputs.environment import Secrets
+from tessera.durable.inputs.objects import Lifetimes, changing_globals
 from tessera.durable.inputs.snapshot import (
     HASH_CHARS,
     Snapshot,
@@ -15,7 +18,15 @@ from tessera.durable.inputs.snapshot import (
     with_text_replaced,
     without_defaults,
 )
-from tessera.durable.inputs.surroundings import Surroundings
+from tessera.durable.inputs.traits import (
+    ObjectStates,
+    hash_of_trait,
+    outline_of,
+    short_hash,
+    state_of,
+    traits_of,
+)
+from tessera.durable.stored.credentials import is_credential
 
 ARGUMENTS: Final = "the arguments"  # a label for all of them together
 FUNCTION: Final = "the function"
@@ -116,3 +127,188 @@ class Inputs:
             k for k, v in arguments.items() if recorded[k] not in (None, self.variables.get(k), hashed(v))
         )
         return min(arguments.keys() ^ recorded.keys(), default=None) or next(changed, None)
+
+
+class Surroundings:
+    """A step's other inputs. Labels name inputs, or traits such as `self.id`.
+
+    Attributes:
+        captured: The outlines of this run's data in closures, default arguments and `self`.
+        traits: Hashes of the attributes of objects.
+        outlines: Those of the captured data and of the traits of objects.
+        changed: The inputs that the step has changed.
+    """
+
+    def __init__(
+        self, run: RunState, watched: dict[str, Snapshot], captured: dict[str, Any], objects: dict[str, Any]
+    ) -> None:
+        self.run = run
+        self.captured = captured
+        self.changed = set[str]()
+        self._watched = watched
+        self._objects = objects
+        self._values = traits_of(objects, run.lifetimes)
+        outlines = {label: outline_of(each, run.lifetimes) for label, each in self._values.items()}
+        self.outlines = outlines | captured
+        self.traits = {label: short_hash(each) for label, each in outlines.items()}
+        self._states: dict[str, list[str]] = {}  # of the objects of libraries in each input
+        self._library_inputs: dict[str, bool] = {}  # those that are such an object; True if it has a state
+        for label, snapshot in watched.items():
+            states = [state_of(each, run.lifetimes) for each in snapshot.unread]
+            self._states[label] = list(filter(None, [*states, run.objects.first_hash(snapshot)]))
+            if snapshot.unread and snapshot.unread[0] is snapshot.value:
+                self._library_inputs[label] = states[0] is not None
+
+    def fingerprint(self) -> tuple[dict[str, str], list[list[str]]]:
+        """Return the hashes of the traits, and the origins of the objects in each input."""
+        traits = {k: v for k, v in self.traits.items() if not self._library_inputs.get(_root(k))}
+        return traits, list(map(self._origins, self._states))
+
+    def check(self, classes: list[list[str]], unstable: Collection[str]) -> dict[str, Any]:
+        """Return what to record. The step's changes to `unstable` inputs may be missing on a replay."""
+        lifetimes = self.run.lifetimes
+        now = traits_of(self._objects, lifetimes)
+        changed = {k for k, v in self.traits.items() if hash_of_trait(now.get(k), lifetimes) != v}
+        changed |= self.changed | (self.outlines.keys() & unstable)
+        repeated = self.changed - {*unstable}
+        hashes = {
+            k: v for k, v in self._stored_hashes(classes).items() if k not in changed or _root(k) in repeated
+        }
+        objects = {
+            k: short_hash(self._origins(k)) for k, v in self._states.items() if v and k not in unstable
+        }
+        return {"around": hashes, "changed": sorted(changed), "objects": objects, "salt": self.run.salt}
+
+    def differences(self, check: dict[str, Any]) -> list[str]:
+        """Return the recorded labels that now have other values. A renamed variable is found by its value."""
+        recorded = check.get("around", check.get("traits", {}) | check.get("captured", {}))  # as in 0.4
+        now = self._stored_hashes(check.get("classes", ()))
+        changed = check.get("changed", ())
+        former = [self._stored_hashes(check.get("classes", ()), pair) for pair in self.run.former_ids]
+        equal = {k for k in now if any(each[k] == recorded.get(k) for each in (now, *former))}
+        objects = self._other_objects(check)
+        same_inputs = equal & self.captured.keys()
+        if "objects" in check:  # a row's attributes may show what later steps have changed
+            same_inputs |= {k for k, has_state in self._library_inputs.items() if has_state} - {*objects}
+        renamed = [hashed for label, hashed in now.items() if label not in recorded and label not in changed]
+        labels = [
+            label
+            for label, hashed in recorded.items()
+            if (label not in equal if label in now else renamed and hashed not in renamed)
+            and _root(label) not in same_inputs
+            and not self._is_exempt(label, check)
+        ]
+        return labels + [label for label in objects if label not in map(_root, labels)]
+
+    def may_be_older(self, root: str, check: dict[str, Any]) -> bool:
+        """Return True if what a step changed in an input is not in its original state on this replay."""
+        if "around" not in check:
+            return True
+        labels = [each for each in check["changed"] if each.startswith(f"{root}.")] or [root]
+        now = self._stored_hashes(check["classes"])
+        return any(now.get(each) != check["around"].get(each) for each in labels)
+
+    def _is_exempt(self, label: str, check: dict[str, Any]) -> bool:
+        """Return True for a client's credential or private attribute, and for state that steps change."""
+        root, _, attribute = label.partition(".")
+        has_state = self._library_inputs.get(root)
+        if has_state is False:
+            return attribute.startswith("_") or is_credential(attribute, self._values.get(label))
+        if label not in check.get("changed", ()) and attribute not in self.run.changed_attributes:
+            return False
+        return (bool(has_state) and "objects" not in check) or self._is_long_lived(label)
+
+    def _other_objects(self, check: dict[str, Any]) -> list[str]:
+        """Return the inputs in which a library's object is not the recorded one, nor a later state of it."""
+        recorded = check.get("objects", {})
+        found = [k for k in recorded if self._states.get(k) and recorded[k] != short_hash(self._origins(k))]
+        # Until 0.8, the state itself was recorded. It is still the same for an object without attributes.
+        for label, (_, hashed) in check.get("states", {}).items():
+            is_comparable = self._library_inputs.get(label) and label in self.traits
+            if is_comparable and hashed != self.run.salted(short_hash(self._states[label])):
+                found.append(label)
+        return [label for label in found if not self._is_long_lived(label)]
+
+    def _origins(self, label: str) -> list[str]:
+        return sorted(map(self.run.objects.origin, self._states[label]))
+
+    def _is_long_lived(self, label: str) -> bool:
+        """Return True if the object that holds a trait, or the cell of a variable, outlives the run."""
+        snapshot = self._watched.get(f"*{label}") or self._watched.get(_root(label))
+        return snapshot is not None and id(snapshot.value) in self.run.lifetimes.all_older
+
+    def _stored_hashes(self, classes: list[list[str]], ids: tuple[str, str] | None = None) -> dict[str, str]:
+        """Return the hashes by label, as they are stored. `ids` is one of the run's `former_ids`."""
+        hashed = hasher(classes, only_known=True)
+        traits = self.traits
+        captured = self.captured
+        if ids:
+            traits = {label: short_hash(with_text_replaced(self.outlines[label], *ids)) for label in traits}
+            captured = with_text_replaced(captured, *ids)
+        hashes = traits | dict(zip(self.captured, map(hashed, captured.values()), strict=False))
+        return {label: self.run.salted(each) for label, each in hashes.items()}
+
+
+def _root(label: str) -> str:
+    return label.partition(".")[0]
+
+
+class RunState:
+    """The state of one run. Create it before the task function is called.
+
+    Attributes:
+        former_ids: See `History`.
+        changed_attributes: The names of the attributes that recorded steps have changed in any object.
+        salt: Makes the stored hash of a captured credential unique to this task. It is empty for a history
+            that version 0.4 began.
+    """
+
+    def __init__(self, task_function: Any) -> None:
+        self.lifetimes = Lifetimes(task_function)
+        self.objects = ObjectStates(self.lifetimes)
+        self.salt = ""
+        self._secrets = Secrets()  # a variable that the function sets later may identify an item
+        self.former_ids: list[tuple[str, str]] = []
+        self.changed_attributes: set[str] = set()
+        self.clients: dict[int, object] = {}  # those that steps have stored in their inputs, by id
+
+    def load(self, history: History, scope: str) -> None:
+        """Learn what earlier runs have recorded. `scope` is that of the journal."""
+        calls = [each.identity for each in history.records.values()]
+        self.former_ids = history.former_ids
+        self.salt = next(_salts(calls), digest("salt", scope)[:12])
+        self.objects.load(history.entries, self.salt)
+        labels = (label for call in calls if call.check for label in call.check.get("changed", ()))
+        self.changed_attributes = {label.partition(".")[2] for label in labels} - {""}
+
+    def salted(self, hashed: str, *more: object) -> str:
+        """Return the form of a hash that is stored. It covers `more` too, except in a history of 0.4."""
+        return hash_of([self.salt, hashed, more])[: len(hashed)] if self.salt else hashed
+
+    def concealed(self, outlines: dict[str, Any]) -> dict[str, str]:
+        """Hash the labelled outlines that contain a credential of the environment, whatever its value is."""
+        try:
+            found = self._secrets.conceal(outlines)
+        except RecursionError:  # such deep inputs must match as they are
+            return {}
+        return {label: self.salted(hash_of(each)[:HASH_CHARS]) for label, each in found.items()}
+
+
+def phrase(label: str) -> str:
+    """Describe an input, or one of its traits, for a message."""
+    owner, _, attribute = label.lstrip("*").replace("'", "").partition(".")
+    subject = owner if " " in owner else "`self`" if owner == "self" else f"the captured variable `{owner}`"
+    return f"`{attribute}` of {subject}" if attribute.isidentifier() else subject
+
+
+def cause_of(step: str, label: str) -> str:
+    """Name an input as the cause of a stop. A captured variable is the same cause in every step."""
+    owner = label.partition(".")[0]
+    return f"{step}: {label}" if " " in owner or owner == "self" else label
+
+
+def _salts(recorded: list[Identity]) -> Iterator[str]:
+    """Yield the salts of recorded calls. A rerun has a new scope, but must keep its history's salt."""
+    checks = (each.check or {} for each in recorded)
+    yield from (each.get("salt", "") for each in checks if each.keys() - {"explicit", "classes"})
+    yield from (each.salt for each in recorded if each.salt)

@@ -13,8 +13,7 @@ from types import CellType
 from typing import Any, NamedTuple
 
 from tessera.core.documents.plain_json import fields_of
-from tessera.durable.inputs.lifetimes import Lifetimes
-from tessera.durable.inputs.objects import SCALARS, is_array, is_own_class, members_of
+from tessera.durable.inputs.objects import SCALARS, Lifetimes, is_array, is_own_class, members_of
 from tessera.durable.inputs.snapshot import Snapshot, hash_of
 from tessera.durable.stored.objects import flat_fields
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import gc
 import inspect
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import cached_property, partial
 from itertools import islice
@@ -16,19 +16,17 @@ from types import (
     MethodType,
     MethodWrapperType,
     ModuleType,
+    SimpleNamespace,
 )
 from typing import Any, Final
 
-from tessera.durable.inputs.comparison import FUNCTION, Inputs
-from tessera.durable.inputs.growing_lists import GrowingLists
-from tessera.durable.inputs.lifetimes import Lifetimes
-from tessera.durable.inputs.loop_items import _hash_of_items
-from tessera.durable.inputs.objects import is_own_module
-from tessera.durable.inputs.run_state import RunState
-from tessera.durable.inputs.snapshot import Snapshot, is_simple, name_of, skimmer
-from tessera.durable.inputs.surroundings import Surroundings
+from tessera.durable.history.branches import outline
+from tessera.durable.inputs.comparison import FUNCTION, Inputs, RunState, Surroundings
+from tessera.durable.inputs.objects import Lifetimes, is_own_module
+from tessera.durable.inputs.snapshot import GrowingLists, Snapshot, is_simple, name_of, skimmer
+from tessera.durable.inputs.traits import outline_of, short_hash, traits_of
 from tessera.durable.running import control_flow
-from tessera.durable.running.unwinding import stack
+from tessera.durable.running.control_flow import stack
 from tessera.durable.validation.hints import cells_of
 
 FUNCTIONS_MAX: Final = 32
@@ -195,7 +193,7 @@ def _own_frames(lifetimes: Lifetimes) -> list[FrameType]:
     end = None
     for frame in stack():
         module = frame.f_globals.get("__name__", "")
-        if module in ("tessera.durable.running.run", "asyncio.events", "asyncio.runners"):
+        if module in ("tessera.durable.running.handler", "asyncio.events", "asyncio.runners"):
             break
         if is_own_module(module, lifetimes.package):
             frames.append(frame)
@@ -216,3 +214,31 @@ def _defaults(function: FunctionType) -> dict[str, Any]:
     return dict(zip(names, reversed(function.__defaults__ or ()), strict=False)) | (
         function.__kwdefaults__ or {}
     )
+
+
+def _hash_of_items(frames: list[FrameType], lifetimes: Lifetimes) -> str:
+    """Return a hash of the variables of the `for` loops in the application's `frames`, innermost first.
+
+    A concurrent branch counts as a loop over its arguments. Recorded histories fix what is hashed.
+    """
+    items: list[Any] = []
+    identifying: list[Any] = []
+    # Without the task function on the stack, the outermost frame is that of a concurrent branch.
+    if frames and all(frame.f_code is not lifetimes.code for frame in frames):
+        branch = frames[-1]
+        items += map(branch.f_locals.get, control_flow.read_code(branch.f_code).parameters)
+        identifying += _traits(outline(branch)[1:], lifetimes)
+    for frame in reversed(frames):
+        for variables in control_flow.read_code(frame.f_code).loops(frame.f_lasti):
+            values = list(map(frame.f_locals.get, variables))
+            items += values
+            identifying += _traits(values, lifetimes)
+    items = [each for each in items if id(each) not in lifetimes.variables]
+    items = [vars(each) if type(each) is SimpleNamespace else each for each in items]
+    data = [Snapshot(each, is_explicit=False).outline for each in items]
+    return short_hash([list(map(short_hash, identifying)), data, _traits(items, lifetimes)])
+
+
+def _traits(values: Iterable[Any], lifetimes: Lifetimes) -> list[Any]:
+    traits = traits_of({str(number): each for number, each in enumerate(values)}, lifetimes)
+    return [outline_of(traits[label], lifetimes) for label in sorted(traits)]

@@ -1,41 +1,50 @@
-"""Run Pydantic AI's model requests, tool calls and other operations as steps."""
+"""Run Pydantic AI's model requests, tool calls and other operations as steps.
+
+Messages carry timestamps and random ids. If these were part of a step's identity, a replay would never find
+the recorded step.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+import dataclasses
+from collections.abc import Awaitable, Callable, Mapping
 from contextvars import ContextVar
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Final
 
-from pydantic_ai import ModelResponse
+from pydantic_ai import ModelRequest, ModelResponse, RetryPromptPart, RunContext
 from pydantic_ai.durable_exec import (
     BoundDurableOperation,
     CacheIdentity,
     DurableOperation,
     DurableOperationId,
+    DynamicToolsetCallToolParams,
     JournalCallableOperationBackend,
+    ModelRequestContextProjection,
     ModelRequestId,
     ModelRequestParams,
     RoleBasedOperationConfig,
     ToolsetCallToolId,
+    ToolsetCallToolParams,
     record_durable_unit,
 )
 
 from tessera.durable.context import SyncTaskContext, TaskContext, current_context, record_cost
 from tessera.durable.costs.usage import passed_on
 from tessera.durable.costs.usage_formats import find
-from tessera.durable.declaring.step_options import StepOptions
-from tessera.durable.pydantic_ai import groups, tool_calls
-from tessera.durable.pydantic_ai.identity import _identify, _options_digest
+from tessera.durable.options import StepOptions
+from tessera.durable.pydantic_ai import groups
 from tessera.durable.running.execution import Execution
 from tessera.durable.running.replay_checks import run_again
 from tessera.durable.running.steps import StepCall
+from tessera.durable.validation.values import fingerprint
 
 _NO_CONFIG: Final = RoleBasedOperationConfig(model=None, event=None, capability=None, tool=None)
-
 # Not an argument of the step, because arguments are part of its identity.
 _body: ContextVar[Callable[[], Awaitable[object]]] = ContextVar("tessera_operation_body")
+_VOLATILE_FIELDS: Final = {"timestamp", "run_id", "conversation_id", "record_id", "enqueue_id"}
+_TRANSPORT_SETTINGS: Final = {"timeout", "extra_headers"}
 
 
 def task_context() -> TaskContext:
@@ -102,7 +111,7 @@ class StepBackend(JournalCallableOperationBackend[None]):
         )
         token = _body.set(run)
         try:
-            with groups.labelled(*tool_calls.check_before_step(context, parameters)):
+            with groups.labelled(*groups.check_before_step(context, parameters)):
                 step = StepCall(context._calls, name, operation, StepOptions(), state=state)
                 recorded = await step.run()
         finally:
@@ -154,3 +163,59 @@ class _WithParameters(CacheIdentity[Any]):
 
 async def _operation(identity: str) -> Any:
     return await _body.get()()
+
+
+def stable_parts(value: Any) -> Any:
+    """Return a value without the timestamps and ids that Pydantic AI generates."""
+    match value:
+        case RunContext():
+            return [value.run_step, value.tool_call_id]
+        case ModelRequest() | ModelResponse():
+            return [value.kind, stable_parts(value.parts)]
+        case ModelRequestContextProjection():
+            return [value.model_id, value.attempt]
+        case RetryPromptPart():  # has a random `tool_call_id` if it concerns the output
+            return [value.tool_name, value.content]
+        case list() | tuple():
+            return [stable_parts(item) for item in value]
+        case Mapping():
+            return {key: stable_parts(item) for key, item in value.items()}
+    if dataclasses.is_dataclass(value) and type(value).__module__.startswith("pydantic_ai."):
+        names = (field.name for field in dataclasses.fields(value) if field.compare)
+        return {name: stable_parts(getattr(value, name)) for name in names if name not in _VOLATILE_FIELDS}
+    return value
+
+
+def _identify(parameters: object, cache_key: tuple[object, ...]) -> str:
+    """Return the hash by which a replay recognises a model request or tool call in an agent run.
+
+    The hash covers the call's position in the run, not its content. For example, a replay still reuses the
+    recorded result if the instructions contain today's date and the date has changed.
+    """
+    identity: object
+    match parameters:
+        case ModelRequestParams():
+            identity = [parameters.run_context.run_step, parameters.attempt]
+        case ToolsetCallToolParams() | DynamicToolsetCallToolParams():
+            identity = [parameters.name, stable_parts(parameters.ctx)]
+        case _:
+            identity = stable_parts(cache_key)
+    return fingerprint(identity)[0]
+
+
+def _options_digest(request: ModelRequestParams) -> str:
+    """Return a digest of a model request's model id, static instructions, settings and output type.
+
+    A replay compares this digest to check that a recorded response was made with the same options. Dynamic
+    instructions are left out: an uninterrupted run also computes them again for every request.
+    """
+    parameters = request.model_request_parameters
+    settings = request.model_settings or {}
+    options = [
+        request.model_id,
+        [part.content for part in parameters.instruction_parts or () if not part.dynamic],
+        {name: value for name, value in settings.items() if name not in _TRANSPORT_SETTINGS},
+        [tool.parameters_json_schema for tool in parameters.output_tools],
+        parameters.output_object,
+    ]
+    return fingerprint(options)[0]

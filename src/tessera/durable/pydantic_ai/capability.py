@@ -24,9 +24,8 @@ from tessera.core.limits import REASON_BYTES_MAX
 from tessera.durable.context import current_context
 from tessera.durable.costs.usage import running_step
 from tessera.durable.errors import CodeChanged, Suspended
-from tessera.durable.pydantic_ai import groups, tool_calls
-from tessera.durable.pydantic_ai.backend import StepBackend, task_context
-from tessera.durable.pydantic_ai.identity import stable_parts
+from tessera.durable.pydantic_ai import groups
+from tessera.durable.pydantic_ai.backend import StepBackend, stable_parts, task_context
 from tessera.worker.outcomes import Failed
 
 _QUESTION_BYTES_MAX: Final = REASON_BYTES_MAX - 1024  # leaves room for remarks
@@ -134,7 +133,7 @@ class TesseraDurability(BaseDurabilityCapability[AgentDepsT]):
             return None
         approvals: dict[str, Any] = {}
         for call in requests.approvals:
-            with groups.labelled(tool_calls.tool_call_label("asked", ctx.run_step, call.tool_call_id)):
+            with groups.labelled(groups.tool_call_label("asked", ctx.run_step, call.tool_call_id)):
                 approvals[call.tool_call_id] = await task_context().approval(_question(self.name, call))
         return requests.build_results(approvals=approvals)
 

@@ -19,7 +19,7 @@ from tessera.durable.history.calls import Call
 from tessera.durable.history.entries import CLEANING, Abandoned
 from tessera.durable.history.journal import Journal
 from tessera.durable.history.log import History
-from tessera.durable.running import unwinding
+from tessera.durable.running import control_flow
 from tessera.worker import reports
 from tessera.worker.children import causes
 
@@ -65,7 +65,7 @@ class Crash:
         handled = causes(call.handling) if call.handling else ()
         crash = next((each for each in handled if isinstance(each, TaskCrashed)), None)
         frames = _own_frames()
-        if not (crash or call.is_cleanup or any(map(unwinding.is_closing, frames))):
+        if not (crash or call.is_cleanup or any(map(control_flow.is_closing, frames))):
             return False
         position = call.branch, *((frame.f_code, frame.f_lineno) for frame in frames)
         occasion = crash or self._latest.get(call.branch)
@@ -97,8 +97,8 @@ def _work(call: Call) -> object:
 
 def _own_frames() -> list[FrameType]:
     """Return the application's frames in the running branch."""
-    frames = takewhile(lambda frame: unwinding.package_of(frame) != "asyncio", unwinding.stack())
-    return [frame for frame in frames if unwinding.package_of(frame) != "tessera"]
+    frames = takewhile(lambda frame: control_flow.package_of(frame) != "asyncio", control_flow.stack())
+    return [frame for frame in frames if control_flow.package_of(frame) != "tessera"]
 
 
 def _step_back(history: History, lease: models.Lease) -> None:

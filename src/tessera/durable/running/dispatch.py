@@ -19,10 +19,10 @@ from tessera.durable.errors import ContinueAsNew, Rerun, Skipped, Suspended
 from tessera.durable.history import legacy
 from tessera.durable.history.branches import THREAD, Branch, outline
 from tessera.durable.history.calls import Call
-from tessera.durable.history.decisions import Decisions
 from tessera.durable.history.entries import Entry, Patched, Returned, digest
+from tessera.durable.history.log import Decisions
 from tessera.durable.inputs import InputReader
-from tessera.durable.running import replay_checks, unwinding
+from tessera.durable.running import control_flow, replay_checks
 from tessera.durable.running.control_flow import Ending
 from tessera.durable.running.execution import EFFECTS, Execution
 from tessera.durable.running.pending_waits import PendingWaits
@@ -154,13 +154,13 @@ class Dispatcher:
             if error is not None:
                 call.handling = error
                 call.passing = error if self._can_postpone(call) else None
-                call.is_cleanup |= unwinding.is_cancelling()
+                call.is_cleanup |= control_flow.is_cancelling()
                 for entry in execution.entries_of(causes(error)):
                     call.seen |= entry.bit
             if execution.crash:
                 call.is_cleanup = execution.crash.is_handler(call)
             if execution.collected and call.kind in EFFECTS and outer is None:
-                execution.set_aside_failures(call, unwinding.is_next_item)
+                execution.set_aside_failures(call, control_flow.is_next_item)
             if call.kind == "sleep" and call.seen & execution.history.retryable_failures:
                 execution.note_sleep_after_failure(call)
             if execution.journal.is_legacy:
@@ -263,18 +263,18 @@ class Dispatcher:
         If the block needs the call's result or answer, note the line for a stop.
         """
         frames = self.reader.frames()
-        if unwinding.has_rest(frames):
+        if control_flow.has_rest(frames):
             call.abandons = activity.line_of(frames)
             if sys.exception() and self._may_skip(call):
                 self.execution.allow_skipping(call)
 
     def _may_skip(self, call: Call) -> bool:
         has_room = len(self.execution.skippable) < SKIPPED_CALLS_MAX
-        return call.kind != "question" and has_room and unwinding.is_result_unused()
+        return call.kind != "question" and has_room and control_flow.is_result_unused()
 
     def _can_postpone(self, call: Call) -> bool:
         """Return True if leaving out a call in an exception handler cannot hide that the handler recovers."""
-        endings = unwinding.handler_endings()
+        endings = control_flow.handler_endings()
         skippable = self.execution.skippable
         if Ending.RECOVERS in endings:
             return False
@@ -311,7 +311,7 @@ class Dispatcher:
 
     def _branch(self) -> Branch:
         if threading.get_ident() != self._thread:  # known by what it works on, because pools reuse threads
-            own = (each for each in unwinding.stack() if unwinding.package_of(each) != "tessera")
+            own = (each for each in control_flow.stack() if control_flow.package_of(each) != "tessera")
             label = THREAD + digest(*map(outline, own))[:12]
             return self._threads.setdefault(label, Branch(label, label))
         scheduler = self.scheduler()

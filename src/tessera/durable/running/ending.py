@@ -10,7 +10,6 @@ from typing import Any, Final
 from tessera.core.errors import TaskFailed, TesseraError
 from tessera.core.names import CALL_KIND, SUSPECT_PREFIX
 from tessera.durable.costs.pauses import leaves
-from tessera.durable.costs.unused_budget import _unused_budget_question
 from tessera.durable.errors import (
     ApprovalTimeout,
     CodeChanged,
@@ -23,13 +22,13 @@ from tessera.durable.errors import (
     TaskCrashed,
 )
 from tessera.durable.history import entries as events
-from tessera.durable.history.decisions import STOP_PREFIX
+from tessera.durable.history.calls import unrecovered
 from tessera.durable.history.entries import CONTINUED, digest
-from tessera.durable.history.log import Record
+from tessera.durable.history.log import STOP_PREFIX, Record
 from tessera.durable.inputs.display import both_values
 from tessera.durable.running.dispatch import Dispatcher
 from tessera.durable.running.execution import Execution
-from tessera.durable.running.reactions import unrecovered
+from tessera.durable.running.interception import interceptor
 from tessera.durable.running.retry_planner import RetryPlanner
 from tessera.durable.stored.exceptions import text_of
 from tessera.durable.waits.kinds import Children, Wait, describe_brief
@@ -37,7 +36,7 @@ from tessera.queue.lineage.retry_plan import PLAN_PREFIX
 from tessera.worker import reports
 from tessera.worker.activity import as_failure
 from tessera.worker.children import causes
-from tessera.worker.outcomes import Failed, Suspend
+from tessera.worker.outcomes import Failed, Park, Release, Split, Suspend
 
 AGAIN: Final = object()  # in place of a result: run the function again under the same lease
 CLEANED_UP: Final = object()  # in place of the result of a task that cleans up after another
@@ -47,6 +46,13 @@ _REPLAY_NOTE: Final = (
 )
 _FINALLY: Final = "a `finally` block"
 _STEP_NOTE: Final = "To keep the earlier steps instead: tessera retry {} --from-step {}"
+_UNUSED_BUDGET_ANSWER: Final = "finish"
+_UNUSED_BUDGET_QUESTION: Final = (
+    "This workflow has run all its steps, but none recorded a cost, so its budget limited nothing. Answer "
+    f'"{_UNUSED_BUDGET_ANSWER}" to accept its result; no step runs again. For later tasks, return the model\'s whole '
+    "response from each step (with include_raw=True in LangChain, or include_usage in a stream), or call "
+    "tessera.durable.record_cost, with 0 for free work."
+)
 
 
 def note_error(execution: Execution, error: BaseException) -> None:
@@ -368,3 +374,29 @@ async def _continue(calls: Dispatcher, request: ContinueAsNew) -> None:
     generation = history.generation + 1
     event = events.Continued(digest(journal.scope, generation), generation, history.received)
     history.append(event, output=request.brief, key=f"{CONTINUED}{generation:012}")
+
+
+async def _unused_budget_question(execution: Execution) -> Park | None:
+    """Return the question that holds back the result of a task that may have a budget, or None."""
+    lease = execution.held.lease
+    is_test = interceptor.get() is not None  # its model may be a mock
+    owns_budget = lease.parent_id is None or execution.policy.budget
+    if execution.has_recorded_cost or not owns_budget or is_test:
+        return None
+    if isinstance(execution.result, Park | Release | Split) or any(
+        each.input == _UNUSED_BUDGET_ANSWER for each in lease.inputs
+    ):
+        return None
+    history = execution.history
+    work = [each.name for each in history.members(history.results) if not each.name.startswith("enqueue ")]
+    if not work or CALL_KIND in work:  # a team reports the costs of its agents
+        return None
+    if any(isinstance(each.event, events.Forked) for each in history.entries):
+        return None  # the original of a copy has paid for the steps that it reuses
+    with suppress(TesseraError):
+        cost = await execution.held.link.store.workflow_cost(lease.task_id)
+        budget = cost.budget
+        is_unmeasured = cost.calls == 0 or cost.unpriced_models
+        if is_unmeasured and budget and not (budget.spent_usd or budget.spent_tokens):
+            return Park(_UNUSED_BUDGET_QUESTION, input_schema={"enum": [_UNUSED_BUDGET_ANSWER]})
+    return None

@@ -17,19 +17,16 @@ from tessera.core.times.timestamps import instant_us
 from tessera.durable.costs.pauses import leaves
 from tessera.durable.costs.responses import ChargedResponses
 from tessera.durable.costs.usage import running_step
-from tessera.durable.errors import CodeChanged, EndOfHistory, OverBudget, Rerun, Skipped, Suspended
+from tessera.durable.errors import CodeChanged, EndOfHistory, OverBudget, Rerun, Skipped, Suspended, hide
 from tessera.durable.history import entries as events
 from tessera.durable.history.branches import Branch
-from tessera.durable.history.calls import Call
-from tessera.durable.history.decisions import Remedy
+from tessera.durable.history.calls import Call, Reaction
 from tessera.durable.history.entries import CLEANING, Entry, digest
 from tessera.durable.history.journal import Journal
-from tessera.durable.history.log import History, Record
+from tessera.durable.history.log import History, Record, Remedy
 from tessera.durable.history.replay import OnChange, Replay
-from tessera.durable.inputs.sharing import Sharing
+from tessera.durable.inputs.changes import Sharing
 from tessera.durable.running.crashes import Crash
-from tessera.durable.running.hidden import hide
-from tessera.durable.running.reactions import Reaction
 from tessera.durable.running.stalls import StallGuard
 from tessera.durable.scheduling.loop_hooks import unobserved
 from tessera.durable.streams.stops import Stops

@@ -6,33 +6,42 @@ It validates the task's input, runs the function, and decides whether an excepti
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection
+from collections.abc import Awaitable, Callable, Collection
+from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 
 from tessera import models
 from tessera.core.documents.plain_json import InvalidValue
-from tessera.core.errors import StaleLease, TaskFailed
+from tessera.core.errors import StaleLease, TaskFailed, TesseraError
 from tessera.core.limits import SECOND_US
+from tessera.core.names import CLEANUP_PREFIX
 from tessera.core.runtime import Runtime
-from tessera.durable.context import SyncTaskContext, TaskContext
+from tessera.durable.context import SyncTaskContext, TaskContext, current
+from tessera.durable.costs.charges import charge_unrecorded
 from tessera.durable.costs.pauses import Limit, after_repeats, leaves, release_for
-from tessera.durable.declaring.declaration import Declaration
+from tessera.durable.declaration import Declaration
 from tessera.durable.declaring.signatures import Signature, UnfamiliarInput
 from tessera.durable.errors import ApprovalTimeout, MessageTimeout
 from tessera.durable.history.entries import RESULT
 from tessera.durable.history.journal import Journal
 from tessera.durable.history.log import History
-from tessera.durable.running.ending import CLEANED_UP
-from tessera.durable.running.execution import Policy
+from tessera.durable.running.await_guard import report_missed_calls
+from tessera.durable.running.dispatch import Dispatcher
+from tessera.durable.running.ending import AGAIN, CLEANED_UP, finish, note_error
+from tessera.durable.running.execution import Execution, Policy
 from tessera.durable.running.interception import interceptor
-from tessera.durable.running.run import run_async, run_sync
+from tessera.durable.scheduling.loop_hooks import current_run
+from tessera.durable.scheduling.scheduler import Scheduler
 from tessera.durable.stored import results
 from tessera.durable.transactions import tracker
 from tessera.worker import Context, Failed, Park, Release, Split, Stopped, Unfit
+from tessera.worker.activity import Guarded
 from tessera.worker.outcomes import Suspend
+
+SAVE_SECONDS: Final = 2.0  # for the results of finished steps, when the worker stops
 
 
 class TaskHandler:
@@ -211,3 +220,128 @@ def _copy(brief: Any) -> Any:
 
 def _is_final(error: BaseException) -> bool:
     return isinstance(error, Failed) and not error.retry
+
+
+async def run_async(
+    function: Callable[[TaskContext], Awaitable[Any]], worker: Context, policy: Policy
+) -> Any:
+    """Run an async task function, and return its result, or a `Suspend` if it has to wait."""
+    preloads = _may_have_history(worker, policy)
+    while True:
+        calls = Dispatcher(Execution(worker, policy), function)
+        if preloads:
+            await calls.preload()
+        try:
+            await _run_on_loop(function, calls)
+            report_missed_calls(calls)
+            outcome = _unwrap(*await finish(calls))
+            if outcome is not AGAIN:
+                return outcome
+        finally:
+            charge_unrecorded(calls.execution)
+        worker.check()
+        preloads = True
+
+
+def run_sync(function: Callable[[SyncTaskContext], Any], worker: Context, policy: Policy) -> Any:
+    """Run a synchronous task function, and return its result, or a `Suspend` if it has to wait."""
+    preloads = _may_have_history(worker, policy)
+    while True:
+        execution = Execution(worker, policy)
+        calls = Dispatcher(execution, function)
+        if preloads:
+            execution.submit(calls.preload()).result()
+        _run_in_thread(function, calls)
+        report_missed_calls(calls)
+        if calls.is_plain:
+            return _unwrap(execution.result, execution.error)
+        try:
+            outcome = _unwrap(*execution.submit(finish(calls)).result())
+            if outcome is not AGAIN:
+                return outcome
+        finally:
+            charge_unrecorded(execution)
+        worker.check()
+        preloads = True
+
+
+def _may_have_history(worker: Context, policy: Policy) -> bool:
+    return worker.lease.attempts > 1 or worker.lease.task_id.startswith(CLEANUP_PREFIX) or policy.is_dry_run
+
+
+async def _run_on_loop(function: Callable[[TaskContext], Awaitable[Any]], calls: Dispatcher) -> None:
+    execution = calls.execution
+    worker = calls.execution.worker
+
+    async def task_function() -> None:
+        context = TaskContext(calls)
+        current.set(context)
+        current_run.set(execution)
+        try:
+            execution.note_returned(await function(context))
+        except (KeyboardInterrupt, GeneratorExit):
+            raise
+        except BaseException as error:  # raised again once the run has ended
+            note_error(execution, error)
+
+    # Not through the loop's task factory, which may start it eagerly.
+    main = worker.activity.runner = asyncio.Task(Guarded(task_function(), worker.activity))
+    scheduler = calls.schedulers[main.get_loop()] = Scheduler(execution, calls.waits, calls.open, main)
+    try:
+        with worker._waiting(scheduler.wake):
+            await scheduler.ended
+    except asyncio.CancelledError:  # the lease is lost, or the worker is stopping
+        for task in await _unwind(calls, scheduler, main):
+            task.cancel()
+        with suppress(TesseraError, TimeoutError):
+            async with asyncio.timeout(SAVE_SECONDS):
+                if not execution.policy.is_dry_run:
+                    await execution.journal.flush()
+        raise
+    if requests := await _unwind(calls, scheduler, main):
+        await asyncio.wait(requests)
+
+
+async def _unwind(
+    calls: Dispatcher, scheduler: Scheduler, main: asyncio.Task[None]
+) -> list[asyncio.Task[Any]]:
+    """Cancel what is left of the function, and return the store requests that are still in progress."""
+    calls.execution.close()
+    calls.unfinished = scheduler.blocked
+    is_waiting = main.cancel()
+    for task in filter(None, calls.execution.running.values()):
+        task.cancel()
+    requests = scheduler.close()
+    calls.schedulers.clear()
+    try:
+        if is_waiting:
+            calls.execution.stalls.watch_exit()
+            await asyncio.wait([main])
+    finally:
+        calls.execution.stalls.close()
+        scheduler.stop_observing()
+    return requests
+
+
+def _run_in_thread(function: Callable[[SyncTaskContext], Any], calls: Dispatcher) -> None:
+    execution = calls.execution
+    context = SyncTaskContext(calls)
+    tokens = current.set(context), current_run.set(execution)
+    try:
+        execution.note_returned(function(context))
+    except BaseException as error:  # raised again once the run has ended
+        note_error(execution, error)
+    finally:
+        current.reset(tokens[0])
+        current_run.reset(tokens[1])
+        execution.close()
+        execution.stalls.close()
+        for scheduler in calls.schedulers.values():
+            scheduler.stop_observing()
+            scheduler.close()
+
+
+def _unwrap(result: Any, error: BaseException | None) -> Any:
+    if error is not None:
+        raise error
+    return result

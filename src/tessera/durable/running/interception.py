@@ -7,7 +7,7 @@ from contextvars import ContextVar
 from functools import partial
 from typing import Any, Protocol
 
-from tessera.durable.declaring.declaration import Declaration
+from tessera.durable.declaration import Declaration
 
 
 class Interceptor(Protocol):

@@ -12,7 +12,7 @@ from contextlib import closing, contextmanager, suppress
 from typing import Any, Literal
 
 from tessera.durable.history.branches import outline
-from tessera.durable.running import control_flow, unwinding
+from tessera.durable.running import control_flow
 from tessera.durable.running.control_flow import Ending
 from tessera.durable.scheduling.loop_hooks import LOCK_RELEASES
 from tessera.worker.activity import frames_of
@@ -26,17 +26,17 @@ def check_handlers() -> bool:
             try:
                 _fail()
             finally:
-                found.append(unwinding.handler_endings())
+                found.append(control_flow.handler_endings())
         except KeyError as error:
-            found.append(unwinding.handler_endings())
+            found.append(control_flow.handler_endings())
             raise error
     except KeyError:
-        found.append(unwinding.handler_endings())
+        found.append(control_flow.handler_endings())
     with suppress(ValueError):
         try:
             _fail()
         except KeyError:
-            found.append(unwinding.handler_endings())
+            found.append(control_flow.handler_endings())
             if not found:
                 raise
             raise ValueError from None
@@ -56,13 +56,13 @@ def check_context_managers() -> bool:
         def __enter__(self) -> None: ...
 
         def __exit__(self, *details: object) -> bool:
-            found.append(unwinding.handler_endings())
+            found.append(control_flow.handler_endings())
             return True
 
         async def __aenter__(self) -> None: ...
 
         async def __aexit__(self, *details: object) -> Literal[False]:
-            found.append(unwinding.handler_endings())
+            found.append(control_flow.handler_endings())
             return False
 
     @contextmanager
@@ -70,7 +70,7 @@ def check_context_managers() -> bool:
         try:
             yield
         finally:
-            found.append(unwinding.handler_endings())
+            found.append(control_flow.handler_endings())
 
     async def use() -> None:
         with Manager(), generated():
@@ -91,7 +91,7 @@ def check_try_blocks() -> bool:
         _fail()
     except KeyError as error:
         failed = error.__traceback__ and code.guards(error.__traceback__.tb_lasti)
-    return len(guards) == 1 and failed == guards and not (is_handling or unwinding.is_guarded(frame))
+    return len(guards) == 1 and failed == guards and not (is_handling or control_flow.is_guarded(frame))
 
 
 def check_finally_blocks() -> bool:
@@ -102,7 +102,7 @@ def check_finally_blocks() -> bool:
         continue_as_new = None
 
         def step(self) -> None:
-            found.append(unwinding.has_rest([sys._getframe(1)]))
+            found.append(control_flow.has_rest([sys._getframe(1)]))
 
     context = Context()
     try:

@@ -3,23 +3,25 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, Final
 
 from tessera import models
 from tessera.core import errors, limits
-from tessera.core.limits import SECOND_US
+from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.names import CALL_KIND, STOP_MARK
+from tessera.core.states import ENDED_STATES
 from tessera.core.times.timestamps import instant_us
 from tessera.durable import options
 from tessera.durable.errors import CodeChanged
 from tessera.durable.history import entries as events
+from tessera.durable.history.entries import CallEvent, Forked, Raised, digest
+from tessera.durable.history.legacy import Keys
 from tessera.durable.running.execution import Execution
 from tessera.durable.validation import values
-from tessera.durable.waits.children import Family
-from tessera.durable.waits.kinds import Children, Question, Receive, Wait
+from tessera.durable.waits.kinds import Children, Question, Receive, Wait, child_outcome
 from tessera.worker import reports
 from tessera.worker.held_lease import is_verdict
 from tessera.worker.outcomes import Failed, Suspend
@@ -28,6 +30,7 @@ from tessera.worker.outcomes import Failed, Suspend
 PROMPT_GROUPS_MAX: Final = 10
 COLLECT_SECONDS: Final = 1.0
 COLLECT_SECONDS_PER_GROUP: Final = 0.002
+_GROUPS_PER_READ_MAX: Final = 1_000
 
 
 class PendingWaits:
@@ -236,3 +239,90 @@ def _new_children(waits: list[Children]) -> Iterator[dict[str, Any]]:
         wait.is_created = wait.was_sent = True
         for spec, task_id in zip(wait.specs, wait.ids, strict=True):
             yield spec | {"task_id": task_id, "group": wait.store_key}
+
+
+class Family:
+    """The children of one task, during one run of its function."""
+
+    def __init__(self, execution: Execution) -> None:
+        self._execution = execution
+        self._store = execution.held.link.store
+        self._task_id = execution.held.lease.task_id
+        self._keys = Keys()
+        self._legacy_outcomes: dict[str, Any] = {}
+
+    def name(self, wait: Children) -> None:
+        """Give new children ids that derive from their inputs, so that a changed map can reuse some."""
+        for spec in wait.specs:
+            fresh = (each for each in self._ids(wait.name, spec) if each not in self._taken)
+            wait.ids.append(spec.get("task_id") or next(fresh))
+
+    def name_as_legacy(self, wait: Children) -> list[str]:
+        """Give children the ids that they had in the first journal format. Return the wait's identity."""
+        derived = [next(self._ids(wait.name, spec)) for spec in wait.specs]
+        wait.ids = [spec.get("task_id", each) for spec, each in zip(wait.specs, derived, strict=True)]
+        wait.legacy_outcomes = self._legacy_outcomes
+        return [wait.name, digest(*(values.fingerprint(spec["brief"])[0] for spec in wait.specs))]
+
+    async def outcomes(self, groups: Sequence[str]) -> dict[str, Any]:
+        """Return the outcomes of the finished children in some groups, by their original ids."""
+        journal = self._execution.journal
+        outcomes = {}
+        for start in range(0, len(groups), _GROUPS_PER_READ_MAX):
+            some = list(groups[start : start + _GROUPS_PER_READ_MAX])
+            read = partial(self._store.group_results, self._task_id, some, limit=PAGE_MAX)
+            for child in await journal.pages("children", read):
+                if child.state in ENDED_STATES:
+                    outcome = outcomes[child.original_id] = child_outcome(child)
+                    exact = child.exact
+                    if exact is not None:
+                        large = exact.blobs and await journal.download(exact.blobs, child.task_id)
+                        outcome["exact"] = large or exact.output
+        return outcomes
+
+    async def load_legacy(self) -> None:
+        """Read the children's outcomes, which the first journal format did not record."""
+        journal = self._execution.journal
+        saw_requeue = any(":retried:" in key for key in journal.stored)
+        read = partial(self._store.child_results, self._task_id, limit=PAGE_MAX)
+        for child in await journal.pages("children", read):
+            if child.state in ENDED_STATES and (saw_requeue or child.task_id == child.original_id):
+                self._legacy_outcomes[child.original_id] = child_outcome(child)
+
+    async def withdraw_requeued(self) -> None:
+        """Wait again for failed children that were requeued, if only questions and sleeps have followed."""
+        history = self._execution.history
+        later = 0
+        for entry in reversed(history.entries):
+            if isinstance(entry.event, Forked):  # earlier children belong to another task
+                return
+            if isinstance(entry.event, CallEvent):
+                later |= entry.bit
+                if entry.event.call.kind in ("step", "children"):
+                    break
+        else:
+            return
+        record = history.records[entry.event.call.key]
+        if isinstance(entry.event, Raised) and record.end is entry and record.start:
+            current = {each["task_id"] for each in (await self.outcomes([record.start.key])).values()}
+            if any(each["task_id"] not in current for each in entry.output if "error" in each):
+                history.withdraw(later)
+
+    def _ids(self, name: str, spec: dict[str, Any]) -> Iterator[str]:
+        brief = values.fingerprint(spec["brief"])[0]
+        scope = self._execution.journal.scope
+        ending = self._execution.history.cancellation
+        if ending and not self._execution.journal.is_legacy:  # a retry may later start the same child
+            scope = digest(scope, ending.output["task_id"])
+        while True:
+            yield f"t_{digest(scope, self._keys.next('child', name, brief))}"
+
+    @cached_property
+    def _taken(self) -> set[str]:
+        execution = self._execution
+        reruns = execution.policy.on_change == "rerun" or execution.history.decisions.rerun_before
+        replaced = execution.replay.unclaimed if reruns else {}
+        records = (each for each in execution.history.inside("") if each.identity.kind == "children")
+        starts = (each.start for each in records if each.start and each not in replaced)
+        current = {task_id for start in starts for task_id in start.output or ()}
+        return current | execution.history.discarded_children

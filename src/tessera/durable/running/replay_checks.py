@@ -1,16 +1,24 @@
-"""Decide about a call that differs from its record: keep the record, run the call, or stop the task."""
+"""Decide whether a replay may use a recorded call: keep the record, run the call, or stop the task."""
 
 from __future__ import annotations
 
-from typing import NoReturn
+import os
+from functools import partial
+from typing import Any, Final, NoReturn
 
 from tessera.durable.errors import EndOfHistory, Rerun
+from tessera.durable.history.branches import THREAD
 from tessera.durable.history.calls import Call
+from tessera.durable.history.entries import End, Entry, Outcome, digest
 from tessera.durable.history.log import Record
 from tessera.durable.history.replay import Replay
-from tessera.durable.inputs.comparison import ARGUMENTS
-from tessera.durable.inputs.run_state import cause_of
+from tessera.durable.inputs import environment
+from tessera.durable.inputs.changes import Changes
+from tessera.durable.inputs.comparison import ARGUMENTS, cause_of
 from tessera.durable.running.execution import Execution
+
+_PROBLEM: Final = "step {!r} changed {}, and a replay cannot repeat that change"
+_ADVICE: Final = "Return the data from the step, or create the object inside it"
 
 
 def reuse_changed(execution: Execution, replay: Replay, call: Call) -> bool:
@@ -59,3 +67,63 @@ def run_again(execution: Execution, record: Record) -> NoReturn:
     execution.history.withdraw_entry(record.end)
     execution.emit(record.identity.key, record.name, None)
     execution.interrupt(Rerun())
+
+
+def repeat_changes(execution: Execution, step: Call, changes: Changes, entry: Entry) -> bool:
+    """Repeat the changes. Return False if an operator has decided that the step must run again instead."""
+    event = entry.event
+    assert isinstance(event, End)
+    if not (event.changes or event.lost or event.positions):
+        return True
+    decisions = execution.history.decisions.by_cause
+    causes = {label: cause_of(step.name, label) for label in event.lost or ()}
+    if any(decisions.get(f"change of {each}") == "rerun" for each in (step.name, *causes.values())):
+        return False
+    is_alone = step.branch is execution.root and len(execution.labels) == 1
+    apply = partial(changes.apply, entry, event, is_alone=is_alone)
+    with execution.history.lock:
+        if misfit := apply():
+            execution.decision(_PROBLEM.format(step.name, misfit), _ADVICE, f"change of {step.name}")
+        for label in changes.missing(entry, event):
+            problem = _PROBLEM.format(step.name, changes.name_of(label))
+            execution.decision(problem, _ADVICE, f"change of {causes[label]}", causes[label])
+        if step.branch.label.startswith(THREAD):
+            execution.keep_changes_in_order(entry, apply)
+    return True
+
+
+def watch_changes(execution: Execution, step: Call, changes: Changes) -> None:
+    """Start watching a step that is about to run. Stop if an interrupted try may have left its change."""
+    changes.start()
+    if label := changes.overlapped_input(step.after):
+        problem = (
+            f"step {step.name!r} did not finish, but what concurrent steps have recorded of "
+            f"{changes.name_of(label)} may include its change, which would then count twice"
+        )
+        execution.decision(problem, _ADVICE, f"overlap in {cause_of(step.name, label)}")
+
+
+def conceal_secrets(step: Call, event: Outcome, output: Any) -> Any:
+    """Replace the secrets in JSON with their variables' names, and list those in the event."""
+    output, names = environment.conceal(output)
+    event.secrets = {name: _hash_of_variable(step, name) for name in names} or None
+    return output
+
+
+def reveal_secrets(execution: Execution, step: Call, event: Outcome, output: Any) -> Any:
+    """Undo `conceal_secrets`. Stop if a variable is missing, or has changed although it may hold data."""
+    for name, hashed in (event.secrets or {}).items():
+        problem = f"the recorded outcome of step {step.name!r} contains the environment variable {name}"
+        if name not in os.environ:
+            advice = "Set it on all workers, and run `tessera retry`"
+            execution.changed(f"{problem}, which is not set", advice=advice)
+        cause = f"${name}"
+        is_accepted = execution.policy.on_change == "reuse" or cause in execution.history.decisions.by_cause
+        if hashed != _hash_of_variable(step, name) and not is_accepted:
+            advice = "Restore it, and run `tessera retry`. Otherwise its new value takes its place"
+            execution.changed(f"{problem}, which has changed", "reuse", advice=advice, causes=[cause])
+    return environment.reveal(output, event.secrets or ())
+
+
+def _hash_of_variable(step: Call, name: str) -> str:
+    return digest(step.run_state.salt, environment.fixed_part(name))[:16]

@@ -10,9 +10,9 @@ from __future__ import annotations
 import msgspec
 
 from tessera.durable.history import entries as events
+from tessera.durable.history.calls import unrecovered
 from tessera.durable.history.log import History, Record
 from tessera.durable.running.execution import EFFECTS, Execution
-from tessera.durable.running.reactions import unrecovered
 from tessera.queue.lineage.retry_plan import PLAN_PREFIX, Item, split
 
 

@@ -13,7 +13,7 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from typing import Any, Final
 
-from tessera.durable.running.unwinding import stack
+from tessera.durable.running.control_flow import stack
 from tessera.worker import Context, Failed, activity
 from tessera.worker.reports import log
 

@@ -10,8 +10,8 @@ from tessera.durable.history.entries import Returned
 from tessera.durable.history.journal import Journal
 from tessera.durable.running.execution import Execution
 from tessera.durable.running.replay_checks import run_again
-from tessera.durable.transactions.statements import Listener
-from tessera.durable.transactions.watches import Watch
+from tessera.durable.transactions.postgres import Listener
+from tessera.durable.transactions.tracker import Watch
 from tessera.worker import Failed, django_db
 
 _ADVICE: Final = "Commit inside the step, and open no transaction around it"

@@ -35,20 +35,19 @@ import msgspec
 from tessera.core.documents.plain_json import InvalidValue
 from tessera.core.errors import StaleLease
 from tessera.core.limits import SECOND_US
-from tessera.durable.costs import admission, prices
+from tessera.durable.costs import admission, model_calls
 from tessera.durable.costs.charges import Meter, charge
 from tessera.durable.costs.usage import Reply, RunningStep, passed_on, running_step
-from tessera.durable.declaring.step_options import StepOptions
-from tessera.durable.errors import EndOfHistory, OverBudget, Skipped, StepStopped
+from tessera.durable.errors import WORKER_EVENTS, EndOfHistory, Hidden, OverBudget, Skipped, StepStopped, hide
 from tessera.durable.history import entries as events
 from tessera.durable.history.calls import Call
 from tessera.durable.history.entries import Entry, digest
 from tessera.durable.inputs import Inputs, display
 from tessera.durable.inputs.changes import Changes
-from tessera.durable.running import step_changes, step_secrets, threads
+from tessera.durable.options import StepOptions
+from tessera.durable.running import replay_checks, threads
 from tessera.durable.running.dispatch import Dispatcher
 from tessera.durable.running.execution import Execution
-from tessera.durable.running.hidden import WORKER_EVENTS, Hidden, hide
 from tessera.durable.running.interception import interceptor
 from tessera.durable.running.step_writes import StepWrites, check_earlier_write
 from tessera.durable.scheduling import loop_hooks
@@ -171,7 +170,7 @@ class StepCall(Call):
     async def _replay_or_run(self) -> Any:
         while (entry := await self._calls.outcome(self)) is not None:
             check_earlier_write(self._execution, self)
-            if not step_changes.repeat_changes(self._execution, self, self._changes, entry):
+            if not replay_checks.repeat_changes(self._execution, self, self._changes, entry):
                 inside = _InsideStep(self._execution, self, self._calls.scheduler(), asyncio.current_task())
                 with inside, self._running_again(entry):
                     await self._run_tries()
@@ -183,7 +182,7 @@ class StepCall(Call):
         task = asyncio.current_task()
         scheduler = self._calls.scheduler()
         assert task is not None
-        step_changes.watch_changes(self._execution, self, self._changes)
+        replay_checks.watch_changes(self._execution, self, self._changes)
         self.cancellations = task.cancelling()
         value = None
         error = None
@@ -225,7 +224,7 @@ class StepCall(Call):
         entry = self._calls.outcome_blocking(self)
         if entry is not None:
             check_earlier_write(self._execution, self)
-            if not step_changes.repeat_changes(self._execution, self, self._changes, entry):
+            if not replay_checks.repeat_changes(self._execution, self, self._changes, entry):
                 with self._running_again(entry):
                     self._run_tries_blocking()
             return self._replay(entry)
@@ -234,7 +233,7 @@ class StepCall(Call):
         execution = self._execution
         value = None
         error = None
-        step_changes.watch_changes(self._execution, self, self._changes)
+        replay_checks.watch_changes(self._execution, self, self._changes)
         writes = self._writes = StepWrites.of(execution, self, is_async=False)
         try:
             if writes:
@@ -277,13 +276,13 @@ class StepCall(Call):
         except InvalidValue as error:
             execution.changed(f"the recorded result of step {self.name!r} does not fit its type: {error}")
         raise execution.raising(
-            rebuild_error(step_secrets.reveal_secrets(execution, self, event, entry.output)), entry
+            rebuild_error(replay_checks.reveal_secrets(execution, self, event, entry.output)), entry
         )
 
     def _restore(self, entry: Entry, event: events.Returned) -> Any:
         """Rebuild a result from its JSON and its recorded types."""
         hint = values.return_hint(self._function.func)
-        output, types = step_secrets.reveal_secrets(
+        output, types = replay_checks.reveal_secrets(
             self._execution, self, event, [self._take_output(entry), event.types]
         )
         if entry.is_legacy:
@@ -406,7 +405,7 @@ class StepCall(Call):
         step = RunningStep(
             key, self.name, self._idempotency_key, meter.usage, emit, execution.history, self._replies
         )
-        prices.preload_prices()
+        model_calls.preload_prices()
         if running_step.get() is None:  # an outer step may rely on its session
             django_db.release()
         records_inputs = self._options.record_inputs
@@ -472,7 +471,7 @@ class StepCall(Call):
             is_final = self._options.retries is not None or isinstance(error, self._options.no_retry)
             failure = events.Raised(call, was_cancelled, changes, is_final)
             place = failures.place_of(error, self.run_state.lifetimes.package)
-            description = step_secrets.conceal_secrets(
+            description = replay_checks.conceal_secrets(
                 self, failure, describe_error(error) | {"place": place}
             )
             return self._append(failure, description, error), None
@@ -487,7 +486,7 @@ class StepCall(Call):
             message = f"the result of step {self.name!r} cannot be recorded: {invalid}{advice}"
             execution.interrupt(Failed(message, retry=False))
         returned = events.Returned(call, was_cancelled, changes)
-        output, returned.types = step_secrets.conceal_secrets(self, returned, [output, types])
+        output, returned.types = replay_checks.conceal_secrets(self, returned, [output, types])
         entry = self._append(returned, output)
         self._take_output(entry)
         return entry, result

@@ -10,21 +10,18 @@ from functools import partial
 from typing import Any, Final
 
 from tessera.core.limits import DELAY_SECONDS_MAX, SECOND_US
-from tessera.durable.errors import Rerun, Suspended
+from tessera.durable.errors import Hidden, Rerun, Suspended, hide
 from tessera.durable.history import entries as events
 from tessera.durable.history.calls import Call
 from tessera.durable.history.entries import Entry
+from tessera.durable.running.control_flow import is_cancelling
 from tessera.durable.running.crashes import Crash
 from tessera.durable.running.execution import Execution
-from tessera.durable.running.hidden import Hidden, hide
 from tessera.durable.running.pending_waits import PendingWaits
-from tessera.durable.running.unwinding import is_cancelling
 from tessera.durable.scheduling import loop_hooks
-from tessera.durable.scheduling.delivery import RECHECK_SECONDS, Playback
-from tessera.durable.scheduling.live import Live
+from tessera.durable.scheduling.delivery import RECHECK_SECONDS, Live, Playback
 from tessera.durable.scheduling.tasks import Task
-from tessera.durable.scheduling.timers import RECORDED_TICKS_MAX, Timer
-from tessera.durable.scheduling.turns import Turns
+from tessera.durable.scheduling.turns import RECORDED_TICKS_MAX, Timer, Turns
 from tessera.durable.waits.kinds import Wait
 from tessera.worker.outcomes import Stopped
 

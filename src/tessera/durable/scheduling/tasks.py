@@ -1,18 +1,29 @@
-"""Track the asyncio tasks of a task function as branches, and tell which of them can still continue."""
+"""Track the asyncio tasks of a task function as branches, and tell which of them can still continue.
+
+A branch that waits for another branch cannot continue by itself. One that waits for a socket or a thread can,
+so its task must not be suspended yet. Unknown awaits count as external, which at worst keeps a lease longer.
+
+It starts them in the order of a set, which depends on their addresses. Behind a semaphore, a replay would
+then let other branches go first, and could not deliver the results in their original order.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import heapq
+import re
 from collections.abc import Callable, Container
-from itertools import takewhile
+from enum import Enum, auto
+from functools import cache, partial
+from itertools import islice, takewhile
+from types import FrameType
 from typing import Any, Final
 
-from tessera.durable.history.branches import Branch, prefixes
+from tessera.durable.history.branches import Branch, outline, prefixes
 from tessera.durable.history.log import Record
 from tessera.durable.history.replay import Excuse
+from tessera.durable.running.control_flow import is_cancelling, is_guarded, stack
 from tessera.durable.running.execution import Execution
-from tessera.durable.running.unwinding import is_cancelling, is_guarded, stack
-from tessera.durable.scheduling.awaits import Awaited, awaited_by, passes_errors_on
 from tessera.durable.scheduling.loop_hooks import unobserved
 from tessera.worker.activity import frames_of
 from tessera.worker.reports import log
@@ -20,6 +31,15 @@ from tessera.worker.reports import log
 # How long a branch may hold up the others with I/O outside a step. It may be a reader that never finishes.
 PATIENCE_SECONDS: Final = 20.0
 Task = asyncio.Task[Any]
+_PRIMITIVES: Final = ("asyncio.locks", "asyncio.queues")
+# Code that awaits plain futures only to coordinate asyncio tasks. So does the OpenAI Agents SDK.
+_COORDINATION: Final = re.compile(
+    r"asyncio\.(tasks:(?!sleep)|taskgroups)|anyio\.|langgraph\.|pydantic_(ai|graph)\."
+)
+# Code that waits for I/O through a synchronization primitive, or within one of those packages.
+_IO: Final = re.compile(r"anyio\..*:.*(Socket|thread|wait_(read|writ)able)|psycopg|httpcore")
+_STARTERS: Final = ("as_completed", "_AsCompletedIterator.__init__")  # the latter since Python 3.13
+_FRAMES_MAX: Final = 13  # between those and this module
 
 
 class Branches:
@@ -111,3 +131,95 @@ class Branches:
         self._execution.end_branch(branch, task._exception)  # `exception()` would mark it as read
         branch.finish(task)
         self.on_finish()
+
+
+class Awaited(Enum):
+    """What can wake an asyncio task."""
+
+    BRANCH = auto()  # the function's own branches, steps and waits
+    LOCK = auto()  # a lock or semaphore that another branch holds
+    EXTERNAL = auto()
+
+
+def awaited_by(
+    task: asyncio.Task[Any], branches: Container[object], is_shared: Callable[[object], bool]
+) -> Awaited:
+    """Classify what `task` waits for. `branches` has the asyncio tasks of the same task function."""
+    future = getattr(task, "_fut_waiter", None)
+    if isinstance(future, asyncio.Task):
+        return Awaited.BRANCH if future in branches else Awaited.EXTERNAL
+    if hasattr(future, "_children"):  # `asyncio.gather`
+        return Awaited.BRANCH
+    frames = list(frames_of(task.get_coro()))
+    primitive = None
+    while frames and frames[-1].f_globals.get("__name__") in _PRIMITIVES:
+        primitive = frames.pop().f_locals.get("self")
+    name = f"{frames[-1].f_globals.get('__name__')}:{frames[-1].f_code.co_qualname}" if frames else ""
+    if _IO.match(name):
+        return Awaited.EXTERNAL
+    if primitive is None:
+        is_sdk = name.startswith("agents.") and _is_agents_sdk(str(frames[-1].f_globals.get("__file__")))
+        return Awaited.BRANCH if is_sdk or _COORDINATION.match(name) else Awaited.EXTERNAL
+    globals_ = list(frames[-1].f_globals.values()) if frames else []
+    if is_shared(primitive) or any(value is primitive for value in globals_):
+        return Awaited.EXTERNAL  # other tasks share it
+    return Awaited.LOCK if isinstance(primitive, asyncio.Lock | asyncio.Semaphore) else Awaited.BRANCH
+
+
+def passes_errors_on(task: asyncio.Task[Any]) -> bool:
+    """Return True if `task` awaits other tasks in such a way that their exceptions reach it."""
+    future = getattr(task, "_fut_waiter", None)
+    frames = list(frames_of(task.get_coro()))
+    is_in_group = bool(frames) and frames[-1].f_code.co_name in ("__aexit__", "_aexit", "wait_for")
+    return isinstance(future, asyncio.Task) or hasattr(future, "_children") or is_in_group
+
+
+@cache
+def _is_agents_sdk(file: str) -> bool:
+    """Return True for a file of the OpenAI Agents SDK. Many applications have their own package `agents`."""
+    from importlib.metadata import distributions  # imported lazily: it takes 20 ms
+
+    return any(
+        file.startswith(str(each.locate_file("agents"))) for each in distributions(name="openai-agents")
+    )
+
+
+class StartOrder:
+    """Exchanges the first callbacks of the tasks that one call of `as_completed` creates."""
+
+    def __init__(self, branches: Branches) -> None:
+        self._branches = branches
+        self._alike = dict[str, list[Branch]]()
+        self._starter: FrameType | None = None
+        self._ranks: dict[int, int] = {}
+        self._waiting: list[Any] = []  # a heap
+
+    def place(self, task: asyncio.Task[Any], start: Callable[[], None]) -> Callable[[], None] | None:
+        """Return a callback to schedule instead of a new task's `start`, or None to keep that."""
+        library = [frame for frame in islice(stack(), _FRAMES_MAX) if frame.f_globals is vars(asyncio.tasks)]
+        starter = next((each for each in library if each.f_code.co_qualname in _STARTERS), None)
+        if starter is None:
+            return None
+        if starter is not self._starter:
+            given = starter.f_locals.get("fs") or starter.f_locals.get("aws") or ()
+            self._ranks = {id(_frame_of(each)): rank for rank, each in enumerate(given)}
+            self._starter = starter
+            self._waiting = []
+            self._alike = {}
+        frame = _frame_of(task.get_coro())
+        waiting = self._waiting
+        # The arguments come first, because a generator of coroutines is used up by now.
+        rank = repr(frame and outline(frame)), self._ranks.get(id(frame), -1), len(waiting)
+        alike = self._alike.setdefault(rank[0], [])
+        alike.append(self._branches.of(task))
+        heapq.heappush(waiting, (rank, start, task, alike))
+        return partial(self._start_next, waiting)
+
+    def _start_next(self, waiting: list[Any]) -> None:
+        _, start, task, alike = heapq.heappop(waiting)
+        self._branches.by_task[task] = alike.pop(0)  # branches that look alike are numbered in this order too
+        start()
+
+
+def _frame_of(coroutine: object) -> FrameType | None:
+    return getattr(coroutine, "cr_frame", None)

@@ -1,17 +1,22 @@
-"""Record the requests and responses that HTTP clients attach to their exceptions, without credentials.
+"""Record the parts of a step's exception that are not plain data, and report the use of missing ones.
 
 A request keeps only its method and URL. Its headers and body can hold keys under any name.
+
+Task functions often quote `error.errors()` to a model, to have it repair its output. Pydantic keeps these
+details outside the exception's attributes, so a rebuilt exception would list no problems.
 """
 
 from __future__ import annotations
 
+import json
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from importlib import import_module
 from types import SimpleNamespace
 from typing import Any, Final
 
 from tessera.durable.stored.credentials import is_credential, without_url_credentials
-from tessera.durable.stored.gaps import with_gaps, with_header_gaps
+from tessera.worker.outcomes import Failed
 
 _PACKAGES: Final = ("httpx", "httpx2", "requests", "aiohttp", "multidict")
 _FORMS: Final = {
@@ -19,6 +24,65 @@ _FORMS: Final = {
     **dict.fromkeys(("Response", "ClientResponse"), "response"),
     **dict.fromkeys(("Headers", "CaseInsensitiveDict", "CIMultiDictProxy"), "headers"),
 }
+_CAUSES: Final = {"value_error": ValueError, "assertion_error": AssertionError}  # raised by validators
+_OPTIONAL_PARTS: Final = {"include_url": "url", "include_context": "ctx", "include_input": "input"}
+
+
+class NotRecorded(Failed):
+    """The task function read a part of a step's exception that could not be recorded.
+
+    This is not an `AttributeError`, which `getattr` with a default would hide.
+    """
+
+
+class _Gap:
+    def __set_name__(self, owner: type, name: str) -> None:
+        self._name = f"{owner.__name__}.{name}"
+
+    def __get__(self, instance: object, owner: type) -> Any:
+        if instance is None:
+            return self
+        raise NotRecorded(
+            f"{self._name} was not recorded with the step's exception, because it is not data or may hold "
+            "credentials. Catch the exception inside the step and return what you need, or call "
+            "tessera.durable.register_codec for the attribute's class. Then retry with --from-scratch",
+            retry=False,
+        )
+
+
+def with_gaps(kind: type, names: Iterable[str], **members: Any) -> Any:
+    """Return a subclass with the same name and extra `members`, whose attributes `names` raise an error."""
+    identity = {"__module__": kind.__module__, "__qualname__": kind.__qualname__, "_is_stand_in": True}
+    return type(kind.__name__, (kind,), identity | members | {name: _Gap() for name in names})
+
+
+def with_header_gaps(kind: Any, names: list[str]) -> Any:
+    """Return a class of HTTP headers in which looking up one of the lowercase `names` raises an error."""
+
+    def look_up(headers: object, name: str) -> Any:
+        if name.lower() in names:
+            raise NotRecorded(
+                f"the header {name} was not recorded with the step's exception, because it may hold "
+                "credentials. Catch the exception inside the step and return what you need. Then retry with "
+                "--from-scratch",
+                retry=False,
+            )
+        return kind.__getitem__(headers, name)
+
+    def contains(headers: Any, name: str) -> bool:
+        return name.lower() in names or kind.__contains__(headers, name)
+
+    return with_gaps(kind, (), __getitem__=look_up, __contains__=contains, _withheld=names) if names else kind
+
+
+def is_stand_in(kind: type) -> bool:
+    """Return True for a class that `with_gaps` created."""
+    return "_is_stand_in" in vars(kind)
+
+
+def gaps_of(kind: type) -> list[str]:
+    """Return the names of a class's unrecorded attributes."""
+    return [name for name, member in vars(kind).items() if isinstance(member, _Gap)]
 
 
 def is_raw_response(value: object) -> bool:
@@ -90,3 +154,41 @@ def rebuild_http(parts: dict[str, Any]) -> Any:
 def _without_content(kind: type) -> Any:
     """Return a subclass whose headers and body raise `NotRecorded` unless they are set."""
     return with_gaps(kind, ("content", "body", "text", "json", "read", "headers"))
+
+
+def describe_validation(error: Any) -> dict[str, str] | None:
+    """Return the title and problems of a `ValidationError`, or None for any other exception."""
+    if hasattr(error, "from_exception_data") and hasattr(error, "error_count"):
+        with suppress(ValueError):  # an input cannot be converted to JSON
+            return {"title": error.title, "problems": error.json()}
+    return None
+
+
+def validation_members(details: Mapping[str, str] | None) -> dict[str, Any]:
+    """Return the members for a subclass of `ValidationError` that reports the recorded `details`."""
+    if details is None:
+        return {}
+
+    def problems(**options: bool) -> list[dict[str, Any]]:
+        omitted = {part for option, part in _OPTIONAL_PARTS.items() if not options.get(option, True)}
+        listed = json.loads(details["problems"])
+        return [{part: value for part, value in each.items() if part not in omitted} for each in listed]
+
+    def errors(_: object, **options: bool) -> list[dict[str, Any]]:
+        listed = problems(**options)
+        for each in listed:
+            each["loc"] = tuple(each["loc"])
+            if each["type"] in _CAUSES and "error" in each.get("ctx", ()):
+                each["ctx"]["error"] = _CAUSES[each["type"]](each["ctx"]["error"])
+        return listed
+
+    def as_json(_: object, *, indent: int | None = None, **options: bool) -> str:
+        separators = (",", ":") if indent is None else None
+        return json.dumps(problems(**options), indent=indent, separators=separators, ensure_ascii=False)
+
+    return {
+        "title": details["title"],
+        "errors": errors,
+        "error_count": lambda _: len(problems()),
+        "json": as_json,
+    }

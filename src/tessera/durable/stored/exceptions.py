@@ -12,7 +12,7 @@ from typing import Any, Final
 import msgspec
 
 from tessera.durable.inputs import environment
-from tessera.durable.stored import classes, codec, exception_parts, gaps, validation_errors
+from tessera.durable.stored import classes, codec, exception_parts
 from tessera.durable.stored.credentials import (
     is_credential,
     is_from_library,
@@ -54,7 +54,7 @@ def describe_error(error: BaseException, outer: tuple[int, ...] = ()) -> dict[st
     with suppress(Exception):
         is_own = not (is_from_library(kind) or kind.__module__.partition(".")[0] in sys.stdlib_module_names)
         description["members"] = [describe_error(member, outer) for member in members]
-        description["state"] = dict.fromkeys(gaps.gaps_of(kind)) | {
+        description["state"] = dict.fromkeys(exception_parts.gaps_of(kind)) | {
             name: _describe(value, outer, name, is_own=is_own) for name, value in _attributes(error).items()
         }
         if isinstance(error, BaseExceptionGroup):
@@ -64,7 +64,7 @@ def describe_error(error: BaseException, outer: tuple[int, ...] = ()) -> dict[st
             BaseException.__init__(error, *arguments)
             description["arguments"] = [_describe(value, outer, is_own=is_own) for value in arguments]
         description["cause"] = None if error.__cause__ is None else _describe(error.__cause__, outer)
-        description["validation"] = validation_errors.describe_validation(error)
+        description["validation"] = exception_parts.describe_validation(error)
     return description
 
 
@@ -76,7 +76,7 @@ def _attributes(error: BaseException) -> dict[str, Any]:
         if base not in (BaseException, BaseExceptionGroup, AttributeError)
         for name, member in vars(base).items()
         if isinstance(member, MemberDescriptorType) and not name.startswith("__")
-        if name not in gaps.gaps_of(type(error))
+        if name not in exception_parts.gaps_of(type(error))
         if getattr(error, name, None) is not None or base.__module__ != "builtins"
     }
     return slots | vars(error)
@@ -147,8 +147,8 @@ def rebuild_error(description: Mapping[str, Any]) -> BaseException:
             error = _create(kind, description, arguments, state)
             if missing or text_of(error) != text:
                 with suppress(TypeError):  # the class is final
-                    members = validation_errors.validation_members(description.get("validation"))
-                    stand_in = gaps.with_gaps(kind, missing, __str__=lambda _: text, **members)
+                    members = exception_parts.validation_members(description.get("validation"))
+                    stand_in = exception_parts.with_gaps(kind, missing, __str__=lambda _: text, **members)
                     error = _create(stand_in, description, arguments, state)
             cause = _restore(description.get("cause"))
             if isinstance(cause, BaseException):
@@ -195,7 +195,7 @@ def _create(
 
 
 def _subclasses(base: type[Exception]) -> Iterator[type[Exception]]:
-    if not gaps.is_stand_in(base):
+    if not exception_parts.is_stand_in(base):
         yield base
     for kind in type.__subclasses__(base):
         yield from _subclasses(kind)

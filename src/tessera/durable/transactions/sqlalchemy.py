@@ -13,10 +13,9 @@ from weakref import WeakKeyDictionary
 from sqlalchemy import Engine, event, inspect
 from sqlalchemy.orm import Session
 
-from tessera.durable.inputs.library_objects import columns_of
-from tessera.durable.transactions import postgres, statements
-from tessera.durable.transactions.observer import Observer
-from tessera.durable.transactions.observers import Wrapper
+from tessera.durable.inputs.traits import columns_of
+from tessera.durable.transactions import postgres
+from tessera.durable.transactions.observers import Observer, Wrapper
 from tessera.worker import activity
 
 # The observers of the connections in each session's outermost transaction, by id.
@@ -94,7 +93,7 @@ def _before_statement(cursor: object, sql: str, *arguments: Any) -> None:
     if context is None or context.dialect.name != "postgresql":
         return
     driver = _driver_of(context.root_connection)
-    if driver and statements.is_followed(driver):
+    if driver and postgres.is_followed(driver):
         context.tessera_after = postgres.before_statement(context.root_connection.connection, driver, sql)
 
 

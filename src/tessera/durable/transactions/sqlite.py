@@ -6,7 +6,7 @@ import sqlite3
 from contextlib import closing, suppress
 from typing import Any
 
-from tessera.durable.transactions.observer import Observer
+from tessera.durable.transactions.observers import Observer
 
 
 class Sqlite(Observer):

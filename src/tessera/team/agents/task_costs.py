@@ -56,13 +56,13 @@ def price_of(run: AgentRun) -> float | None:
     """Return a run's cost, or its list price if its program reports only tokens, as Codex does."""
     if run.cost_usd is not None or not run.usage:
         return run.cost_usd
-    from tessera.durable.costs import prices
+    from tessera.durable.costs import model_calls
 
     total = run.usage.get("total_tokens", 0)
     output = run.usage.get("output_tokens", 0)
     # An unfinished turn has only the sum of its requests' context sizes, nearly all of which is cached.
     cached = run.usage.get("cached_read_tokens", 0) if "output_tokens" in run.usage else total
-    return prices.list_price(
+    return model_calls.list_price(
         run.model, input_tokens=total - output, output_tokens=output, cache_read_tokens=cached
     )
 
