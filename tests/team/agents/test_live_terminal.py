@@ -116,7 +116,7 @@ def test_an_opened_conversation_does_not_get_the_users_terminal(tmp_path: Path):
     """Its own terminal follows the size of the user's, and gets the user's keys."""
     program = "trap 'stty size' WINCH; trap 'exit 3' INT; tty; while :; do sleep 0.05; done"
     code = (
-        "import os, sys; from tessera.repository import inner_terminal as t;"
+        "import os, sys; from tessera.repository.sandbox import inner_terminal as t;"
         " print(os.ttyname(0), flush=True);"
         " print('code', t.run(t.Command(['sh', '-c', sys.argv[1]], dict(os.environ)), '.')); input()"
     )

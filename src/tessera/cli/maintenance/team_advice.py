@@ -19,8 +19,7 @@ from tessera.maintenance.models import Advice, Diagnosis
 from tessera.repository import blockers, config
 from tessera.repository.git.checkout import Checkout
 from tessera.repository.git.command import GitError
-from tessera.repository.sandbox import sandbox as choice
-from tessera.repository.sandbox.sandbox import TURN_OFF, Sandbox, SandboxUnavailable
+from tessera.repository.sandbox.sandbox import TURN_OFF, Sandbox, SandboxUnavailable, missing_path_warnings
 
 _BLOCKAGES_MAX: Final = 5
 
@@ -78,7 +77,7 @@ def _of_sandbox(checkout: Checkout, settings: config.Sandbox) -> list[Advice]:
         return [_advice("fine", "turned off, so agents run with all of your permissions")]
     return [
         *(_advice("fine", line) for line in (f"enforced by {sandbox.backend.name}", *sandbox.describe())),
-        *(_advice("note", warning) for warning in choice.missing_path_warnings(settings, checkout.root)),
+        *(_advice("note", warning) for warning in missing_path_warnings(settings, checkout.root)),
     ]
 
 

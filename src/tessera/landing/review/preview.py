@@ -37,8 +37,7 @@ from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.git.worktrees import REVIEW_WORKTREE
 from tessera.repository.transcript import recording
-from tessera.repository.workspace import workspaces as temporary
-from tessera.repository.workspace.workspaces import Workspaces
+from tessera.repository.workspace.workspaces import Workspaces, temporary_worktree
 
 SUMMARY_BYTES_MAX: Final = 2_000
 AUTHORS_CHARS_MAX: Final = 3_000
@@ -75,7 +74,7 @@ def merged(
     repository = workspaces.repository
     with ExitStack() as cleanup:
         try:
-            new = temporary.temporary_worktree(workspaces, onto, REVIEW_WORKTREE, runtime.new_id("."))
+            new = temporary_worktree(workspaces, onto, REVIEW_WORKTREE, runtime.new_id("."))
             worktree = cleanup.enter_context(new)
         except (GitError, OSError) as error:
             raise Blocked(Kind.SETUP, repository.explain_worktree_error(error)) from error

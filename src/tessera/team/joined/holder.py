@@ -6,34 +6,9 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import Literal, NamedTuple
 
-# `blocked`: a dialog waits for the user. `background`: the turn has ended, but a command that it started is
-# still running. `ended`: the conversation was cleared or closed. `moved`: it continues in another process.
-Activity = Literal["busy", "blocked", "background", "idle", "ended", "moved", "unknown"]
-
-
-class Turn(NamedTuple):
-    """How a conversation's last turn ended, as its program has recorded it. Times are this machine's."""
-
-    stop: Literal["finished", "interrupted", "limited", "unknown"] = "unknown"  # unknown while it runs
-    message: str = ""  # the final message, if it has finished
-    finished_us: int = 0
-    resets_us: int = 0  # when the usage limit ends, if it is limited and the program knows
-    interrupted_us: int = 0  # when the user last interrupted this turn or an earlier one
-    is_planning: bool = False
-
-    def continued(self) -> Turn:
-        """Return the state after the conversation has continued."""
-        return Turn(interrupted_us=self.interrupted_us, is_planning=self.is_planning)
-
-    def finished(self, at_us: int, message: str) -> Turn:
-        """Return the state after a final message."""
-        return self.continued()._replace(stop="finished", message=message, finished_us=at_us)
-
-    def interrupted(self, at_us: int) -> Turn:
-        """Return the state after an interruption."""
-        return self.continued()._replace(stop="interrupted", interrupted_us=at_us)
+from tessera.team.joined.programs.agent import Activity
+from tessera.team.joined.programs.turns import Turn
 
 
 class Holder:

@@ -24,10 +24,6 @@ from tessera.team.joined.roster import Roster
 CHUNK_CHARS: Final = 6_000  # clients truncate longer results
 
 
-class ListPeers(Model, frozen=True):
-    """A request to list the agents that have joined this store's queues."""
-
-
 class SendMail(Model, frozen=True):
     """A message to send."""
 
@@ -45,14 +41,6 @@ class ReadMail(Model, frozen=True):
 
 # Each function takes the agent's session and the request, and blocks.
 TOOLS: Final = (
-    own_tool(
-        "peers",
-        ListPeers,
-        lambda session, _: session.roster.peers(
-            session.member, session.starter.offer() if session.starter.is_set_up else ""
-        ),
-        "List your own name and the other agents', with what they are doing.",
-    ),
     own_tool(
         "send_mail",
         SendMail,

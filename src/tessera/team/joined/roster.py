@@ -10,11 +10,13 @@ from msgspec.structs import asdict, replace
 
 from tessera.core.errors import TesseraError
 from tessera.core.limits import AGENT_KEEP_ALIVE_SECONDS, SECOND_US
+from tessera.core.models import Model
 from tessera.core.system import machine_id
 from tessera.core.task_addresses import is_reserved
 from tessera.core.text.safe_text import shortened
 from tessera.library import Tessera
 from tessera.mcp.declarations import Result
+from tessera.mcp.short_tools import own_tool
 from tessera.monitoring.triage.agent_list import GONE, AgentList
 from tessera.monitoring.triage.models import AGENT_TEXT_CHARS_MAX, AgentView, HeldTask, RunningWorker
 from tessera.team.joined import known_agents, user_address
@@ -24,6 +26,21 @@ from tessera.wake.reporting.presence import Member
 RETRY_SECONDS: Final = 30
 WORKERS_SHOWN_MAX: Final = 20
 _TITLE_CHARS: Final = 100
+
+
+class ListPeers(Model, frozen=True):
+    """A request to list the agents that have joined this store's queues."""
+
+
+# Its function takes the agent's session and the request, and blocks.
+TOOL: Final = own_tool(
+    "peers",
+    ListPeers,
+    lambda session, _: session.roster.peers(
+        session.member, session.starter.offer() if session.starter.is_set_up else ""
+    ),
+    "List your own name and the other agents', with what they are doing.",
+)
 
 
 class Roster:

@@ -19,8 +19,8 @@ from tessera.worker import Context
 _KEY: Final = "ANTHROPIC_API_KEY"
 _KEY_END_CHARS: Final = 20  # by which Claude Code remembers a key
 _IN_SANDBOX: Final = (
-    f"{DENIAL_HINT} With a cloud provider, a proxy or the macOS Keychain, follow the warning that `{{command}}`"
-    " prints."
+    f"{DENIAL_HINT} With a cloud provider, a proxy or the macOS Keychain, follow the warning that"
+    " `{command}` prints."
 )
 
 

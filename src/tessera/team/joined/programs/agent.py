@@ -4,13 +4,18 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping
-from typing import Final
+from typing import Final, Literal
 
 from tessera.agent_programs import PROGRAMS
 from tessera.core.runtime import Runtime
-from tessera.team.joined.holder import Activity, Turn
+from tessera.team.joined.programs.turns import Turn
 from tessera.wake.reporting.presence import Problem
 from tessera.wake.sessions.session import Session
+
+# `blocked`: a dialog waits for the user. `background`: the turn has ended, but a command that it started is
+# still running. `ended`: the conversation was cleared or closed. `moved`: it continues in another process.
+Activity = Literal["busy", "blocked", "background", "idle", "ended", "moved", "unknown"]
+
 
 SINGLE_RUN: Final = Problem("cannot be woken: it is not an interactive session", needs_user=False)
 

@@ -8,17 +8,39 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import ClassVar, Final
+from typing import ClassVar, Final, Literal, NamedTuple
 
 from tessera.agent_programs.record import Settings, table
 from tessera.core.failures.account_errors import is_limit
 from tessera.core.limits import SECOND_US
 from tessera.core.times.timestamps import instant_us
-from tessera.team.joined.holder import Turn
 from tessera.wake.sessions import recorded_modes
 
 _CLAUDE_INTERRUPTIONS: Final = ("[Request interrupted by user]", "[Request interrupted by user for tool use]")
 _MALFORMED: Final = (ValueError, LookupError, TypeError, AttributeError, RecursionError)
+
+
+class Turn(NamedTuple):
+    """How a conversation's last turn ended, as its program has recorded it. Times are this machine's."""
+
+    stop: Literal["finished", "interrupted", "limited", "unknown"] = "unknown"  # unknown while it runs
+    message: str = ""  # the final message, if it has finished
+    finished_us: int = 0
+    resets_us: int = 0  # when the usage limit ends, if it is limited and the program knows
+    interrupted_us: int = 0  # when the user last interrupted this turn or an earlier one
+    is_planning: bool = False
+
+    def continued(self) -> Turn:
+        """Return the state after the conversation has continued."""
+        return Turn(interrupted_us=self.interrupted_us, is_planning=self.is_planning)
+
+    def finished(self, at_us: int, message: str) -> Turn:
+        """Return the state after a final message."""
+        return self.continued()._replace(stop="finished", message=message, finished_us=at_us)
+
+    def interrupted(self, at_us: int) -> Turn:
+        """Return the state after an interruption."""
+        return self.continued()._replace(stop="interrupted", interrupted_us=at_us)
 
 
 class Turns:

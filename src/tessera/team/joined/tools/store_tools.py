@@ -15,9 +15,8 @@ from tessera.models import Claimed, Lease
 from tessera.queue.models import Empty
 from tessera.team.joined import checkouts, notices, program_pauses, task_wakes
 from tessera.team.joined.joined_session import JoinedSession
-from tessera.team.joined.tools import briefing, tool_sets
-from tessera.team.joined.tools import briefing as lookups
-from tessera.team.joined.tools.briefing import Briefing
+from tessera.team.joined.tools import tool_sets
+from tessera.team.joined.tools.briefing import Briefing, optional_lookup, titles_in_chunk
 
 RESULT_BYTES_MAX: Final = 11_400  # Codex shows 12,000, and news may follow
 BRIEFING_BYTES_MAX: Final = 6_000
@@ -45,9 +44,7 @@ class StoreTools:
         if arguments["part"] == "notes":
             return notices.attach(name, result, self._to_read.get(arguments["task_id"], []))
         if arguments["part"] in ("children", "dependencies"):
-            return notices.attach(
-                name, result, await briefing.titles_in_chunk(result.text or "", self._execute)
-            )
+            return notices.attach(name, result, await titles_in_chunk(result.text or "", self._execute))
         return result
 
     async def _claim(self, name: str, arguments: dict[str, Any]) -> Result:
@@ -73,7 +70,7 @@ class StoreTools:
 
     async def _briefing(self, claim: Lease | Claimed, shown: bytes) -> list[str]:
         briefing = Briefing(self._session.checkouts)
-        async with lookups.optional_lookup():
+        async with optional_lookup():
             omitted = msgspec.json.decode(shown).get("lease", {}).get("to_read", {})
             shows_notes = isinstance(claim, Lease) and "notes" not in omitted
             store = await asyncio.to_thread(self._session.store)
@@ -82,7 +79,7 @@ class StoreTools:
 
     async def _record_checkout(self, task_id: object, token: object) -> None:
         session = self._session
-        async with lookups.optional_lookup():
+        async with optional_lookup():
             if own := await asyncio.to_thread(session.checkouts.own, session.name):
                 append = internal("append_transcript")
                 request = {"task_id": task_id, "fencing_token": token, "first_number": 1, "entries": []}

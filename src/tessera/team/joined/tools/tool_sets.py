@@ -19,7 +19,7 @@ from tessera.mcp.answer_authors import described
 from tessera.mcp.declarations import Declaration, Result, by_name
 from tessera.mcp.short_tools import TOOLS, Claimed, CompactLease, short_catalog, short_tool
 from tessera.mcp.tool_catalog import Execute, Tool, WillBeWoken
-from tessera.team.joined import mailbox
+from tessera.team.joined import mailbox, roster
 from tessera.team.joined.tools import next_task, search_tool, settings_tool
 from tessera.team.joined.tools.briefing import titles_of
 from tessera.team.lead import delegation_tools
@@ -51,6 +51,7 @@ def tool_list(form: tool_server.Form) -> str:
 def own_tools(form: tool_server.Form) -> dict[str, Declaration]:
     """Return the tools that the MCP server itself carries out. The wide set keeps the store's `cancel`."""
     joined = (
+        roster.TOOL,
         *mailbox.TOOLS,
         *delegation_tools.TOOLS,
         search_tool.TOOL,
