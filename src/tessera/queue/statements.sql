@@ -1102,3 +1102,38 @@ update tasks set revision = revision + 1,
   dependencies = (select count(*) from task_deps d where d.dependent = tasks.serial and d.is_child = 0),
   dependents = (select count(*) from task_deps d where d.dependency = tasks.serial)
 where task_id in texts(:task_ids);
+
+-- name: latest_tasks_of
+-- row: TaskRow
+-- The newest tasks before a serial, filtered by states, kind, effect class and queues (null matches all).
+-- Each lane contributes at most `limit` rows. `states` and `queues` are JSON arrays of numbers.
+-- Tasks that are suspended at the time `awake_at` are omitted, unless it is null.
+select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.expires_at, h.hard_expires_at
+from tasks t cross join lanes l on l.lane = t.lane left join leases h on h.serial = t.serial
+where t.serial in (
+  select i.value from lanes a cross join json_each(:states) s cross join json_each((
+    select json_group_array(y.serial) from (
+      select serial from tasks where lane = a.lane and state = s.value and serial < :before
+        and (:awake_at is null
+          or coalesce((select z.due from suspended_tasks z where z.serial = tasks.serial), 0) <= :awake_at)
+      order by serial desc limit :limit) y)) i
+  where (:kind is null or a.kind = :kind) and (:effect is null or a.effect = :effect)
+    and (:queues is null or a.queue in (select value from json_each(:queues))))
+order by t.serial desc limit :limit;
+
+-- name: earliest_tasks_of
+-- row: TaskRow
+-- The oldest tasks after a serial, filtered by states, kind, effect class and queues (null matches all). Each
+-- lane contributes at most `limit` rows. `states` and `queues` are JSON arrays of numbers.
+select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.expires_at, h.hard_expires_at
+from tasks t cross join lanes l on l.lane = t.lane left join leases h on h.serial = t.serial
+where t.serial in (
+  select i.value from lanes a cross join json_each(:states) s cross join json_each((
+    select json_group_array(y.serial) from (
+      select serial from tasks where lane = a.lane and state = s.value and serial > :after
+        and (:awake_at is null
+          or coalesce((select z.due from suspended_tasks z where z.serial = tasks.serial), 0) <= :awake_at)
+      order by serial limit :limit) y)) i
+  where (:kind is null or a.kind = :kind) and (:effect is null or a.effect = :effect)
+    and (:queues is null or a.queue in (select value from json_each(:queues))))
+order by t.serial limit :limit;

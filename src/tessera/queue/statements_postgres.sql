@@ -590,3 +590,42 @@ from json_array_elements_text(cast(:serials as json)) j (value)
     select question_id, serial, park, subject, purpose from questions where serial = j.value::bigint offset 0) q on true
   left join lateral (select input, resumed_at from task_inputs where serial = q.serial and park = q.park limit 1) i on true
 where q.purpose = 'dependency' and q.park is not null;
+
+-- name: latest_tasks_of
+-- row: TaskRow
+-- The newest tasks before a serial, filtered by states, kind, effect class and queues (null matches all).
+-- Each lane contributes at most `limit` rows. `states` and `queues` are JSON arrays of numbers.
+-- Tasks that are suspended at the time `awake_at` are omitted, unless it is null.
+select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.expires_at, h.hard_expires_at
+from (
+  select i.serial from lanes a join json_array_elements_text(cast(:states as json)) s (value) on true
+    join lateral (
+      select serial from tasks where lane = a.lane and state = s.value::bigint and serial < :before
+        and (cast(:awake_at as bigint) is null
+          or coalesce((select z.due from suspended_tasks z where z.serial = tasks.serial), 0) <= :awake_at)
+      order by serial desc limit :limit) i on true
+  where (cast(:kind as text) is null or a.kind = :kind) and (cast(:effect as bigint) is null or a.effect = :effect)
+    and (cast(:queues as text) is null
+         or a.queue in (select json_array_elements_text(cast(:queues as json))::bigint))
+  order by i.serial desc limit :limit) p
+  join tasks t on t.serial = p.serial join lanes l on l.lane = t.lane left join leases h on h.serial = t.serial
+order by t.serial desc;
+
+-- name: earliest_tasks_of
+-- row: TaskRow
+-- The oldest tasks after a serial, filtered by states, kind, effect class and queues (null matches all). Each
+-- lane contributes at most `limit` rows. `states` and `queues` are JSON arrays of numbers.
+select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.expires_at, h.hard_expires_at
+from (
+  select i.serial from lanes a join json_array_elements_text(cast(:states as json)) s (value) on true
+    join lateral (
+      select serial from tasks where lane = a.lane and state = s.value::bigint and serial > :after
+        and (cast(:awake_at as bigint) is null
+          or coalesce((select z.due from suspended_tasks z where z.serial = tasks.serial), 0) <= :awake_at)
+      order by serial limit :limit) i on true
+  where (cast(:kind as text) is null or a.kind = :kind) and (cast(:effect as bigint) is null or a.effect = :effect)
+    and (cast(:queues as text) is null
+         or a.queue in (select json_array_elements_text(cast(:queues as json))::bigint))
+  order by i.serial limit :limit) p
+  join tasks t on t.serial = p.serial join lanes l on l.lane = t.lane left join leases h on h.serial = t.serial
+order by t.serial;

@@ -37,7 +37,8 @@ from tessera.queue.models import (
 )
 from tessera.queue.parking import blocked_tasks
 from tessera.queue.rows import QueueRow, ShownRow, TaskRow
-from tessera.queue.schedules import slot_clock
+from tessera.queue.schedules.rows import SlotClock
+from tessera.queue.schedules.slot_clock import is_due, wall_clock
 from tessera.queue.state import briefs, tasks, transitions
 from tessera.storage.port import Overdue, Transaction
 
@@ -262,7 +263,7 @@ def _require_current(tx: Transaction, runtime: Runtime, queues: list[QueueRow]) 
         shared_usage.lock(tx)
     for queue in queues:
         overdue.require_none(tx, queue)
-        slot_clock.require_none_due(tx, runtime, queue.queue)
+        _require_no_due_schedule(tx, runtime, queue.queue)
 
 
 def _permitted_sources(tx: Transaction, caller: Caller, request: Claim) -> Sources:
@@ -419,7 +420,36 @@ def _empty(
             seconds = 1
         seconds = min(seconds, group.candidates.capacity.seconds_until_available(queue))
         earliest = tx.one("earliest_due", queue=queue.queue).value
-        slot = slot_clock.next_due(tx, runtime, queue.queue)
+        slot = _next_scheduled(tx, runtime, queue.queue)
         for due in (earliest, slot, group.assignments.first_expiry(queue)):
             seconds = min(seconds, retry_after.seconds_until(due, tx.now))
     return Empty(retry_after_seconds=seconds)
+
+
+def _require_no_due_schedule(tx: Transaction, runtime: Runtime, queue: int) -> None:
+    """Raise `Overdue` if one of the queue's schedules is due.
+
+    The storage engine then enqueues the scheduled tasks and reruns the worker's claim, which can now find
+    them.
+    """
+    clock: SlotClock = tx.one("slot_clock", queue=queue)
+    if (clock.next_at is not None or clock.settled_at is not None) and is_due(clock, wall_clock(runtime)):
+        raise Overdue(partial(_run_due_schedules, queue))
+
+
+def _next_scheduled(tx: Transaction, runtime: Runtime, queue: int) -> int | None:
+    """Return the next time at which one of the queue's schedules is due.
+
+    Schedules use the wall clock, which can be set back. The result is converted to the transaction's clock
+    (`tx.now`), which never goes back.
+    """
+    clock: SlotClock = tx.one("slot_clock", queue=queue)
+    return None if clock.next_at is None else tx.now + clock.next_at - runtime.now_us()
+
+
+def _run_due_schedules(queue: int, tx: Transaction, runtime: Runtime) -> int:
+    from tessera.queue.schedules.due_slots import (
+        settle_schedules,  # loads cronsim and zoneinfo, which are slow
+    )
+
+    return settle_schedules(queue, tx, runtime)

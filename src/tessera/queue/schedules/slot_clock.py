@@ -2,38 +2,16 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import Final
 
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.queue.schedules.rows import SlotClock
-from tessera.storage.port import Overdue, Transaction
+from tessera.storage.port import Transaction
 
 SLOT_LATE_SECONDS: Final = 60  # a schedule slot counts as missed if it has no task after this long
 
 LATE_US = SLOT_LATE_SECONDS * SECOND_US
-
-
-def require_none_due(tx: Transaction, runtime: Runtime, queue: int) -> None:
-    """Raise `Overdue` if one of the queue's schedules is due.
-
-    The storage engine then enqueues the scheduled tasks and reruns the worker's claim, which can now find
-    them.
-    """
-    clock: SlotClock = tx.one("slot_clock", queue=queue)
-    if (clock.next_at is not None or clock.settled_at is not None) and is_due(clock, wall_clock(runtime)):
-        raise Overdue(partial(_run_due_schedules, queue))
-
-
-def next_due(tx: Transaction, runtime: Runtime, queue: int) -> int | None:
-    """Return the next time at which one of the queue's schedules is due.
-
-    Schedules use the wall clock, which can be set back. The result is converted to the transaction's clock
-    (`tx.now`), which never goes back.
-    """
-    clock: SlotClock = tx.one("slot_clock", queue=queue)
-    return None if clock.next_at is None else tx.now + clock.next_at - runtime.now_us()
 
 
 def next_of_all(tx: Transaction, runtime: Runtime) -> SlotClock:
@@ -59,11 +37,3 @@ def is_due(clock: SlotClock, now: int) -> bool:
     if clock.next_at is not None and clock.next_at <= now:
         return True
     return clock.settled_at is not None and clock.settled_at > now + LATE_US
-
-
-def _run_due_schedules(queue: int, tx: Transaction, runtime: Runtime) -> int:
-    from tessera.queue.schedules.due_slots import (
-        settle_schedules,  # loads cronsim and zoneinfo, which are slow
-    )
-
-    return settle_schedules(queue, tx, runtime)
