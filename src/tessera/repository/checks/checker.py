@@ -28,8 +28,7 @@ from tessera.repository.git import submodules
 from tessera.repository.git.command import GitError, GitKilled
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.state_directory import remove_tree
-from tessera.repository.git.worktree import Worktree
-from tessera.repository.git.worktrees import CHECK_WORKTREE
+from tessera.repository.git.worktree import CHECK_WORKTREE, Worktree
 from tessera.repository.message_levels import Detail, step
 from tessera.repository.processes.launcher import never
 from tessera.repository.sandbox import allowed_hosts

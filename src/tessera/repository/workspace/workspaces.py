@@ -23,8 +23,7 @@ from tessera.repository.config import Workspace
 from tessera.repository.git import submodules
 from tessera.repository.git.command import GitError, GitKilled
 from tessera.repository.git.repository import Repository
-from tessera.repository.git.worktree import Worktree
-from tessera.repository.git.worktrees import CHECK_WORKTREE
+from tessera.repository.git.worktree import CHECK_WORKTREE, Worktree
 from tessera.repository.processes import caches, known_secrets, ports, strays
 from tessera.repository.processes.launcher import NO_VARIABLES, CommandResult, Launcher, never
 from tessera.repository.sandbox import allowed_hosts, sandbox

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from tessera.core.runtime import Runtime
-from tessera.team.joined.holder import Activity, Holder
-from tessera.team.joined.programs.agent import Agent
+from tessera.team.joined.holder import Holder
+from tessera.team.joined.programs.agent import Activity, Agent
 from tessera.team.waking.rules import SENDER, Endpoint, recipients
 from tessera.wake.client import Client
 from tessera.wake.errors import WakeError

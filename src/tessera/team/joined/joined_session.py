@@ -22,9 +22,9 @@ from tessera.messages import Mail
 from tessera.team.joined import membership
 from tessera.team.joined.checkouts import Checkouts
 from tessera.team.joined.conversation import Conversation, Host
-from tessera.team.joined.holder import Turn
 from tessera.team.joined.mailbox import Mailbox
 from tessera.team.joined.membership import Membership
+from tessera.team.joined.programs.turns import Turn
 from tessera.team.joined.roster import Roster
 from tessera.team.joined.task_wakes import Situation, TaskWakes
 from tessera.team.joined.terminal import Terminal, terminal_size

@@ -31,8 +31,8 @@ from tessera.repository.git.checkout import CONTROL_DIRECTORY, HEADS, Checkout
 from tessera.repository.git.command import GitError
 from tessera.repository.git.remote import FETCHED_REFS, WORK_REFS
 from tessera.repository.git.repository import Repository
-from tessera.repository.git.worktree import Worktree
-from tessera.repository.git.worktrees import CHECK_WORKTREE, name_of
+from tessera.repository.git.worktree import CHECK_WORKTREE, Worktree
+from tessera.repository.git.worktrees import name_of
 from tessera.repository.processes import strays
 from tessera.repository.workspace import installation_pool, try_directories
 from tessera.repository.workspace.installation_pool import Pool

@@ -12,7 +12,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from tessera.team.joined.holder import Activity
+from tessera.team.joined.programs.agent import Activity
 
 WORK_SECONDS_MAX: Final = 8 * 3_600  # after the claim, a lease is no longer renewed
 IDLE_SECONDS: Final = 60  # before the reminder, and again before the release

@@ -10,12 +10,13 @@ from contextlib import suppress
 from typing import Final
 
 from tessera.core.errors import TesseraError
-from tessera.team.joined.holder import Activity, Holder
+from tessera.team.joined.holder import Holder
 from tessera.team.joined.leases import agent_session
 from tessera.team.joined.leases.agent_session import AgentSession
 from tessera.team.joined.leases.heartbeats import Heartbeats
 from tessera.team.joined.leases.lease_files import LeaseRecords, Record
 from tessera.team.joined.notices import IN_TURN, Notice
+from tessera.team.joined.programs.agent import Activity
 
 _AT_WORK: Final[tuple[Activity, ...]] = (*IN_TURN, "background")  # an idle agent has nothing to stop
 

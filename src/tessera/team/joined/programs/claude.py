@@ -10,9 +10,8 @@ import psutil
 
 from tessera.agent_programs.claude import TOKENS
 from tessera.core.runtime import Runtime
-from tessera.team.joined.holder import Activity, Turn
-from tessera.team.joined.programs.agent import SINGLE_RUN, Agent, unrecognized
-from tessera.team.joined.programs.turns import ClaudeTurns
+from tessera.team.joined.programs.agent import SINGLE_RUN, Activity, Agent, unrecognized
+from tessera.team.joined.programs.turns import ClaudeTurns, Turn
 from tessera.wake.reporting.presence import Problem
 from tessera.wake.sessions import claude, recorded_modes, running_programs
 from tessera.wake.sessions.session import Session

@@ -12,9 +12,8 @@ import psutil
 
 from tessera.core.runtime import Runtime
 from tessera.core.system.process_errors import PROCESS_ERRORS
-from tessera.team.joined.holder import Activity, Turn
-from tessera.team.joined.programs.agent import SINGLE_RUN, Agent, unrecognized
-from tessera.team.joined.programs.turns import CodexTurns
+from tessera.team.joined.programs.agent import SINGLE_RUN, Activity, Agent, unrecognized
+from tessera.team.joined.programs.turns import CodexTurns, Turn
 from tessera.wake.reporting.presence import Problem
 from tessera.wake.sessions import codex, recorded_modes, running_programs
 from tessera.wake.sessions.codex_server import ServerError, connected
