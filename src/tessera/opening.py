@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 from msgspec import structs
 
 from tessera import models
-from tessera.access import sign_in_links
+from tessera.access import sign_in
+from tessera.access.api_keys import caller_for
 from tessera.access.grants import OWNER, Caller
 from tessera.access.key_lookup import digest
-from tessera.access.keys import caller_for
 from tessera.api.operations import SURFACE
 from tessera.claims.configured_log import lazy_log, open_local_log
 from tessera.core.credentials import key_files
@@ -385,12 +385,12 @@ class LocalTransport:
         """
         self._owner = structs.replace(self._owner, name=f"{user_name()} ({channel})")
 
-    def sign_in_token(self, recipient: sign_in_links.Recipient) -> str:
+    def sign_in_token(self, recipient: sign_in.Recipient) -> str:
         """Create the token of a sign-in link for the web UI.
 
         Raise `ScopeDenied` if the store was opened with an API key.
         """
-        return str(self._engine.submit(sign_in_links.issue, self.caller(), recipient).result())
+        return str(self._engine.submit(sign_in.issue_link, self.caller(), recipient).result())
 
     def keeper(self) -> Keeper:
         """Return the store's maintenance operations, such as backup.

@@ -16,7 +16,7 @@ from tessera.core.errors import TesseraError
 from tessera.core.models import Nothing
 from tessera.data.files.blobs import blob_meta, get_blob
 from tessera.data.files.models import BlobRef, GetBlob, PutBlob, PutObject
-from tessera.data.files.put import put_blob, put_object
+from tessera.data.files.uploads import put_blob, put_object
 from tessera.maintenance.reap import reap
 from tessera.storage.operations import ReadStep, TakeBytes, VerbStep, Work
 from tessera.storage.operations_async import run_steps_async

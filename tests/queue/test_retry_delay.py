@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tessera.queue.models import BACKOFF_SECONDS_MAX
-from tessera.queue.state.retry_delay import delay_seconds, delay_us
+from tessera.queue.state.retry_delay import backoff_seconds, backoff_us
 from tests.support.sample_rows import SECOND, a_queue
 
 EXTREMES = list(itertools.product([0, 1e-9, 1, 1e308], [0, 1, 1e308], [1, 2, 20, 63, 64, 1023, 1024, 10**6]))
@@ -22,8 +22,8 @@ EXTREMES = list(itertools.product([0, 1e-9, 1, 1e308], [0, 1, 1e308], [1, 2, 20,
 )
 def test_the_specified_ceilings(failures: int, ceiling: float) -> None:
     """With the default settings the ceilings are 30, 60, 120, 240, 480 and then 900 seconds."""
-    assert delay_seconds(30, 900, failures, 1.0) == ceiling
-    assert delay_seconds(30, 900, failures, 0.5) == ceiling / 2
+    assert backoff_seconds(30, 900, failures, 1.0) == ceiling
+    assert backoff_seconds(30, 900, failures, 0.5) == ceiling / 2
 
 
 @pytest.mark.parametrize(("base", "cap", "failures"), EXTREMES)
@@ -32,7 +32,7 @@ def test_no_extreme_overflows(base: float, cap: float, failures: int, u: float) 
     """For any base, cap or failure count, the delay is finite and between half the ceiling and the
     ceiling.
     """
-    delay = delay_seconds(base, cap, failures, u)
+    delay = backoff_seconds(base, cap, failures, u)
     try:
         ceiling = min(cap, math.ldexp(base, failures - 1))
     except OverflowError:
@@ -50,7 +50,7 @@ def test_no_extreme_overflows(base: float, cap: float, failures: int, u: float) 
 def test_in_microseconds(base: int, cap: int, failures: int, u: float) -> None:
     """For any valid queue settings, the delay is a whole number of microseconds within its bounds."""
     queue = a_queue(backoff_base_seconds=base, backoff_cap_seconds=cap)
-    delay = delay_us(queue, failures, u)
+    delay = backoff_us(queue, failures, u)
     ceiling = min(cap, base * 2 ** min(failures - 1, 64)) * SECOND
     assert isinstance(delay, int)
     assert ceiling // 2 - 1 <= delay <= ceiling
@@ -58,7 +58,7 @@ def test_in_microseconds(base: int, cap: int, failures: int, u: float) -> None:
 
 def test_more_failures_never_wait_less() -> None:
     """With the same random factor, the delay never decreases as failures increase."""
-    delays = [delay_us(a_queue(), failures, 0.7) for failures in range(1, 30)]
+    delays = [backoff_us(a_queue(), failures, 0.7) for failures in range(1, 30)]
     assert delays == sorted(delays)
 
 
@@ -66,4 +66,4 @@ def test_more_failures_never_wait_less() -> None:
 def test_no_delay_at_all(base: int, cap: int) -> None:
     """A base or cap of zero means an immediate retry."""
     for failures in (1, 20, 1_000):
-        assert delay_us(a_queue(backoff_base_seconds=base, backoff_cap_seconds=cap), failures, 1.0) == 0
+        assert backoff_us(a_queue(backoff_base_seconds=base, backoff_cap_seconds=cap), failures, 1.0) == 0

@@ -22,18 +22,18 @@ from tessera.storage.port import Transaction
 SESSIONS_PER_KEY_MAX: Final = 20  # beyond this limit, the key's oldest session is ended
 
 
-class Hashes(Struct, frozen=True):
+class SessionHashes(Struct, frozen=True):
     """The hashes of a session's two secrets."""
 
     cookie_sha256: str
     prefix_sha256: str
 
 
-class _Cutoff(Struct, frozen=True):
+class _SessionCutoff(Struct, frozen=True):
     until: int
 
 
-def start_session(tx: Transaction, runtime: Runtime, caller: Caller, hashes: Hashes) -> None:
+def start_session(tx: Transaction, runtime: Runtime, caller: Caller, hashes: SessionHashes) -> None:
     """Store a session of the caller's API key, and delete expired sessions."""
     newest_first = [row.cookie_sha256 for row in tx.all("ui_sessions_of_key", key_id=caller.key_id)]
     end_sessions(tx, runtime, newest_first[SESSIONS_PER_KEY_MAX - 1 :])
@@ -47,7 +47,9 @@ def start_session(tx: Transaction, runtime: Runtime, caller: Caller, hashes: Has
     )
 
 
-def describe_session(tx: Transaction, runtime: Runtime, caller: Caller, hashes: Hashes) -> UiSessionRow:
+def describe_session(
+    tx: Transaction, runtime: Runtime, caller: Caller, hashes: SessionHashes
+) -> UiSessionRow:
     """Return a session of the caller's API key without storing it."""
     return tx.one("unstored_ui_session", key_id=caller.key_id, **asdict(hashes))
 
@@ -63,10 +65,10 @@ def end_sessions(tx: Transaction, runtime: Runtime, cookie_hashes: list[str]) ->
         tx.save_any("delete_ui_session", [SessionHash(each) for each in cookie_hashes])
 
 
-def end_all(tx: Transaction) -> None:
+def end_all_sessions(tx: Transaction) -> None:
     """Delete every session."""
     _delete_expiring(tx, tx.now + SESSION_SECONDS * SECOND_US)
 
 
 def _delete_expiring(tx: Transaction, until: int) -> None:
-    tx.save_any("delete_expiring_ui_sessions", [_Cutoff(until)])
+    tx.save_any("delete_expiring_ui_sessions", [_SessionCutoff(until)])

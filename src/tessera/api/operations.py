@@ -418,8 +418,8 @@ _ROWS: tuple[Row, ...] = (
         idempotent=True, many="queue.steps.admission.start_many",
     ),
     Row(
-        "queue.steps.charges.record_costs", "RecordCosts", "StepsRecorded", "/v1/steps/costs", _QUEUE, "work",
-        idempotent=True,
+        "queue.steps.metering.record_costs", "RecordCosts", "StepsRecorded", "/v1/steps/costs", _QUEUE,
+        "work", idempotent=True,
     ),
     Row(
         "queue.limits.named_budgets.check_budget", "CheckBudget", "Budget", "/v1/budgets/check", _QUEUE,
@@ -450,12 +450,12 @@ _ROWS: tuple[Row, ...] = (
         "/v1/tasks/{task_id}/waits", _QUEUE, "tasks waits", "GET",
     ),
     Row(
-        "queue.steps.operations.record_steps", "RecordSteps", "StepsRecorded", "/v1/steps", _HOLDER, "work",
-        idempotent=True, many="queue.steps.operations.record_many",
+        "queue.steps.recorded_steps.record_steps", "RecordSteps", "StepsRecorded", "/v1/steps", _HOLDER,
+        "work", idempotent=True, many="queue.steps.recorded_steps.record_many",
     ),
     Row(
-        "queue.steps.operations.steps", "ReadSteps", "Steps", "/v1/tasks/{task_id}/steps", _QUEUE, "steps",
-        "GET", shows_steps=True,
+        "queue.steps.recorded_steps.steps", "ReadSteps", "Steps", "/v1/tasks/{task_id}/steps", _QUEUE,
+        "steps", "GET", shows_steps=True,
     ),
     Row(
         "queue.steps.doubts.doubts", "ListDoubts", "Doubts", "/v1/tasks/{task_id}/doubts", _QUEUE, "steps",
@@ -618,7 +618,7 @@ _ROWS: tuple[Row, ...] = (
         "GET", waits=True, tool="wide",
     ),
     Row(
-        "data.files.put.put_blob", "PutBlob", "Blob", "/v1/blobs", _STORE, "blobs put", status=201,
+        "data.files.uploads.put_blob", "PutBlob", "Blob", "/v1/blobs", _STORE, "blobs put", status=201,
         body="bytes", idempotent=True,
     ),
     Row(
@@ -635,8 +635,8 @@ _ROWS: tuple[Row, ...] = (
     ),
     Row("data.files.objects.buckets", "ListNames", "Buckets", "/v1/buckets", _STORE, "buckets list", "GET"),
     Row(
-        "data.files.put.put_object", "PutObject", "ObjectMeta", _OBJECT, _STORE, "objects put", status=201,
-        header="content_type", body="bytes",
+        "data.files.uploads.put_object", "PutObject", "ObjectMeta", _OBJECT, _STORE, "objects put",
+        status=201, header="content_type", body="bytes",
     ),
     Row(
         "data.files.objects.get_object", "GetObject", "Content", _OBJECT, _STORE, "objects get", "GET",
@@ -676,16 +676,16 @@ _ROWS: tuple[Row, ...] = (
         "reflex match", "GET", tool="wide",
     ),
     Row(
-        "access.keys.issue_key", "IssueKeyBody", "IssuedKey", "/v1/admin/keys", "admin", "keys issue",
+        "access.api_keys.issue_key", "IssueKeyBody", "IssuedKey", "/v1/admin/keys", "admin", "keys issue",
         status=201,
     ),
-    Row("access.keys.keys", "ListNames", "Keys", "/v1/admin/keys", "admin", "keys list", "GET"),
+    Row("access.api_keys.keys", "ListNames", "Keys", "/v1/admin/keys", "admin", "keys list", "GET"),
     Row(
         "access.key_expiry.expiring_keys", "AskExpiringKeys", "ExpiringKeys", "/v1/keys/expiring", _ANY,
         "keys expiring", "GET",
     ),
     Row(
-        "access.keys.revoke_key", "KeyRef", "KeyGrant", "/v1/admin/keys/{key_id}/revoke", "admin",
+        "access.api_keys.revoke_key", "KeyRef", "KeyGrant", "/v1/admin/keys/{key_id}/revoke", "admin",
         "keys revoke", idempotent=True,
     ),
     Row(
@@ -735,7 +735,7 @@ _ROWS: tuple[Row, ...] = (
         "lite recover", is_multi_transaction=True, idempotent=True,
     ),
     Row(
-        "access.keys.issue_approval", "ApprovalBody", "Approval", None,
+        "access.api_keys.issue_approval", "ApprovalBody", "Approval", None,
         "the owner, on the store's machine", "key-approvals issue",
     ),
 )  # fmt: skip

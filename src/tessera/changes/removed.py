@@ -75,7 +75,7 @@ class LookupsWithRemoved:
             return self._lookup(task_id, follow)
         except NotFound as error:
             if was_removed(error) and (
-                ending := lenient.convert(error.extra.get(removed_endings.FIELD), Ending)
+                ending := lenient.convert(error.extra.get(removed_endings.ENDING_FIELD), Ending)
             ):
                 self._endings[task_id] = ending
             raise

@@ -38,7 +38,7 @@ from tessera.core.names import EFFECT_RANK, LITE, RUNTIME
 from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED, READY
 from tessera.core.times.timestamps import rfc3339
-from tessera.queue.claiming.retry_after import seconds_until_due
+from tessera.queue.claiming.retry_after import retry_after_in_queue
 from tessera.queue.leasing import overdue
 from tessera.queue.rows import QueueRow, RequirementRow, TaskRow
 from tessera.queue.state import briefs, tasks
@@ -251,7 +251,7 @@ def _first_task(tx: Transaction, requirements: list[int], tried: tuple[int, ...]
 
 
 def _no_task(tx: Transaction, target: ClaimTarget, reserve: Reserve) -> NoTasks | Missed:
-    seconds = MISSED_RETRY_SECONDS if reserve.tried else seconds_until_due(tx, target.queue)
+    seconds = MISSED_RETRY_SECONDS if reserve.tried else retry_after_in_queue(tx, target.queue)
     if target.task is not None:
         return Missed(
             agent_id=reserve.request.agent_id, task_id=target.task.task_id, retry_after_seconds=seconds

@@ -157,7 +157,7 @@ def claimed_response(tx: Transaction, task: TaskRow, claim: ClaimRow, brief: Bri
 
     If the task's stored input is corrupt, the fields `title`, `brief` and `input` are left empty.
     """
-    details = brief_details.of_stored_brief(brief.text)
+    details = brief_details.stored_details(brief.text)
     contents = leases.contents(tx, task, brief)
     proof = proof_of(claim)
     assert task.expires_at is not None

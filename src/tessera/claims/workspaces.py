@@ -239,10 +239,10 @@ def define_lite_task(tx: Transaction, runtime: Runtime, caller: Caller, request:
         request.required_role_id,
         requirements.capabilities_text(request.required_capabilities),
     )
-    numbers, missing = requirements.numbered(tx, [requirement_key])
+    numbers, missing = requirements.number_requirements(tx, [requirement_key])
     task_id = request.task_id or runtime.new_id("task_")
     task = msgspec.structs.replace(
-        new_tasks.build(tx, task_facts.stored(request), task_id, queue, LITE, READ, brief),
+        new_tasks.build(tx, task_facts.fact_values(request), task_id, queue, LITE, READ, brief),
         depends_on=tuple(depends_on),
         pending_deps=sum(state not in ENDED for state in depends_on.values()),
         requirement=numbers[requirement_key],
@@ -251,7 +251,7 @@ def define_lite_task(tx: Transaction, runtime: Runtime, caller: Caller, request:
     runtime.reach("define_lite_task.read")
 
     tasks.add_lanes(tx, lanes)
-    requirements.add(tx, missing)
+    requirements.add_requirements(tx, missing)
     tasks.add_all(tx, [task], "enqueued", caller.key_id, {})
     runtime.reach("define_lite_task.written")
     return Enqueued(task_id=task.task_id)

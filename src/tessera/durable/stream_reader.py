@@ -217,7 +217,7 @@ class EventResponse:
                 if server_sent.is_exhausted(self._place["after"], page):
                     self._start = b""
                     return 204, server_sent.HEADERS
-                self._start += server_sent.encode(page)
+                self._start += server_sent.encode_page(page)
                 self._place["after"] = page.cursor
                 self._has_more = not page.ended
         except (NotFound, InvalidRequest) as error:
@@ -230,7 +230,7 @@ class EventResponse:
         yield self._start
         if self._has_more:
             for page in self._poller.pages(self._place, limits.STREAM_KEEPALIVE_SECONDS):
-                yield server_sent.encode(page) if page else server_sent.KEEPALIVE
+                yield server_sent.encode_page(page) if page else server_sent.KEEPALIVE
 
     async def body_async(self) -> AsyncIterator[bytes]:
         """Yield the body for an ASGI server, until the stream ends or the server shuts down."""
@@ -245,7 +245,7 @@ class EventResponse:
                 idle_seconds += EXIT_POLL_SECONDS
                 if page or idle_seconds >= limits.STREAM_KEEPALIVE_SECONDS:
                     idle_seconds = 0.0
-                    yield server_sent.encode(page) if page else server_sent.KEEPALIVE
+                    yield server_sent.encode_page(page) if page else server_sent.KEEPALIVE
 
 
 def respond(request: Any, poller: Poller, read: Callable[..., models.StreamPage], **place: Any) -> Any:

@@ -370,7 +370,7 @@ class _ResourceRows:
 
 def _is_idle(row: LimitStateRow, now: int) -> bool:
     is_paused = (row.paused_until or 0) > now
-    is_locked = row.alone and not row.resource.startswith(recipients.RESOURCE_PREFIX)
+    is_locked = row.alone and not row.resource.startswith(recipients.RECIPIENT_PREFIX)
     return not (row.leased or is_locked or row.inside or is_paused or recent_starts(row.started, now))
 
 

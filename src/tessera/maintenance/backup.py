@@ -41,9 +41,8 @@ from tessera.maintenance import budget_audit
 from tessera.maintenance.models import BackedUp, Epoch, Restored, Verified
 from tessera.maintenance.rows import RestoreSizes
 from tessera.maintenance.verify import require_sound, verify
-from tessera.queue.jobs import cancelled_jobs
 from tessera.queue.rows import TaskRow
-from tessera.queue.state import tasks, transitions
+from tessera.queue.state import stored_jobs, tasks, transitions
 from tessera.storage import store_files
 from tessera.storage.operations import run_steps
 from tessera.storage.port import Engine, Transaction
@@ -273,7 +272,7 @@ def store_restored(tx: Transaction, runtime: Runtime, at_least: int, revoked: st
     numbers: Numbers = tx.one("numbers")
     sizes: RestoreSizes = tx.one("restore_sizes", revoked=revoked, now=tx.now)
     leased: list[TaskRow] = tx.all("leased_tasks")
-    running = cancelled_jobs.running(tx, [task.serial for task in leased])
+    running = stored_jobs.running(tx, [task.serial for task in leased])
     epoch = 1 + max(tx.now, numbers.highest, at_least)
     runtime.reach("restore.read")
 
@@ -295,7 +294,7 @@ def store_restored(tx: Transaction, runtime: Runtime, at_least: int, revoked: st
         tx.write("revoke_keys", revoked=revoked, now=tx.now)
     if sizes.approvals:
         tx.write("end_approvals", now=tx.now)
-    ui_sessions.end_all(tx)  # their users may have signed out after the backup
+    ui_sessions.end_all_sessions(tx)  # their users may have signed out after the backup
     runtime.reach("restore.written")
     return Epoch(
         epoch=epoch,
@@ -319,4 +318,4 @@ def _end_leases(tx: Transaction, leased: list[TaskRow], epoch: int, running: dic
     assert all(task.state == LEASED for task in leased)
     after = [replace(transitions.released(task, tx.now, 0), fencing_token=epoch) for task in leased]
     tasks.move_all(tx, leased, after, "released", [None] * len(leased), restored=True)
-    cancelled_jobs.request_stop(tx, running, {task.serial: task for task in leased}, None)
+    stored_jobs.request_stop(tx, running, {task.serial: task for task in leased}, None)

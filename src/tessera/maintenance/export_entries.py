@@ -319,7 +319,7 @@ class _Reader:
         """Yield the amounts that are declared for labels, if all queues are exported."""
         after = self._request.after or ""
         for row in self._tx.all("budget_rules_page", after=after, limit=PAGE_MAX) if self._is_whole else ():
-            yield row.name, [BudgetRuleEntry(**asdict(label_budgets.shown(row)))]
+            yield row.name, [BudgetRuleEntry(**asdict(label_budgets.rule_model(row)))]
 
     def records(self) -> Pages:
         """Yield every version of every record (a JSON document stored by key).

@@ -134,7 +134,7 @@ class TaskPage:
             unread_by=next((part.sender for part in self._of(row, "sent_tasks")), UNSET),
             unique_key=details.unique_key,
             unique_seconds=details.after_end / SECOND_US if details.after_end is not None else None,
-            **task_facts.given(row),
+            **task_facts.facts_by_name(row),
         )
 
     def _with_relations(self, task: TaskEntry, row: TaskRow) -> TaskEntry:

@@ -245,7 +245,7 @@ def _plan_finish(
             plan.passed_over[f"children of {task.task_id}"] = (
                 "they were not imported, so it no longer waits for them: export their queues together"
             )
-    plan.then(partial(dependencies.release, tx, [Waiter(task, 0, 0) for task in waiting]))
+    plan.then(partial(dependencies.release_waiters, tx, [Waiter(task, 0, 0) for task in waiting]))
     if len(waiting) == TASKS_PER_CHANGE_MAX:
         return True
     plan.then(

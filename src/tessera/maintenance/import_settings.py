@@ -99,7 +99,9 @@ class Settings:
         plan = self._plan
         for name, pauses in self._new_pauses.items():
             plan.then(
-                partial(queue_limits.write, plan.tx, plan.caller, plan.queue(name), list(pauses.values()))
+                partial(
+                    queue_limits.write_pauses, plan.tx, plan.caller, plan.queue(name), list(pauses.values())
+                )
             )
 
     def _take_instructions(self, entry: InstructionsEntry) -> bool:

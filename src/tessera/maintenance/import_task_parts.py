@@ -340,7 +340,7 @@ class TaskParts:
             known = self._wait_keys.setdefault((entry.task_id, entry.wait_key), entry.question_id)
             if known != entry.question_id or entry.park is None:
                 raise LeftOut(_DIVERGED)
-        schema = schema_text.stored(entry.answer_schema, "answer_schema")
+        schema = schema_text.stored_text(entry.answer_schema, "answer_schema")
         purpose, subject, closed_as = _meaning(entry, schema)
         return self._add_named(
             "question",
@@ -486,7 +486,7 @@ class _Steps:
         step = NewStep(
             **fields, output=Raw(entry.output_json.encode()), detail=Raw(entry.detail_json.encode())
         )
-        columns = stored_steps.columns(step, "")
+        columns = stored_steps.columns_of(step, "")
         known = self._hashes.get((entry.task_id, entry.key))
         if known is not None:
             if known != columns["sha256"]:

@@ -108,7 +108,7 @@ class Tasks:
         grants.require_task_access(plan.caller, queue.name, entry.kind)
         grants.may_start(plan.caller, EFFECT_RANK[entry.effect_class])
         brief = briefs.accepted(entry.brief, "brief")
-        schema = schema_text.stored(entry.input_schema, "input_schema")
+        schema = schema_text.stored_text(entry.input_schema, "input_schema")
         later = {other: instant(at, "later") for other, at in (entry.later or {}).items()}
         row = self._row(entry, queue)
         progress = _progress(entry)
@@ -141,7 +141,7 @@ class Tasks:
             value = failures.tombstone(
                 queue, task_id, row.kind, sha256, row.failures, row.last_error, row.updated_at
             )
-            words = reflex_texts.of_input(brief.encode()[: reflex_texts.BRIEF_BYTES_READ], title)
+            words = reflex_texts.input_text(brief.encode()[: reflex_texts.BRIEF_BYTES_READ], title)
             add_tombstone(plan, task_id, value, row.updated_at, words)
         lost = self._report_missing_links(entry, is_new=True)
         if entry.missing_inputs or (lost and row.state in (DEAD, CANCELLED)):
@@ -164,7 +164,7 @@ class Tasks:
             self._plan.add("hold_unique_key", **row)
         unlimited = task_groups.unlimited(self._tx, self.new.values())
         self._plan.then(partial(task_groups.limit, self._tx, unlimited))
-        self._plan.then(partial(sent_lists.add, self._tx, self._unread_by))
+        self._plan.then(partial(sent_lists.add_to_sent_lists, self._tx, self._unread_by))
         self._plan.then(self._announce)
 
     def _announce(self) -> None:
@@ -237,9 +237,9 @@ class Tasks:
             parked_by=entry.parked_by if parked else None,
             last_error=entry.last_error,
             cancel_reason=entry.cancel_reason,
-            uses=turns.uses_in(self._tx, queue, resources.encode(entry.uses, entry.alone), labels),
+            uses=turns.uses_in_queue(self._tx, queue, resources.encode(entry.uses, entry.alone), labels),
             labels=labels,
-            **dict(zip(task_facts.NAMES, task_facts.stored(entry), strict=True)),
+            **dict(zip(task_facts.FACT_NAMES, task_facts.fact_values(entry), strict=True)),
         )
 
     def _state(self, entry: TaskEntry) -> tuple[int, int | None]:

@@ -202,9 +202,11 @@ def _claim_filter(calls: Calls) -> tuple[str | None, str | None, int] | None:
         )
     except TesseraError:
         return None
-    signature = similar_claims.signature(*calls[0])
-    similar = (request for caller, request in calls if similar_claims.signature(caller, request) == signature)
-    return kinds, effects, sum(map(similar_claims.limit, similar))
+    signature = similar_claims.claim_signature(*calls[0])
+    similar = (
+        request for caller, request in calls if similar_claims.claim_signature(caller, request) == signature
+    )
+    return kinds, effects, sum(map(similar_claims.tasks_wanted, similar))
 
 
 def _queue_names(request: Claim) -> list[str]:
@@ -277,7 +279,7 @@ def _d1_claim_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
         yield from (Read("earliest_due", (queue,)), Read("slot_clock", (queue,)))
         matching = planner.read("lanes_matching", queue=queue, kinds=kinds, effects=effects)
         lanes = ColumnOf(matching, "value")
-        if addresses := similar_claims.addresses(calls[0][1]):
+        if addresses := similar_claims.addresses_of(calls[0][1]):
             yield matching
             yield from _d1_address_reads(planner, queue, lanes, addresses, limit)
         elif row.limited:
@@ -303,7 +305,7 @@ def _d1_address_reads(
     """Yield the further queries of a claim with addresses, which always checks the queue's limits."""
     yield from (Read("limits_of", (queue,)), Read("queue_states", (queue,)), Read("shared_rules", ()))
     yield planner.read("next_groups", lanes=lanes, skip=None, limit=limit)
-    for key in map(recipients.index_key, addresses):
+    for key in map(recipients.recipient_key, addresses):
         yield planner.read("next_ready_for", queue=queue, key=key, lanes=lanes, limit=limit)
     for priority in (-PRIORITY_MAX - 1, 0):
         yield planner.read("resources_with_more", queue=queue, above=priority)

@@ -29,7 +29,7 @@ from tessera.storage.port import Transaction
 
 LABEL: Final = "label "
 ANCESTOR: Final = "ancestor "
-RETRY: Final = removed_endings.RETRY
+RETRY: Final = removed_endings.RETRY_FACT
 _OWNER_CHARS_MAX: Final = 256  # in an export
 
 
@@ -54,7 +54,7 @@ def _outcomes(tx: Transaction, tasks: Sequence[EndedTask]) -> Iterator[Owner]:
     for task in tasks:
         is_round = task.task_id.startswith(PLAN_ID_PREFIX) or round_of(task.task_id)[0]
         if task.queue in queues or (is_round and task.state != DONE):
-            fact = removed_endings.OUTCOME + json_text(remains_of(outcomes.get(task.serial)))
+            fact = removed_endings.OUTCOME_FACT + json_text(remains_of(outcomes.get(task.serial)))
             if len(fact) <= _OWNER_CHARS_MAX:
                 yield Owner(task.task_id, fact)
 

@@ -57,7 +57,7 @@ def _document_hit(noun: NounScent) -> SearchHit:
 def _reflex_hit(match: ReflexMatch) -> SearchHit:
     title = previews.title(match.key)
     document = bytes(match.step).decode()
-    step = redact(previews.plain(redacted.value_of(document)), document)
+    step = redact(previews.plain(redacted.redacted_value(document)), document)
     return SearchHit("reflex", f"{REFLEXES}/{match.key}", title, fitted(title, step), match.score)
 
 

@@ -15,7 +15,7 @@ from tessera.access.grants import Caller, sees_queue
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
 from tessera.core.states import DONE
-from tessera.data.recall import candidates, lookups, offsets, redacted, relevance
+from tessera.data.recall import candidates, excerpts, lookups, redacted, relevance
 from tessera.data.recall.relevance import Document, Text
 from tessera.data.recall.terms import Term, meaningful, parse
 from tessera.queue.state import stored_results, tasks
@@ -79,7 +79,7 @@ def _hit(terms: list[Term], item: Item, notes: str, score: float, task: previews
     elif row.kind == NOTE:
         text = item.text
     else:
-        text = previews.plain(redacted.value_of(decoded(row.content) or "null"))
+        text = previews.plain(redacted.redacted_value(decoded(row.content) or "null"))
     summary, passage = previews.summary(terms, title, redact(text, documents), redact(notes, documents))
     return SearchHit(
         kind=_KINDS[row.kind],
@@ -87,7 +87,7 @@ def _hit(terms: list[Term], item: Item, notes: str, score: float, task: previews
         title=title,
         summary=summary,
         score=score,
-        first=offsets.locate(row.content or b"", passage) if passage else 0,
+        first=excerpts.locate(row.content or b"", passage) if passage else 0,
         task_id=row.task_id,
         queue=None if row.kind == FEED_ITEM else row.place,
     )

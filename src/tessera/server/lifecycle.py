@@ -18,7 +18,7 @@ from typing import Any, Final
 import uvloop
 from msgspec import Struct, field
 
-from tessera.access import sign_in_links
+from tessera.access import sign_in
 from tessera.access.grants import OWNER
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.locations import service_address
@@ -166,8 +166,8 @@ class _ServiceRunner(Struct, frozen=True):
         """
         if self.show_link is not None and not self.parts.settings.edge_secret and not is_agents_process():
             with suppress(TesseraError):
-                token = await engine.submit(sign_in_links.issue, OWNER, sign_in_links.current_user(url))
-                self.show_link(sign_in_links.link(url, token))
+                token = await engine.submit(sign_in.issue_link, OWNER, sign_in.current_user(url))
+                self.show_link(sign_in.link(url, token))
                 return
         log.info("to sign in to the web UI at %s, run `tessera sign-in`", url)
 

@@ -60,7 +60,7 @@ class TemporaryInbox:
         yield from ()
         entries = (entry for each in self._pending() for entry in each.entries)
         payloads = (entry.payload for entry in entries if entry.task_id == wanted.task_id)
-        found = replace(self._engine.read(facts.read, wanted), undelivered=next(payloads, None))
+        found = replace(self._engine.read(facts.read_snapshot, wanted), undelivered=next(payloads, None))
         return msgspec.json.encode(found).decode()
 
     def insert(self, entries: Sequence[Entry], queue: str) -> Exchange[None]:

@@ -13,8 +13,8 @@ from tessera.access.grants import OWNER
 from tessera.core.errors import TesseraError
 from tessera.core.limits import UPLOAD_SECONDS
 from tessera.data.files.models import PutBlob
-from tessera.data.files.put import put_blob
 from tessera.data.files.stored_blobs import sweep
+from tessera.data.files.uploads import put_blob
 from tessera.storage.operations import TakeBytes, VerbStep, Work
 from tests.support.harness import StoreHarness
 from tests.support.refusals import dump, refused

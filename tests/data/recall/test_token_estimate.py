@@ -5,7 +5,7 @@ import hashlib
 
 import pytest
 
-from tessera.data.recall.token_estimate import estimate
+from tessera.data.recall.token_estimate import estimate_tokens
 
 DIGEST = hashlib.sha256(b"tessera").digest()
 # Each line, with its tokens in OpenAI's o200k encoding.
@@ -27,7 +27,7 @@ def test_a_summary_of_dense_text_fits_and_has_the_match(harness, line):
     [noun] = harness.store.search_nouns("needle")
     [hit] = harness.store.search("needle").hits
 
-    assert estimate(line) >= LINES[line]
+    assert estimate_tokens(line) >= LINES[line]
     for summary in (noun.summary, hit.summary):
         assert "the needle" in summary
         assert 90 < len(summary) * LINES[line] / len(line) <= 150

@@ -12,7 +12,7 @@ from tessera.access.grants import OWNER
 from tessera.core.models import decode
 from tessera.models import TaskBatch
 from tessera.queue.inbox.entries import entry
-from tessera.queue.inbox.facts import Facts
+from tessera.queue.inbox.facts import StoreSnapshot
 from tessera.team.supervisor.idle import Drain
 from tessera.worker import Worker
 
@@ -56,7 +56,7 @@ def test_the_command_claims_as_a_recipient(url, live):
 def test_the_inbox_stores_addresses(url, live):
     tasks = [{**TASK, "sender": "lead", "recipient": "codex"}]
     batch = decode(json.dumps({"tasks": tasks}).encode(), TaskBatch)
-    addressed = entry(Facts(), live.door.runtime, OWNER, batch.tasks[0])
+    addressed = entry(StoreSnapshot(), live.door.runtime, OWNER, batch.tasks[0])
     with psycopg.connect(url) as application:
         insert = "insert into inbox (task_id, payload, created_at) values ('t', %s, 0)"
         application.execute(insert, (addressed.payload,))

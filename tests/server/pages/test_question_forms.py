@@ -138,4 +138,4 @@ def test_recursive_and_exploding_definitions_are_rejected(target: str) -> None:
     }
     schema = msgspec.Raw(msgspec.json.encode({"$ref": "#/$defs/0", "$defs": definitions | {"10": {}}}))
     with pytest.raises(InvalidRequest, match=r"\$ref"):
-        input_schema.validate_schema(schema_text.stored(schema, "input_schema") or "")
+        input_schema.validate_schema(schema_text.stored_text(schema, "input_schema") or "")

@@ -9,7 +9,7 @@ import pytest
 from starlette.testclient import TestClient
 
 import tessera
-from tessera.access import sign_in_links, ui_sessions
+from tessera.access import sign_in, ui_sessions
 from tessera.access.grants import OWNER
 from tessera.access.ui_sessions import SESSIONS_PER_KEY_MAX
 from tessera.core.limits import SESSION_SECONDS
@@ -119,8 +119,8 @@ def test_a_revoked_key_is_signed_out_everywhere(browser, store, key):
 
 @on_every_engine
 def test_a_link_works_once_on_any_node(nodes, store):
-    recipient = sign_in_links.Recipient("ada", None)
-    token = store.door._engine.submit(sign_in_links.issue, OWNER, recipient).result()
+    recipient = sign_in.Recipient("ada", None)
+    token = store.door._engine.submit(sign_in.issue_link, OWNER, recipient).result()
 
     assert "ada (web UI)" in Browser(nodes).sign_in(token).get().text
     with pytest.raises(AssertionError, match="already used"):

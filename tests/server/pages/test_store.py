@@ -7,7 +7,7 @@ from urllib.parse import quote
 import pytest
 
 import tessera
-from tessera.access import sign_in_links
+from tessera.access import sign_in
 from tessera.data.browsing import BUCKETS_SEARCHED_MAX
 from tests.server.pages.every_page import STORED, paths, routes
 from tests.server.pages.page_parts import links
@@ -148,5 +148,5 @@ def test_every_page_but_search_needs_the_store_scope(service, ui_client):
 
 
 def test_a_sign_in_link_opens_the_store(store, ui_client):
-    token = store._transport.sign_in_token(sign_in_links.Recipient("ana", None))
+    token = store._transport.sign_in_token(sign_in.Recipient("ana", None))
     assert ROOT in links(ui_client(token).get(ROOT))

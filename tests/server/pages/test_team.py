@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 import tessera
-from tessera.access import sign_in_links
+from tessera.access import sign_in
 from tessera.api.briefing.untrusted import attributed
 from tessera.cli.message.mail import reply
 from tessera.core.errors import InvalidRequest
@@ -46,7 +46,7 @@ def main_view(ui, path):
 
 def link_of(service, user):
     with tessera.open(service.store) as store:
-        return store.door.sign_in_token(sign_in_links.Recipient(user, None))
+        return store.door.sign_in_token(sign_in.Recipient(user, None))
 
 
 def test_a_task_shows_its_words_and_hides_its_machinery(ui):
@@ -155,7 +155,7 @@ def test_mail_is_shown_only_to_the_user_who_runs_the_service(service, ui_client,
     assert re.search(r"From claude-2, (just now|\d+ (s|min) ago)", shown)
     assert re.search(r"tessera mail reply \S+\.md", shown)
 
-    namesake = service.key(name=sign_in_links.key_name(user_name()), scopes=["admin", "store"])
+    namesake = service.key(name=sign_in.key_name(user_name()), scopes=["admin", "store"])
     for key in (service.admin, namesake, service.key(scopes=["view"]), link_of(service, "another-user")):
         page = ui_client(key).get(path).text
         assert not any(word in page for word in ("staging", "Disk space", "Mail for you"))
@@ -173,7 +173,7 @@ def test_the_shown_command_replies(service, ui_client):
 
 def test_mail_is_not_sent_to_another_machine_or_user(monkeypatch):
     request = SimpleNamespace(
-        session=SimpleNamespace(key_sha256="link_k", key_name=sign_in_links.key_name(user_name())),
+        session=SimpleNamespace(key_sha256="link_k", key_name=sign_in.key_name(user_name())),
         http=SimpleNamespace(
             exchange=SimpleNamespace(endpoints=SimpleNamespace(client_port=1, server_port=2))
         ),

@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 
-from tessera.queue.state.retry_delay import delay_seconds
+from tessera.queue.state.retry_delay import backoff_seconds
 from tests.support.harness import StoreHarness
 from tests.support.raw_sql import open_sqlite
 from tests.support.refusals import dump, refused
@@ -20,7 +20,7 @@ def test_r02_no_backoff_overflows(harness: StoreHarness) -> None:
     for base in (0, 1e-9, 1, 1e308):
         for cap in (0, 1, 1e308):
             for failures in (1, 2, 20, 63, 64, 1023, 1024, 10**6):
-                least, most = (delay_seconds(base, cap, failures, u) for u in (0.5, 1.0))
+                least, most = (backoff_seconds(base, cap, failures, u) for u in (0.5, 1.0))
                 assert 0 <= least <= most <= cap
                 assert least == most / 2
     for name in ("backoff_base_seconds", "backoff_cap_seconds"):

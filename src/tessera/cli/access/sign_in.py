@@ -26,7 +26,7 @@ def sign_in(url: str, emit: options.Body, page: str, address: str | None, any_us
       tessera sign-in
       tessera sign-in /work --url https://tessera.example.com
     """
-    from tessera.access import sign_in_links
+    from tessera.access import sign_in as sign_in_links
     from tessera.core.locations import service_address
     from tessera.core.locations.store_urls import is_service
     from tessera.opening import LocalTransport

@@ -84,7 +84,7 @@ def brief_beginning(tx: Transaction, task_id: str) -> str:
     row: BriefStart | None = tx.one("brief_beginning", task_id=task_id, bytes=reflex_texts.BRIEF_BYTES_READ)
     if row is None or not row.bytes:  # SQLite's substr of an empty blob is NULL
         return ""
-    return reflex_texts.of_input(row.bytes, row.title)
+    return reflex_texts.input_text(row.bytes, row.title)
 
 
 def index_value(
@@ -108,9 +108,9 @@ def index_value(
     text = extracted.text if is_deferred else extracted.text + _COMPLETE
     _index_noun(tx, NounRow(IN_STORE, store, key, version, len(document), sha256, extracted.title, text))
     if store == REFLEXES:
-        index_reflex(tx, store, key, STEP, reflex_texts.of_reflex(value))
+        index_reflex(tx, store, key, STEP, reflex_texts.reflex_text(value))
     elif store == TOMBSTONES:
-        index_reflex(tx, store, key, DEAD_END, reflex_texts.of_dead_end(value, brief))
+        index_reflex(tx, store, key, DEAD_END, reflex_texts.dead_end_text(value, brief))
 
 
 def noun_index_params(in_bucket: int, place: str, key: str, title: str, text: str) -> dict[str, object]:

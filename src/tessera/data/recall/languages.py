@@ -36,7 +36,7 @@ def stop_words(language: str) -> frozenset[str]:
     return frozenset(normalized(STOP_WORDS.get(language, "")).split())
 
 
-def of_text(words: Set[str]) -> str:
+def language_of_text(words: Set[str]) -> str:
     """Return the language that has the most stop words among the normalized `words`. Default: English."""
     counts = {name: len(words & stop_words(name)) for name in STOP_WORDS if name not in _BY_SCRIPT.values()}
     language = max(counts, key=counts.__getitem__)
@@ -45,11 +45,11 @@ def of_text(words: Set[str]) -> str:
 
 def without_stop_words(words: Set[str]) -> Set[str]:
     """Remove the stop words from the normalized words of a text."""
-    default = of_text(words)
-    return {word for word in words if word not in stop_words(of_word(word, default))}
+    default = language_of_text(words)
+    return {word for word in words if word not in stop_words(language_of_word(word, default))}
 
 
-def of_word(word: str, default: str) -> str:
+def language_of_word(word: str, default: str) -> str:
     """Return the language that a word's script implies, or else `default`."""
     if word.isascii():
         return default
@@ -58,7 +58,7 @@ def of_word(word: str, default: str) -> str:
 
 
 @lru_cache(maxsize=8_192)
-def forms(word: str, language: str) -> tuple[str, ...]:
+def word_forms(word: str, language: str) -> tuple[str, ...]:
     """Return the normalized forms that share a lower-case word's stem. A prefix ends with `*`."""
     import snowballstemmer  # imported lazily: it loads every language
 

@@ -22,7 +22,7 @@ from tessera.storage.port import Transaction
 _STRING_OR_MARK: Final = re.compile(rf'"(?:[^"\\]++|\\.)*+"?|{re.escape(MARK)}')
 
 
-def value_of(document: str) -> Any:
+def redacted_value(document: str) -> Any:
     """Decode JSON without its secrets. If it is invalid, return its redacted text."""
     text = redact(document)
     quoted = _STRING_OR_MARK.sub(lambda found: f'"{MARK}"' if found[0] == MARK else found[0], text)  # numbers
@@ -32,14 +32,14 @@ def value_of(document: str) -> Any:
         return text
 
 
-def text_of(tx: Transaction, row: NounRow) -> ExtractedText:
+def redacted_text(tx: Transaction, row: NounRow) -> ExtractedText:
     """Return the title and the text of an indexed record or file, without its secrets."""
     shown = ExtractedText(row.title, row.text)
     if not is_suspect(f"{row.title}\n{row.text}"):
         return shown
     document = _json_of(tx, row)
     if document:
-        shown = plain_text.of_value(value_of(document), row.key)
+        shown = plain_text.of_value(redacted_value(document), row.key)
     return ExtractedText(redact(shown.title, document), redact(shown.text, document))
 
 

@@ -21,7 +21,7 @@ _INPUT_CHARS_MAX: Final = 2_000
 _INDEX_ENTRY_BYTES_MAX: Final = 2_600  # PostgreSQL rejects longer values in an ordinary index
 
 
-def of_reflex(value: Any) -> str:
+def reflex_text(value: Any) -> str:
     """Return the text of a reflex, or an empty string unless `value` has a `trigger` and a `step`."""
     if not isinstance(value, dict) or "step" not in value or not isinstance(value.get("trigger"), str):
         return ""
@@ -32,7 +32,7 @@ def of_reflex(value: Any) -> str:
     return exact if in_parts == exact else exact + cut(f"\n{line(trigger)}", room)
 
 
-def of_dead_end(value: Any, task_input: str) -> str:
+def dead_end_text(value: Any, task_input: str) -> str:
     """Return the text of a dead task, given its tombstone, or an empty string if that is malformed."""
     if not isinstance(value, dict) or not isinstance(value.get("kind"), str):
         return ""
@@ -42,7 +42,7 @@ def of_dead_end(value: Any, task_input: str) -> str:
     return "\n".join([folded(value["kind"]), folded(error[:TRIGGER_CHARS_MAX]), summary, task_input])
 
 
-def of_input(start: bytes, title: str | None) -> str:
+def input_text(start: bytes, title: str | None) -> str:
     """Return the last line of a dead task's text, given its title and the start of its JSON input."""
     brief = lenient.decode(start, dict[str, Any])
     own_title, body = text_tasks.own_words(start.decode(errors="ignore") if brief is None else brief)

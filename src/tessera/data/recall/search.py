@@ -15,7 +15,7 @@ from tessera.core.names import is_own_store
 from tessera.core.runtime import Runtime
 from tessera.data.files import buckets
 from tessera.data.files.rows import ChunkRow
-from tessera.data.recall import candidates, file_ends, lookups, offsets, redacted, relevance, summaries
+from tessera.data.recall import candidates, excerpts, file_ends, lookups, redacted, relevance, summaries
 from tessera.data.recall.index import IN_STORE
 from tessera.data.recall.models import Nouns, NounScent, SearchNouns
 from tessera.data.recall.relevance import Document, Ranked, Text
@@ -97,7 +97,7 @@ def _knowledge_first(rows: Sequence[FoundNoun], ranked: Sequence[Ranked]) -> lis
 
 
 def _result(tx: Transaction, row: FoundNoun, terms: Sequence[Term], score: float) -> NounScent:
-    shown = redacted.text_of(tx, row)
+    shown = redacted.redacted_text(tx, row)
     excerpt = summaries.excerpt(shown.title, shown.text, terms)
     summary = excerpt.summary
     first = 0
@@ -124,6 +124,6 @@ def _offset(tx: Transaction, row: FoundNoun, passage: str) -> int:
     """Return the byte offset of a passage in the stored record or file."""
     if row.in_bucket:
         ends = file_ends.of_blob(tx, row.sha256)
-        return file_ends.offset_in_file(offsets.locate(ends, passage), row.size)
+        return file_ends.offset_in_file(excerpts.locate(ends, passage), row.size)
     value: ChunkRow | None = tx.one("record_bytes", store=row.place, key=row.key)
-    return 0 if value is None else offsets.locate(value.bytes, passage)
+    return 0 if value is None else excerpts.locate(value.bytes, passage)

@@ -135,7 +135,9 @@ def repeats(text: str, title: str) -> bool:
 def abbreviated(term: Term) -> Term:
     """Let a common abbreviation also match its word, and the word its abbreviation."""
     other = _SYNONYMS.get(term.written)
-    return replace(term, forms=(*term.forms, *languages.forms(other, languages.ENGLISH))) if other else term
+    return (
+        replace(term, forms=(*term.forms, *languages.word_forms(other, languages.ENGLISH))) if other else term
+    )
 
 
 def corrected(term: Term, vocabulary: Sequence[str]) -> Term:

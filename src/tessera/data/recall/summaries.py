@@ -12,7 +12,7 @@ from tessera.data.recall import relevance, words
 from tessera.data.recall.plain_text import cut
 from tessera.data.recall.relevance import Text
 from tessera.data.recall.terms import Term, meaningful
-from tessera.data.recall.token_estimate import estimate
+from tessera.data.recall.token_estimate import estimate_tokens
 
 SCENT_TOKENS_MAX: Final = 150  # a search result's title and summary together
 SCENT_TOKEN_BYTES: Final = 4
@@ -72,7 +72,10 @@ def fitted(title: str, text: str) -> str:
 
 
 def _fits(title: str, text: str) -> bool:
-    return tokens(title, text) <= SCENT_TOKENS_MAX and estimate(title) + estimate(text) <= SCENT_TOKENS_MAX
+    return (
+        tokens(title, text) <= SCENT_TOKENS_MAX
+        and estimate_tokens(title) + estimate_tokens(text) <= SCENT_TOKENS_MAX
+    )
 
 
 def offset_mark(first: int) -> str:

@@ -71,7 +71,7 @@ class Term(Struct, frozen=True, dict=True, cache_hash=True):
 def parse(query: str) -> list[Term]:
     """Return the distinct terms of a query, in order."""
     query = unicodedata.normalize("NFKC", query)
-    language = languages.of_text(set(words.of_text(query)))
+    language = languages.language_of_text(set(words.of_text(query)))
     if query.isupper() and " " in query:  # emphasis, rather than acronyms
         query = query.lower()
     found = {term.forms: replace(term, stress=_FRAME_STRESS) for term in _of_text(query, language)}
@@ -158,8 +158,8 @@ def _of_identifier(identifier: str, language: str) -> Iterator[Term]:
 
 def _of_word(word: str, default_language: str) -> Term:
     written = words.normalized(word)
-    language = languages.of_word(word, default_language)
+    language = languages.language_of_word(word, default_language)
     is_acronym = len(word) > 1 and word.isupper()
     if written in languages.stop_words(language) and not is_acronym:
         return Term(written, (written,), Role.STOP_WORD)
-    return Term(written, languages.forms(word.lower(), language))
+    return Term(written, languages.word_forms(word.lower(), language))

@@ -13,7 +13,7 @@ from typing import Final
 
 _PUNCTUATION: Final = r"[!-/:-@\[-`{-~]"
 # The tokens that each match of a pattern adds.
-_COSTS: Final = {
+_TOKEN_COSTS: Final = {
     r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])": 0.5,
     r"[a-z]{4}": 0.55,
     r"[A-Z]": 0.4,
@@ -38,11 +38,11 @@ _COSTS: Final = {
 }
 
 
-def estimate(text: str) -> float:
+def estimate_tokens(text: str) -> float:
     """Return the number of tokens that `text` is unlikely to exceed."""
     return min(sum(map(_word_cost, text.split(" "))), len(text.encode()))
 
 
 @lru_cache(maxsize=8_192)  # a summary is fitted by estimating many overlapping texts
 def _word_cost(word: str) -> float:
-    return sum(cost * len(re.findall(pattern, f" {word}")) for pattern, cost in _COSTS.items())
+    return sum(cost * len(re.findall(pattern, f" {word}")) for pattern, cost in _TOKEN_COSTS.items())

@@ -25,7 +25,7 @@ from tessera.durable.declaring.signatures import Signature, Version, is_listed, 
 from tessera.durable.deploying.store_setup import new_queue
 from tessera.opening import LocalTransport, decode_operation
 from tessera.queue.inbox import entries
-from tessera.queue.inbox.facts import Facts, KnownTask, Wanted, read
+from tessera.queue.inbox.facts import ExistingTask, Lookup, StoreSnapshot, read_snapshot
 from tessera.queue.inbox.prerequisites import Prerequisites
 from tessera.queue.models import TaskBatch, TaskSpec
 from tessera.queue.state.removed_tasks import packed
@@ -89,22 +89,22 @@ class AppTransaction:
             yield from self._inbox.insert(rows, first.queue)
             self._task_ids += [row.task_id for row in rows]
 
-    def _compare(self, task: KnownTask) -> None:
+    def _compare(self, task: ExistingTask) -> None:
         if task.kind is not None:
             texts = filter(None, (task.brief or "null", task.original_brief))
             briefs = map(msgspec.json.decode, texts)
             self._require_same(self._specs[0], task.kind, label_text.decode(task.labels), briefs)
 
-    def _wanted(self, spec: TaskSpec) -> Wanted:
+    def _wanted(self, spec: TaskSpec) -> Lookup:
         packed_ids = {each: packed(each).hex() for each in (spec.task_id, *spec.depends_on) if each}
         signatures = APP_SIGNATURES, self._task.schedule_name
-        return Wanted(spec.queue, spec.task_id, packed_ids, self._connection.key_sha256, signatures)
+        return Lookup(spec.queue, spec.task_id, packed_ids, self._connection.key_sha256, signatures)
 
-    def _facts(self, wanted: Wanted, visibility: Visibility) -> Exchange[Facts]:
+    def _facts(self, wanted: Lookup, visibility: Visibility) -> Exchange[StoreSnapshot]:
         """Read the facts on the application's connection, and ask the store for those that it cannot see."""
         if not visibility.may_read:
-            return self._ask_store(wanted) if wanted.packed_ids or wanted.key_sha256 else Facts()
-        facts = msgspec.json.decode((yield from self._inbox.facts(wanted)), type=Facts)
+            return self._ask_store(wanted) if wanted.packed_ids or wanted.key_sha256 else StoreSnapshot()
+        facts = msgspec.json.decode((yield from self._inbox.facts(wanted)), type=StoreSnapshot)
         seems_new = wanted.task_id and wanted.task_id not in facts.tasks and not facts.undelivered
         if seems_new and not visibility.is_current:
             current = self._connection.side_calls.attempt(lambda: self._ask_store(wanted))
@@ -112,7 +112,7 @@ class AppTransaction:
         runtime = self._connection.runtime
         return replace(facts, now=runtime.now_us()) if runtime.scripted else facts
 
-    def _caller(self, facts: Facts) -> Caller:
+    def _caller(self, facts: StoreSnapshot) -> Caller:
         try:
             return entries.authenticate(facts)
         except Unauthorized:  # the key may be newer than the snapshot, or its file may have been rotated
@@ -121,7 +121,9 @@ class AppTransaction:
                 raise
             return caller
 
-    def _set_up(self, facts: Facts, visibility: Visibility, caller: Caller, spec: TaskSpec) -> dict[str, Any]:
+    def _set_up(
+        self, facts: StoreSnapshot, visibility: Visibility, caller: Caller, spec: TaskSpec
+    ) -> dict[str, Any]:
         """Create the queue and publish the signature. Return columns that leave the rest to delivery."""
         prepared = self._connection.prepared
         target = self._task, spec.queue
@@ -150,8 +152,8 @@ class AppTransaction:
     def _version(self) -> Version:
         return version_of(self._task, self._connection.runtime.now_us())
 
-    def _ask_store(self, wanted: Wanted) -> Facts:
-        return self._transport().engine.read(read, wanted)
+    def _ask_store(self, wanted: Lookup) -> StoreSnapshot:
+        return self._transport().engine.read(read_snapshot, wanted)
 
     def _transport(self) -> LocalTransport:
         return cast(LocalTransport, self._connection.store.door)

@@ -101,7 +101,7 @@ def edit_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: EditT
 def _with_turns(tx: Transaction, edit: Edit) -> Edit:
     """Make an edited task follow the `turns_by` of its queue, which may be a new one."""
     task = edit.after
-    uses = turns.uses_in(tx, tasks.queue_of(tx, task), task.uses, task.labels)
+    uses = turns.uses_in_queue(tx, tasks.queue_of(tx, task), task.uses, task.labels)
     return replace(edit, after=replace(task, uses=uses))
 
 

@@ -25,7 +25,7 @@ from tessera.queue.models import TaskRef
 from tessera.queue.rows import TaskRow
 from tessera.queue.state import tasks
 from tessera.queue.state.lineages import Lineages
-from tessera.queue.waits.reasons import of_suspended
+from tessera.queue.waits.reasons import reasons_of_delayed
 from tessera.storage.port import Transaction
 
 MEMBERS_MAX: Final = 12_000
@@ -172,7 +172,7 @@ def _merge_requeues(tx: Transaction, rows: Sequence[MemberRow]) -> dict[int, Mem
 
     A requeued task and its replacements share one `Member`, which has their combined cost.
     """
-    waiting = of_suspended(tx, (row.serial for row in rows if row.state == READY))
+    waiting = reasons_of_delayed(tx, (row.serial for row in rows if row.state == READY))
     by_serial = {
         row.serial: Member(
             row.serial,

@@ -108,7 +108,7 @@ class LimitCapacity(Struct):
             return RETRY_AFTER_SECONDS_MAX
         if startable.passed_over():
             return 1
-        seconds = retry_after.seconds_until(startable.soonest(), self.tx.now)
+        seconds = retry_after.retry_after(startable.soonest(), self.tx.now)
         if startable.waits_for_turn():
             return min(seconds, RETRY_SHARED_SECONDS)
         return min(seconds, RETRY_HELD_SECONDS) if startable.waits_for_leases() else seconds
@@ -135,7 +135,9 @@ class CandidateTasks(Struct):
     def first(self, queue: QueueRow, filters: Filters, caller: Caller, request: Claim) -> list[TaskRow]:
         """Return the queue's next ready tasks, except those already assigned in this transaction."""
         found = self._first_admitted(queue, filters, caller, request)
-        while request.runner and (narrower := pipelines.narrowed(self.tx, queue, filters, found)):
+        while request.runner and (
+            narrower := pipelines._without_python_tasks(self.tx, queue, filters, found)
+        ):
             filters = narrower
             found = self._first_admitted(queue, filters, caller, request)
         return found
@@ -143,7 +145,7 @@ class CandidateTasks(Struct):
     def _first_admitted(
         self, queue: QueueRow, filters: Filters, caller: Caller, request: Claim
     ) -> list[TaskRow]:
-        depth = limit = similar_claims.limit(request)
+        depth = limit = similar_claims.tasks_wanted(request)
         demand = self._demand(caller, request, limit)
         found = self._first(queue, filters, limit, demand)
         while any(map(_LAPSE, found)):
@@ -194,9 +196,11 @@ class CandidateTasks(Struct):
             return limit
         if not self._demands:
             for other_caller, other in self.requests:
-                signature = similar_claims.signature(other_caller, other)
-                self._demands[signature] = self._demands.get(signature, 0) + similar_claims.limit(other)
-        return self._demands[similar_claims.signature(caller, request)]
+                signature = similar_claims.claim_signature(other_caller, other)
+                self._demands[signature] = self._demands.get(signature, 0) + similar_claims.tasks_wanted(
+                    other
+                )
+        return self._demands[similar_claims.claim_signature(caller, request)]
 
     def _first_within_limits(
         self, queue: QueueRow, filters: Filters, limit: int, demand: int

@@ -224,7 +224,7 @@ def _decide(
             return existing
     chosen = _choose(runtime, caller, request, queues, filters, group.candidates)
     _require_needed_work(tx, (task for task, _ in chosen), request.runner)
-    spent_budgets.require_none(tx, (task for task, _ in chosen))
+    spent_budgets.require_unspent(tx, (task for task, _ in chosen))
     intact = group.candidates.intact_briefs
     assigned = [_assign(tx, caller, request, task, queue, intact.get(task.serial)) for task, queue in chosen]
     group.assignments.add(caller, request, assigned)
@@ -276,7 +276,7 @@ def _permitted_sources(tx: Transaction, caller: Caller, request: Claim) -> Sourc
 
 def _filters(caller: Caller, request: Claim) -> Filters:
     kinds, effects = may_claim(caller, request)
-    return Filters(_json_or_none(kinds), _json_or_none(effects), similar_claims.addresses(request))
+    return Filters(_json_or_none(kinds), _json_or_none(effects), similar_claims.addresses_of(request))
 
 
 def _choose(
@@ -299,7 +299,7 @@ def _choose(
         offers = [
             [] if queue.paused else candidates.first(queue, filters, caller, request) for queue in queues
         ]
-        draws = (runtime.uniform(0.0, 1.0) for _ in range(similar_claims.limit(request)))
+        draws = (runtime.uniform(0.0, 1.0) for _ in range(similar_claims.tasks_wanted(request)))
         order = queue_shares.deal([queue.weight for queue in queues], [len(offer) for offer in offers], draws)
         remaining = [iter(offer) for offer in offers]
         chosen = [(next(remaining[index]), queues[index]) for index in order]
@@ -422,7 +422,7 @@ def _empty(
         earliest = tx.one("earliest_due", queue=queue.queue).value
         slot = _next_scheduled(tx, runtime, queue.queue)
         for due in (earliest, slot, group.assignments.first_expiry(queue)):
-            seconds = min(seconds, retry_after.seconds_until(due, tx.now))
+            seconds = min(seconds, retry_after.retry_after(due, tx.now))
     return Empty(retry_after_seconds=seconds)
 
 

@@ -16,7 +16,9 @@ from tessera.queue.rows import QueueRow, TaskRow
 from tessera.storage.port import Transaction
 
 
-def narrowed(tx: Transaction, queue: QueueRow, filters: Filters, found: Sequence[TaskRow]) -> Filters | None:
+def _without_python_tasks(
+    tx: Transaction, queue: QueueRow, filters: Filters, found: Sequence[TaskRow]
+) -> Filters | None:
     """Return `filters` without the kinds of the Python tasks in `found`, or None if there are none."""
     rows = tx.all("with_python_history", serials=json_text([task.serial for task in found])) if found else []
     if not rows:

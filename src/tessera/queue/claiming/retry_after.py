@@ -7,15 +7,15 @@ from tessera.queue.rows import QueueRow
 from tessera.storage.port import Transaction
 
 
-def seconds_until_due(tx: Transaction, queue: QueueRow) -> int:
+def retry_after_in_queue(tx: Transaction, queue: QueueRow) -> int:
     """Return the number of seconds until the queue's next timed event, such as a retry or a lease expiry.
 
     The result is rounded up, and clamped to between 1 and 30.
     """
-    return seconds_until(tx.one("earliest_due", queue=queue.queue).value, tx.now)
+    return retry_after(tx.one("earliest_due", queue=queue.queue).value, tx.now)
 
 
-def seconds_until(instant: int | None, now: int) -> int:
+def retry_after(instant: int | None, now: int) -> int:
     """Return the number of seconds until `instant`, rounded up and clamped to the range 1 to 30.
 
     Return 30 if `instant` is None.

@@ -6,7 +6,7 @@ from tessera.access.grants import Caller
 from tessera.queue.models import Claim, ClaimBatch
 
 
-def signature(caller: Caller, request: Claim) -> tuple[object, ...]:
+def claim_signature(caller: Caller, request: Claim) -> tuple[object, ...]:
     """Return a key for grouping claim requests. Requests with equal keys compete for the same tasks."""
     return (
         caller.key_id,
@@ -14,15 +14,15 @@ def signature(caller: Caller, request: Claim) -> tuple[object, ...]:
         tuple(request.queues or ()),
         tuple(request.kinds or ()),
         tuple(request.effect_classes or ()),
-        addresses(request),
+        addresses_of(request),
     )
 
 
-def addresses(request: Claim) -> tuple[str, ...]:
+def addresses_of(request: Claim) -> tuple[str, ...]:
     """Return the distinct addresses of a claim request, in order."""
     return tuple(sorted(set(request.addresses))) if request.addresses else ()
 
 
-def limit(request: Claim) -> int:
+def tasks_wanted(request: Claim) -> int:
     """Return how many tasks a claim request asks for."""
     return request.limit if isinstance(request, ClaimBatch) else 1

@@ -23,7 +23,7 @@ from tessera.storage.port import Overdue, Transaction
 Shortages = dict[tuple[str | None, str | None], budgets.Shortage | None]  # by a task's budget and labels
 
 
-def require_none(tx: Transaction, chosen: Iterable[TaskRow]) -> None:
+def require_unspent(tx: Transaction, chosen: Iterable[TaskRow]) -> None:
     """Raise `Overdue` if a task must wait for its budget. The engine suspends it, and reruns the claim."""
     found: Shortages = {}
     for task in chosen:

@@ -53,7 +53,7 @@ class Suspects(Struct):
         return True
 
     def _suspect(self, task: TaskRow | HeldSuspect) -> _Suspect:
-        lapse = lapses.read(task.lapse)
+        lapse = lapses.read_lapse(task.lapse)
         now = self.tx.now
         return _Suspect(
             lapse.crashes,

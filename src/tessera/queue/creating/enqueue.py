@@ -299,7 +299,7 @@ def _planned(
     labels = label_text.encode(labels_of(spec) | (mark or {})) if has_labels else None
     task_id = spec.task_id or runtime.new_id("t_")
     effect = EFFECT_RANK[spec.effect_class]
-    facts = task_facts.stored(spec)
+    facts = task_facts.fact_values(spec)
     task = replace(
         new_tasks.build(tx, facts, task_id, queue, spec.kind, effect, brief, spec.title, uses, labels),
         depends_on=depends_on,

@@ -15,7 +15,7 @@ from tessera.queue.rows import RequirementRow, TaskRow
 from tessera.queue.state.transitions import NewTask
 from tessera.storage.port import Transaction
 
-Wanted = tuple[int, str, str]  # queue number, role id, and capabilities as a JSON array
+Requirement = tuple[int, str, str]  # queue number, role id, and capabilities as a JSON array
 
 
 def capabilities_text(capabilities: Iterable[str]) -> str:
@@ -23,13 +23,15 @@ def capabilities_text(capabilities: Iterable[str]) -> str:
     return json_text(sorted(set(capabilities)))
 
 
-def numbered(tx: Transaction, wanted: Iterable[Wanted]) -> tuple[dict[Wanted, int], list[RequirementRow]]:
+def number_requirements(
+    tx: Transaction, wanted: Iterable[Requirement]
+) -> tuple[dict[Requirement, int], list[RequirementRow]]:
     """Look up or assign a numeric id for each task requirement in `wanted`.
 
     A requirement is the role and capabilities that an agent needs to claim a task in a given queue. Return
     `(ids, rows)`. `rows` holds the new requirements, which the caller must insert.
     """
-    numbers: dict[Wanted, int] = {}
+    numbers: dict[Requirement, int] = {}
     missing: list[RequirementRow] = []
     for queue, role_id, capabilities in sorted(set(wanted)):
         known: RequirementRow | None = tx.one(
@@ -43,7 +45,7 @@ def numbered(tx: Transaction, wanted: Iterable[Wanted]) -> tuple[dict[Wanted, in
     return numbers, missing
 
 
-def inherited(
+def _inherit_requirement(
     tx: Transaction, parent: TaskRow, children: list[NewTask]
 ) -> tuple[list[NewTask], list[RequirementRow]]:
     """Make `children` require the same agent role and capabilities as `parent`.
@@ -55,13 +57,13 @@ def inherited(
         return children, []
     required: RequirementRow = tx.one("requirement_numbered", requirement=parent.requirement)
     wants = [(child.queue, required.role_id, required.capabilities) for child in children]
-    numbers, missing = numbered(tx, wants)
+    numbers, missing = number_requirements(tx, wants)
     return [
         replace(child, requirement=numbers[want]) for child, want in zip(children, wants, strict=True)
     ], missing
 
 
-def add(tx: Transaction, missing: Sequence[RequirementRow]) -> None:
+def add_requirements(tx: Transaction, missing: Sequence[RequirementRow]) -> None:
     """Insert rows that state the role and capabilities needed to claim a task."""
     for row in missing:
         tx.save("add_requirement", row)

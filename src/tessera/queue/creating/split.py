@@ -109,13 +109,13 @@ class NewChildren:
         self._lanes = tasks.missing_lanes(tx, {(child.queue, child.kind, child.effect) for child in children})
         self._unlimited = task_groups.unlimited(tx, children)
         self._event_data = dict.fromkeys(task_ids, json_text({"parent": parent.task_id}))
-        self.tasks, self._requirements = requirements.inherited(tx, parent, children)
+        self.tasks, self._requirements = requirements._inherit_requirement(tx, parent, children)
 
     def write(self, tx: Transaction, key_id: str | None) -> None:
         """Insert the children. The parent's row is not changed."""
         tasks.add_lanes(tx, self._lanes)
         task_groups.limit(tx, self._unlimited)
-        requirements.add(tx, self._requirements)
+        requirements.add_requirements(tx, self._requirements)
         tasks.add_all(tx, self.tasks, "enqueued", key_id, self._event_data)
 
 
@@ -174,7 +174,7 @@ def _child(
         raise InvalidRequest(f"children[{index}].labels: a task in a workspace cannot have labels: omit them")
     depends_on = tuple(task_ids[earlier] for earlier in dict.fromkeys(child.after)) if child.after else ()
     labels = _labels(parent, child) if child.labels or parent.labels else None
-    facts = task_facts.stored(child, parent)
+    facts = task_facts.fact_values(child, parent)
     uses = _uses(parent, child)
     return replace(
         new_tasks.build(tx, facts, task_ids[index], queue, kind, effect, brief, child.title, uses, labels),
@@ -216,4 +216,4 @@ def _check_workspace(parent_queue: QueueRow, queue: QueueRow, kind: str, brief: 
         raise InvalidRequest(
             f"{place}.kind: must be `{LITE}`, the only task kind allowed in a workspace's queue"
         )
-    brief_details.of_brief(brief, place)
+    brief_details.parse_details(brief, place)

@@ -16,11 +16,10 @@ from tessera.core.states import CANCELLED, ENDED, LEASED, READY
 from tessera.core.task_addresses import ORIGIN, PART_CANCELLED, origin_of
 from tessera.core.text import label_text
 from tessera.queue.finishing import dependencies
-from tessera.queue.jobs import cancelled_jobs
 from tessera.queue.limits import budget_questions, held_locks, reservations, task_groups
 from tessera.queue.limits.rows import HeldLocks
 from tessera.queue.rows import Descendant, TaskRow
-from tessera.queue.state import label_index, tasks, transitions
+from tessera.queue.state import label_index, stored_jobs, tasks, transitions
 from tessera.queue.waits import cleanup
 from tessera.storage.port import Transaction
 
@@ -58,28 +57,28 @@ def plan_cancellation(tx: Transaction, rows: Sequence[TaskRow]) -> Cancellation:
     family: dict[int, TaskRow | Descendant] = {
         task.serial: task for row in roots for task in (row, *under[row.serial])
     }
-    branches = add_branches(tx, family, _parts_of(tx, family.values()), {})
+    branches = _add_branches(tx, family, _parts_of(tx, family.values()), {})
     # Skip needless lookups: a descendant's parent is cancelled too, a part has none, and a task that was
     # never leased has no model jobs.
     named = [row.serial for row in roots]
     awaited = sorted({*named, *(task.serial for task in family.values() if task.dependents)})
     ever_leased = sorted({*named, *(task.serial for task in family.values() if task.fencing_token)})
-    waiters = [task for task in dependencies.awaiting(tx, awaited) if task.task.serial not in family]
+    waiters = [task for task in dependencies._waiters_of(tx, awaited) if task.task.serial not in family]
     if waiters and any(row.pending_deps for row in roots):
-        waiters = dependencies.keeping_turns(tx, waiters, named)
+        waiters = dependencies._with_inherited_dependencies(tx, waiters, named)
     return Cancellation(
-        dependencies.with_blockers(tx, waiters, dict.fromkeys(awaited, CANCELLED)),
+        dependencies._with_blockers(tx, waiters, dict.fromkeys(awaited, CANCELLED)),
         roots,
         under,
         branches,
         family,
-        cancelled_jobs.running(tx, ever_leased),
+        stored_jobs.running(tx, ever_leased),
         cleanup.plan(tx, family),
         locks=held_locks.plan(tx, family.values()),
     )
 
 
-def add_branches(
+def _add_branches(
     tx: Transaction,
     family: dict[int, TaskRow | Descendant],
     found: list[tuple[Cause, Descendant]],
@@ -131,9 +130,9 @@ def write_cancellation(
     held_locks.keep(tx, planned.locks.values())
     cleanups = [planned.cleanups[serial] for serial in reasons if serial in planned.cleanups]
     cleanup.write(tx, cleanups, reasons, key_id)
-    cancelled_jobs.request_stop(tx, planned.running, planned.family, key_id)
-    budget_questions.pass_on(tx, planned.family.values())
-    dependencies.release(tx, planned.waiters)
+    stored_jobs.request_stop(tx, planned.running, planned.family, key_id)
+    budget_questions._pass_on_budget_questions(tx, planned.family.values())
+    dependencies.release_waiters(tx, planned.waiters)
 
 
 def _cancel_all(

@@ -1,7 +1,7 @@
 """Unblock waiting tasks when their children and dependencies finish.
 
-This takes two calls, because a transaction must finish all reads before its first write. Call `awaiting` in
-the read phase, and pass its result to `release` in the write phase.
+This takes two calls, because a transaction must finish all reads before its first write. Call `_waiters_of` in
+the read phase, and pass its result to `release_waiters` in the write phase.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class Waiter(Struct, frozen=True):
     blocker: blocked_tasks.Blocker | None = None  # set if it needs one of them, which has failed
 
 
-def awaiting(tx: Transaction, serials: list[int]) -> list[Waiter]:
+def _waiters_of(tx: Transaction, serials: list[int]) -> list[Waiter]:
     """Return the tasks that are waiting for any task in `serials`, a list of task row numbers."""
     if not serials:
         return []
@@ -48,7 +48,7 @@ def awaiting(tx: Transaction, serials: list[int]) -> list[Waiter]:
     ]
 
 
-def with_blockers(tx: Transaction, waiters: list[Waiter], failed: dict[int, int]) -> list[Waiter]:
+def _with_blockers(tx: Transaction, waiters: list[Waiter], failed: dict[int, int]) -> list[Waiter]:
     """Note which of `waiters` need a failing task. `failed` has the new states of those tasks by serial."""
     blockers = blocked_tasks.blocked_by(tx, (each.task for each in waiters), failed) if failed else {}
     return (
@@ -56,7 +56,9 @@ def with_blockers(tx: Transaction, waiters: list[Waiter], failed: dict[int, int]
     )
 
 
-def keeping_turns(tx: Transaction, waiters: list[Waiter], cancelled: list[int]) -> list[Waiter]:
+def _with_inherited_dependencies(
+    tx: Transaction, waiters: list[Waiter], cancelled: list[int]
+) -> list[Waiter]:
     """Let the scheduled tasks among `waiters` take over the unfinished dependencies of cancelled tasks.
 
     A schedule's task depends only on the one before it, and must not overtake the earlier ones.
@@ -69,7 +71,7 @@ def keeping_turns(tx: Transaction, waiters: list[Waiter], cancelled: list[int]) 
     return [replace(each, inherits=tuple(inherited.get(each.task.serial, ()))) for each in waiters]
 
 
-def release(tx: Transaction, waiters: list[Waiter]) -> None:
+def release_waiters(tx: Transaction, waiters: list[Waiter]) -> None:
     """Decrease the number of unfinished children and dependencies of each task in `waiters`.
 
     A task that has nothing left to wait for becomes ready. One that needs a failed task is parked.

@@ -13,10 +13,10 @@ from msgspec.structs import replace
 
 from tessera.core.states import CANCELLED, ENDED, FAILED
 from tessera.queue.finishing import dependencies
-from tessera.queue.finishing.cancel import Cancellation, add_branches, write_cancellation
-from tessera.queue.jobs import cancelled_jobs
+from tessera.queue.finishing.cancel import Cancellation, _add_branches, write_cancellation
 from tessera.queue.limits import held_locks
 from tessera.queue.rows import Descendant, TaskRow
+from tessera.queue.state import stored_jobs
 from tessera.queue.waits import cleanup
 from tessera.storage.port import Transaction
 
@@ -45,21 +45,19 @@ def plan(tx: Transaction, changed: Sequence[TaskRow], *, stops_jobs: bool = Fals
         for task in tx.all("unfinished_under", serial=parent.serial)
     ]
     orphans: dict[int, TaskRow | Descendant] = {}
-    branches = add_branches(tx, orphans, descendants, rows)
+    branches = _add_branches(tx, orphans, descendants, rows)
     awaited = [row.serial for row in ended] + [task.serial for task in orphans.values() if task.dependents]
     waiters = []
-    for waiter in dependencies.awaiting(tx, awaited):
+    for waiter in dependencies._waiters_of(tx, awaited):
         task = rows.get(waiter.task.serial, waiter.task)
         if task.state not in ENDED and task.serial not in orphans:
             waiters.append(replace(waiter, task=task))
     if waiters:
         failed = {row.serial: row.state for row in ended if row.state in FAILED}
-        waiters = dependencies.with_blockers(tx, waiters, failed | dict.fromkeys(orphans, CANCELLED))
+        waiters = dependencies._with_blockers(tx, waiters, failed | dict.fromkeys(orphans, CANCELLED))
     if not orphans:
         return Cancellation(waiters)
-    running = cancelled_jobs.running(
-        tx, [serial for serial in orphans if not (stops_jobs and serial in rows)]
-    )
+    running = stored_jobs.running(tx, [serial for serial in orphans if not (stops_jobs and serial in rows)])
     return Cancellation(
         waiters,
         branches=branches,
@@ -75,4 +73,4 @@ def write(tx: Transaction, planned: Cancellation) -> None:
     if planned.family:
         write_cancellation(tx, planned, PARENT_ENDED, None)
     elif planned.waiters:
-        dependencies.release(tx, planned.waiters)
+        dependencies.release_waiters(tx, planned.waiters)

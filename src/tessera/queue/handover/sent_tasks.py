@@ -39,7 +39,7 @@ def sent_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: ListS
         rows = tx.all("sent_page_of", sender=request.sender, **conditions)
     page, after = page_of(rows, request.limit, "serial")
     senders = {row.serial: row.sender for row in page}
-    return SentTasks(_summaries(tx, senders, access) if senders else [], after)
+    return SentTasks(_sent_summaries(tx, senders, access) if senders else [], after)
 
 
 def mark_sent_tasks(
@@ -63,16 +63,18 @@ def mark_sent_tasks(
     task_ids = sorted(task.task_id for task in changed)
     runtime.reach("mark_sent_tasks.read")
 
-    sent_lists.remove(tx, [task.serial for task in changed])
+    sent_lists.remove_from_sent_lists(tx, [task.serial for task in changed])
     if request.unread:
-        sent_lists.add(tx, dict.fromkeys(task_ids, request.sender))
+        sent_lists.add_to_sent_lists(tx, dict.fromkeys(task_ids, request.sender))
         for queue in sorted({task.queue for task in changed if task.state == READY}):
             tx.ready(queue)  # the former sender may be waiting in a claim
     runtime.reach("mark_sent_tasks.written")
     return MarkedSentTasks(task_ids)
 
 
-def _summaries(tx: Transaction, senders: dict[int, str], access: dict[str, str | None]) -> list[SentTask]:
+def _sent_summaries(
+    tx: Transaction, senders: dict[int, str], access: dict[str, str | None]
+) -> list[SentTask]:
     """Describe the tasks whose serials are the keys of `senders`."""
     serials = list(senders)
     rows = tasks.numbered(tx, serials)

@@ -49,14 +49,14 @@ def _deliver_page(tx: Transaction, runtime: Runtime) -> int:
         return 0
     if rows[0].action != ENQUEUE:
         _end_substitutes(tx, runtime, rows)
-    elif not prerequisites.create_next(tx, runtime, rows):
+    elif not prerequisites._create_prerequisite(tx, runtime, rows):
         _enqueue(tx, runtime, rows)
     runtime.reach("settle.written")
     return len(rows)
 
 
 def _enqueue(tx: Transaction, runtime: Runtime, rows: Sequence[InboxRow]) -> None:
-    planned, rejected = review.plan(tx, runtime, rows)
+    planned, rejected = review._plan_tasks(tx, runtime, rows)
     runtime.reach("settle.read")
 
     enqueue.add(tx, replace(OWNER, key_id=rows[0].key_id), planned)

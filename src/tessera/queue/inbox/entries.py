@@ -17,7 +17,7 @@ from tessera.core.errors import Forbidden, IdempotencyConflict, InvalidRequest, 
 from tessera.core.runtime import Runtime
 from tessera.core.text import label_text
 from tessera.queue.creating import enqueue
-from tessera.queue.inbox.facts import Facts, KnownTask, Queue
+from tessera.queue.inbox.facts import ExistingTask, QueueInfo, StoreSnapshot
 from tessera.queue.inbox.review import ENQUEUE, KnownFields
 from tessera.queue.models import TaskSpec
 from tessera.queue.state import duplicates
@@ -45,7 +45,7 @@ def validate(batch: Sequence[TaskSpec]) -> None:
             raise type(error)(f"tasks[{index}]: {error.detail}") from error
 
 
-def authenticate(facts: Facts) -> Caller:
+def authenticate(facts: StoreSnapshot) -> Caller:
     """Return the holder of the wanted API key. Raise `Unauthorized` if the key is not valid."""
     key = facts.key
     if key is None:
@@ -54,7 +54,7 @@ def authenticate(facts: Facts) -> Caller:
     return grants.caller_of(key.key_id, key_lookup.grant_of(key))
 
 
-def authorize(facts: Facts, caller: Caller, spec: TaskSpec) -> None:
+def authorize(facts: StoreSnapshot, caller: Caller, spec: TaskSpec) -> None:
     """Raise an error if the caller may not enqueue this task in its queue."""
     workspace_id = facts.queue.workspace_id if facts.queue else None
     if not grants.sees_workspace(caller, workspace_id):
@@ -62,19 +62,21 @@ def authorize(facts: Facts, caller: Caller, spec: TaskSpec) -> None:
     enqueue.authorize(caller, spec, workspace_id)
 
 
-def existing(facts: Facts, spec: TaskSpec) -> KnownTask | None:
+def existing(facts: StoreSnapshot, spec: TaskSpec) -> ExistingTask | None:
     """Return the task that has the spec's id. Raise `IdempotencyConflict` if it is in another queue."""
     task = facts.tasks.get(spec.task_id or "")
     if task is None and facts.undelivered:
         earlier = msgspec.json.decode(facts.undelivered, type=KnownFields)
         labels = label_text.encode(earlier.labels)
-        task = KnownTask(Queue(earlier.queue), earlier.kind, labels, brief=bytes(earlier.brief).decode())
+        task = ExistingTask(
+            QueueInfo(earlier.queue), earlier.kind, labels, brief=bytes(earlier.brief).decode()
+        )
     if task is not None and task.queue.name != spec.queue and not task.was_in_queue:
         raise IdempotencyConflict(enqueue.ID_IN_USE)
     return task
 
 
-def entry(facts: Facts, runtime: Runtime, caller: Caller, spec: TaskSpec) -> Entry:
+def entry(facts: StoreSnapshot, runtime: Runtime, caller: Caller, spec: TaskSpec) -> Entry:
     """Return the row for a new task."""
     depends_on = [_dependency(facts, caller, *each) for each in enumerate(spec.depends_on)]
     stored = replace(spec, depends_on=[*dict.fromkeys(depends_on)])
@@ -86,7 +88,7 @@ def entry(facts: Facts, runtime: Runtime, caller: Caller, spec: TaskSpec) -> Ent
     )
 
 
-def _dependency(facts: Facts, caller: Caller, index: int, task_id: str) -> str:
+def _dependency(facts: StoreSnapshot, caller: Caller, index: int, task_id: str) -> str:
     """Check a dependency, and return the id to wait for."""
     task = facts.tasks.get(task_id)
     if task is None or task.kind is None:

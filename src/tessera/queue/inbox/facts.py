@@ -14,7 +14,7 @@ from tessera.queue.state import briefs, removed_tasks, tasks
 from tessera.storage.port import Transaction
 
 
-class Wanted(Struct, frozen=True):
+class Lookup(Struct, frozen=True):
     """What a call refers to. `packed_ids` maps its own id and its dependencies to their packed form."""
 
     queue: str
@@ -24,17 +24,17 @@ class Wanted(Struct, frozen=True):
     signatures: tuple[str, str]  # the store and key of the record that lists the function's versions
 
 
-class Queue(Struct, frozen=True):
+class QueueInfo(Struct, frozen=True):
     """A queue, and the workspace to which it belongs."""
 
     name: str
     workspace_id: str | None = None
 
 
-class KnownTask(Struct, frozen=True):
+class ExistingTask(Struct, frozen=True):
     """A task whose id is taken. `kind` is None if retention has removed it."""
 
-    queue: Queue
+    queue: QueueInfo
     kind: str | None = None
     labels: str | None = None
     cancel_reason: str | None = None
@@ -43,35 +43,35 @@ class KnownTask(Struct, frozen=True):
     original_brief: str | None = None  # before the first edit
 
 
-class Facts(Struct, frozen=True):
-    """What the store has of the `Wanted` things. `undelivered` is the payload of an inbox row with the id."""
+class StoreSnapshot(Struct, frozen=True):
+    """What the store has of the `Lookup` things. `undelivered` is the payload of an inbox row with the id."""
 
     now: int = 0
-    queue: Queue | None = None
+    queue: QueueInfo | None = None
     key: KeyRow | None = None
-    tasks: dict[str, KnownTask] = {}
+    tasks: dict[str, ExistingTask] = {}
     undelivered: str | None = None
     signatures: str | None = None
 
 
-def read(tx: Transaction, runtime: Runtime, wanted: Wanted) -> Facts:
+def read_snapshot(tx: Transaction, runtime: Runtime, wanted: Lookup) -> StoreSnapshot:
     """Read the facts on the store's own connection, except for the signatures and the inbox."""
     queue = tx.one("queue_named", name=wanted.queue)
     known = {
-        task_id: KnownTask(Queue(task.queue_name, task.workspace_id))
+        task_id: ExistingTask(QueueInfo(task.queue_name, task.workspace_id))
         for task_id, task in removed_tasks.named(tx, wanted.packed_ids).items()
     }
     for task_id, task in tasks.tasks_by_id(tx, list(wanted.packed_ids)).items():
-        known[task_id] = _known(tx, task, queue and queue.queue)
+        known[task_id] = _existing_task(tx, task, queue and queue.queue)
     key = tx.one("key_hashed", key_sha256=wanted.key_sha256) if wanted.key_sha256 else None
-    return Facts(tx.now, queue and Queue(queue.name, queue.workspace_id), key, known)
+    return StoreSnapshot(tx.now, queue and QueueInfo(queue.name, queue.workspace_id), key, known)
 
 
-def _known(tx: Transaction, task: TaskRow, wanted_queue: int | None) -> KnownTask:
+def _existing_task(tx: Transaction, task: TaskRow, wanted_queue: int | None) -> ExistingTask:
     queue = tasks.queue_of(tx, task)
     original = briefs.before_edits(tx, task)
-    return KnownTask(
-        queue=Queue(queue.name, queue.workspace_id),
+    return ExistingTask(
+        queue=QueueInfo(queue.name, queue.workspace_id),
         kind=task.kind,
         labels=task.labels,
         cancel_reason=task.cancel_reason,

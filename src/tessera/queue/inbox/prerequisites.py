@@ -23,7 +23,7 @@ from tessera.queue.inbox.rows import InboxRow
 from tessera.queue.models import DefineQueue
 from tessera.storage.port import Transaction
 
-_PREFIX: Final = "needs "  # also in `fragments.sql`
+_NEEDS_PREFIX: Final = "needs "  # also in `fragments.sql`
 
 
 class Prerequisites(Struct, frozen=True, omit_defaults=True):
@@ -34,14 +34,14 @@ class Prerequisites(Struct, frozen=True, omit_defaults=True):
 
     def as_problem(self) -> str:
         """Return the text for a row's `problem`."""
-        return _PREFIX + msgspec.json.encode(self).decode()
+        return _NEEDS_PREFIX + msgspec.json.encode(self).decode()
 
 
-def create_next(tx: Transaction, runtime: Runtime, rows: Iterable[InboxRow]) -> bool:
+def _create_prerequisite(tx: Transaction, runtime: Runtime, rows: Iterable[InboxRow]) -> bool:
     """Create one missing prerequisite of `rows`. Return False, without writing, if there is none."""
     for problem in dict.fromkeys(row.problem for row in rows if row.problem):
         with suppress(msgspec.MsgspecError, TesseraError):  # one row must not block the inbox
-            needed = msgspec.json.decode(problem.removeprefix(_PREFIX), type=Prerequisites)
+            needed = msgspec.json.decode(problem.removeprefix(_NEEDS_PREFIX), type=Prerequisites)
             if needed.queue and tx.one("queue_named", name=needed.queue.name) is None:
                 define_queue(tx, runtime, OWNER, needed.queue)
                 return True

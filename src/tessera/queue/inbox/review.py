@@ -36,7 +36,7 @@ class KnownFields(TaskSpec, frozen=True, forbid_unknown_fields=False):
     """A task without the fields that only a newer version knows."""
 
 
-def plan(
+def _plan_tasks(
     tx: Transaction, runtime: Runtime, rows: Sequence[InboxRow]
 ) -> tuple[enqueue.NewTasks, dict[int, InboxRow]]:
     """Return the tasks to insert, and the rejected rows by number, each with its next action."""
@@ -62,7 +62,7 @@ def plan(
         if index in errors:
             rejected.append(_failed(row, errors[index]))
         elif planned.task_ids[index] != row.task_id:
-            problem = duplicates.reason(planned.task_ids[index])
+            problem = duplicates.duplicate_reason(planned.task_ids[index])
             rejected.append(replace(row, action=CANCEL, problem=problem))
         elif index in planned.other_briefs or calls.get(row.task_id, call) != call:
             rejected.append(

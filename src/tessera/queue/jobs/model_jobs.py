@@ -26,13 +26,12 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import CANCEL_REQUESTED, JOB_ENDED, LEASED
 from tessera.core.times.timestamps import rfc3339
 from tessera.queue.finishing import endings, failures
-from tessera.queue.jobs import cancelled_jobs
 from tessera.queue.jobs.token_counts import tokens_in
 from tessera.queue.leasing import leases, overdue
 from tessera.queue.limits import budgets
 from tessera.queue.models import Job, Jobs, KnownJob, ListJobs, RegisterJob, UpdateJob
 from tessera.queue.rows import JobRow, TaskRow
-from tessera.queue.state import removed_tasks, tasks
+from tessera.queue.state import removed_tasks, stored_jobs, tasks
 from tessera.storage.port import Overdue, Transaction
 
 CANCELLED = "model job cancelled"
@@ -101,7 +100,7 @@ def update_job(tx: Transaction, runtime: Runtime, caller: Caller, request: Updat
     if status == "cancelled" and job.status != status and _of_lease(job, task):
         _require_unexpired(tx, task)
         failure = failures.plan(tx, runtime, task, CANCELLED)
-        others = cancelled_jobs.running_beside(tx, job)
+        others = stored_jobs.running_beside(tx, job)
     ended = endings.plan(tx, [failure.after] if failure else [])
     runtime.reach("update_job.read")
 
@@ -119,7 +118,7 @@ def update_job(tx: Transaction, runtime: Runtime, caller: Caller, request: Updat
     _note(tx, caller, "job_updated", job, task, _public(status))
     if failure is not None:
         failures.write(tx, failure, caller.key_id)
-        cancelled_jobs.request_stop(tx, others, {task.serial: task}, caller.key_id)
+        stored_jobs.request_stop(tx, others, {task.serial: task}, caller.key_id)
         endings.write(tx, ended)
     runtime.reach("update_job.written")
     return _to_model(structs.replace(job, updated_at=tx.now, **after), tx.now)

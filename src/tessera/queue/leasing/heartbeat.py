@@ -19,11 +19,10 @@ from tessera.core.operations.batch_outcomes import with_problems
 from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED
 from tessera.core.text import text_sizes
-from tessera.queue.jobs import cancelled_jobs
 from tessera.queue.leasing import handover, leases
 from tessera.queue.models import Extended, Heartbeat, HeartbeatBatch, Lease
 from tessera.queue.rows import ProgressRow, QueueRow, TaskRow
-from tessera.queue.state import briefs, event_log, tasks, transitions
+from tessera.queue.state import briefs, event_log, stored_jobs, tasks, transitions
 from tessera.storage.port import Overdue, OverdueStep, Transaction
 
 _TWICE = "task_id: an earlier heartbeat in this batch extends the same lease; send one per task"
@@ -120,7 +119,7 @@ def _plan(
     if renews or checkpoint is not None or request.progress is not None or request.fraction is not None:
         progress = handover.updated_progress(tx, task, request.progress, request.fraction, checkpoint)
         progress = structs.replace(progress, fencing_token=after.fencing_token)
-    running = cancelled_jobs.running(tx, [task.serial]) if renews else {}
+    running = stored_jobs.running(tx, [task.serial]) if renews else {}
     return _Planned(queue, task, after, contents, progress, renews, bool(running))
 
 

@@ -34,12 +34,12 @@ class Lapse(msgspec.Struct, frozen=True):
     hard_expires_at: int = 0
 
 
-def read(column: str | None) -> Lapse:
+def read_lapse(column: str | None) -> Lapse:
     """Decode a task's `lapse` column."""
     return msgspec.json.decode(column or "{}", type=Lapse)
 
 
-def noted(task: TaskRow, lapse: Lapse, **changes: int | None) -> TaskRow:
+def with_lapse(task: TaskRow, lapse: Lapse, **changes: int | None) -> TaskRow:
     """Return `task` with `lapse`, after applying `changes` to the lapse."""
     return replace(task, lapse=msgspec.json.encode(replace(lapse, **changes)).decode())
 
@@ -49,25 +49,25 @@ def is_last_chance(queue: QueueRow, lapse: Lapse, failed: int) -> bool:
     return lapse.crashes + 1 >= queue.max_crashes if queue.max_crashes else failed + 1 >= queue.max_attempts
 
 
-def reprieved(tx: Transaction, task: TaskRow) -> TaskRow | None:
+def _with_grace_period(tx: Transaction, task: TaskRow) -> TaskRow | None:
     """Return `task` with its expired lease briefly extended, if `reclaim` could not undo the crash.
 
     That is so if the task would die, or if another task could take its lock or its place under a limit.
     """
     queue = tasks.queue_of(tx, task)
-    last = read(task.lapse)
+    last = read_lapse(task.lapse)
     until = tx.now + _hold_seconds(queue, task, last) * SECOND_US
     if not queue.max_crashes or not tx.now < until < (task.hard_expires_at or 0):
         return None
-    after = noted(replace(transitions.revised(task), expires_at=until), last, expires_at=until)
+    after = with_lapse(replace(transitions.revised(task), expires_at=until), last, expires_at=until)
     return after if queue.limited or is_last_chance(queue, last, task.failures) else None
 
 
-def plan(tx: Transaction, runtime: Runtime, task: TaskRow) -> failures.Failure:
+def _plan_lapse(tx: Transaction, runtime: Runtime, task: TaskRow) -> failures.Failure:
     """Plan the retry or the death of a task whose lease has expired."""
     queue = tasks.queue_of(tx, task)
-    last = read(task.lapse)
-    task = noted(task, msgspec.convert(task, Lapse, from_attributes=True), crashes=last.crashes + 1)
+    last = read_lapse(task.lapse)
+    task = with_lapse(task, msgspec.convert(task, Lapse, from_attributes=True), crashes=last.crashes + 1)
     if not queue.max_crashes or task.expires_at == task.hard_expires_at:
         return failures.plan(tx, runtime, task, LAPSED)
     if is_last_chance(queue, last, task.failures):

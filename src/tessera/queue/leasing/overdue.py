@@ -16,11 +16,10 @@ from tessera.core.limits import NEVER_US, OVERDUE_BATCH_MAX
 from tessera.core.runtime import Runtime
 from tessera.core.states import INPUT, LEASED, READY, WAITING
 from tessera.queue.finishing import cancel, endings, failures
-from tessera.queue.jobs import cancelled_jobs
 from tessera.queue.leasing import lapses
 from tessera.queue.limits import held_locks, task_groups
 from tessera.queue.rows import TIMED_OUT, QueueRow, TaskRow
-from tessera.queue.state import event_log, tasks, transitions
+from tessera.queue.state import event_log, stored_jobs, tasks, transitions
 from tessera.queue.waits import cleanup, suspensions
 from tessera.storage.port import Overdue, Transaction
 
@@ -99,7 +98,7 @@ def _expire(tx: Transaction, runtime: Runtime, expired: list[TaskRow]) -> int:
     return len(expired)
 
 
-def _reprieve(tx: Transaction, runtime: Runtime, reprieved: list[TaskRow]) -> int:
+def _save_grace_periods(tx: Transaction, runtime: Runtime, reprieved: list[TaskRow]) -> int:
     runtime.reach("settle.read")
     tx.save_all("save_task", reprieved)
     tx.save_all("extend_lease", reprieved)
@@ -113,12 +112,12 @@ def _settle(tx: Transaction, runtime: Runtime, due: list[TaskRow]) -> int:
     if expired:  # cancel these first, because that may also end the other due tasks
         return _expire(tx, runtime, expired)
     held = [task for task in due if task.state == LEASED and task.expires_at is not None]
-    if reprieved := [after for task in held if (after := lapses.reprieved(tx, task))]:
-        return _reprieve(tx, runtime, reprieved)
-    lapsed = [lapses.plan(tx, runtime, task) for task in held]
+    if reprieved := [after for task in held if (after := lapses._with_grace_period(tx, task))]:
+        return _save_grace_periods(tx, runtime, reprieved)
+    lapsed = [lapses._plan_lapse(tx, runtime, task) for task in held]
     ended = endings.plan(tx, [item.after for item in lapsed], stops_jobs=True)
     cleanups = cleanup.after_crashes(tx, [item.after for item in lapsed])
-    running = cancelled_jobs.running(tx, [item.before.serial for item in lapsed])
+    running = stored_jobs.running(tx, [item.before.serial for item in lapsed])
     # The rows of these relatives are about to change, so their timers fire in the next pass.
     relatives = {*(item.task.serial for item in ended.waiters), *ended.family}
     timed = [task for task in due if task.due is not None and task.serial not in relatives]
@@ -137,7 +136,7 @@ def _settle(tx: Transaction, runtime: Runtime, due: list[TaskRow]) -> int:
         event_log.note(tx, "lease_lapsed", task, holder)
         failures.write(tx, failure, holder)
         if task.serial in running:
-            cancelled_jobs.request_stop(tx, {task.serial: running[task.serial]}, {task.serial: task}, holder)
+            stored_jobs.request_stop(tx, {task.serial: running[task.serial]}, {task.serial: task}, holder)
     for task in parked:
         if task.serial in suspended:
             event = "park_expired" if task.wait_reason == INPUT else "parent_ready"

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from tessera.access.grants import Caller
 from tessera.core.runtime import Runtime
-from tessera.queue.jobs import cancelled_jobs
 from tessera.queue.leasing import leases
 from tessera.queue.limits import held_locks, queue_limits
 from tessera.queue.models import Release, TaskView
-from tessera.queue.state import tasks, transitions
+from tessera.queue.state import stored_jobs, tasks, transitions
 from tessera.storage.port import Transaction
 
 
@@ -30,16 +29,16 @@ def release(tx: Transaction, runtime: Runtime, caller: Caller, request: Release)
     task, queue = leases.held(tx, caller, request.task_id, request.fencing_token, row)
     released = transitions.released(task, tx.now, request.delay_seconds)
     view = tasks.view(tx, caller, released)
-    running = cancelled_jobs.running(tx, [task.serial])
+    running = stored_jobs.running(tx, [task.serial])
     pauses = []
     if request.pause_seconds:
         things = queue_limits.pause_targets(task, request.resource)
-        pauses = queue_limits.planned(tx, queue, things, request.pause_seconds, None, may_shorten=False)
+        pauses = queue_limits.plan_pauses(tx, queue, things, request.pause_seconds, None, may_shorten=False)
     runtime.reach("release.read")
 
     tasks.move(tx, task, released, "released", caller.key_id)
     if pauses:
-        queue_limits.write(tx, caller, queue, pauses)
-    cancelled_jobs.request_stop(tx, running, {task.serial: task}, caller.key_id)
+        queue_limits.write_pauses(tx, caller, queue, pauses)
+    stored_jobs.request_stop(tx, running, {task.serial: task}, caller.key_id)
     runtime.reach("release.written")
     return view

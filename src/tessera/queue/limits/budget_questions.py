@@ -11,7 +11,7 @@ from tessera.queue.waits import suspensions
 from tessera.storage.port import Transaction
 
 
-def pass_on(tx: Transaction, cancelled: Iterable[TaskRow | Descendant]) -> None:
+def _pass_on_budget_questions(tx: Transaction, cancelled: Iterable[TaskRow | Descendant]) -> None:
     """Move the cancelled tasks' questions about labels' budgets to tasks that still wait."""
     if serials := [task.serial for task in cancelled if task.labels]:
         move = SimpleNamespace(serials=json_text(serials), awaited=suspensions.FOR_BUDGET)

@@ -54,7 +54,7 @@ def define_budget(tx: Transaction, runtime: Runtime, caller: Caller, request: De
         wakes.wake(tx, task, caller.key_id)
     caller.record(tx, "limit_defined", None, **asdict(request))
     runtime.reach("define_budget.written")
-    return shown(rule)
+    return rule_model(rule)
 
 
 def budgets(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBudgets) -> Budgets:
@@ -79,7 +79,7 @@ def budgets(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBudge
         budget = found.current(name)
         (label, value) = name.split("=", 1)
         used.append(LabelBudget(**asdict(budget.to_model()), label=label, value=value, period=budget.period))
-    return Budgets([shown(found.rules[name]) for name in names if name in found.rules], used, after)
+    return Budgets([rule_model(found.rules[name]) for name in names if name in found.rules], used, after)
 
 
 class LabelBudgets:
@@ -105,7 +105,7 @@ class LabelBudgets:
     def current(self, label: str) -> BudgetRow:
         """Return a label's budget with its rule's amounts. If it is not stored, add up the recorded costs."""
         rule = self.rule(label) or BudgetRuleRow(label, None, None, "month")
-        new = named_budgets.empty(self._tx, "label", label, rule.per)
+        new = named_budgets.unspent(self._tx, "label", label, rule.per)
         budget = self.stored.get(new.budget) or named_budgets.with_recorded_costs(self._tx, new)
         return budget.resized(rule.usd, rule.tokens)
 
@@ -127,7 +127,7 @@ def rule_row(rule: DefineBudget) -> BudgetRuleRow:
     return BudgetRuleRow(_name(rule.label, rule.value), rule.usd, rule.tokens, rule.per)
 
 
-def shown(rule: BudgetRuleRow) -> BudgetRule:
+def rule_model(rule: BudgetRuleRow) -> BudgetRule:
     """Convert a rule's row to its API model."""
     label, _, value = rule.name.partition("=")
     return BudgetRule(label, value or None, rule.usd, rule.tokens, cast(BudgetPeriod, rule.per))

@@ -37,7 +37,7 @@ def check_budget(tx: Transaction, runtime: Runtime, caller: Caller, request: Che
     The first request creates the budget from the recorded costs. Every request stores the amounts that people
     have granted since the last one. The caller enforces the budget, and asks for more.
     """
-    new = empty(tx, request.scope, request.name, request.period, _queue(tx, caller, request))
+    new = unspent(tx, request.scope, request.name, request.period, _queue(tx, caller, request))
     stored: BudgetRow | None = tx.one("budget_to_change", budget=new.budget)
     budget = stored.at(rfc3339(tx.now)) if stored else with_recorded_costs(tx, new)
     others = _sharing(tx, caller, request)
@@ -66,7 +66,7 @@ def _sharing(tx: Transaction, caller: Caller, request: CheckBudget) -> list[Budg
     others = []
     for task_id in sorted(set(request.shared_with) - {request.name}):
         queue = tasks.readable_task(tx, caller, task_id).queue
-        others.append(with_recorded_costs(tx, empty(tx, request.scope, task_id, "total", queue)))
+        others.append(with_recorded_costs(tx, unspent(tx, request.scope, task_id, "total", queue)))
     return others
 
 
@@ -93,7 +93,7 @@ def _queue(tx: Transaction, caller: Caller, request: CheckBudget) -> int:
     return tasks.readable_task(tx, caller, request.name).queue
 
 
-def empty(tx: Transaction, scope: str, name: str, per: str, queue: int | None = None) -> BudgetRow:
+def unspent(tx: Transaction, scope: str, name: str, per: str, queue: int | None = None) -> BudgetRow:
     """Return a named budget for the current period, of which nothing is spent."""
     period = rfc3339(tx.now)[: _PERIOD_CHARS[per]]
     return BudgetRow(f"{scope}:{name}:{per}", 0, 0, 0, 0, 0, 0, None, scope, name, queue, period, 0)

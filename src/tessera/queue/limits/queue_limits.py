@@ -115,7 +115,7 @@ def pause_starts(tx: Transaction, runtime: Runtime, caller: Caller, request: Pau
     if not request.seconds:
         require_admin(caller)
     target = request.kind or "", request.resource or ""
-    pauses = planned(tx, queue, [target], request.seconds, request.reason, may_shorten=caller.admin)
+    pauses = plan_pauses(tx, queue, [target], request.seconds, request.reason, may_shorten=caller.admin)
     shared = SharedResources(tx)
     shared.read(filter(None, [request.resource]))
     until = pauses[0].paused_until
@@ -132,7 +132,7 @@ def pause_starts(tx: Transaction, runtime: Runtime, caller: Caller, request: Pau
     runtime.reach("pause_starts.read")
 
     for each in sorted(by_queue, key=lambda row: row.queue):
-        write(tx, caller, each, by_queue[each])
+        write_pauses(tx, caller, each, by_queue[each])
     runtime.reach("pause_starts.written")
     paused_until = rfc3339(until) if until > tx.now else None
     return PausedStarts(queue.name, request.kind, request.resource, paused_until, bool(shared.usages))
@@ -157,7 +157,7 @@ def pause_targets(task: TaskRow, resource: str | None) -> list[tuple[str, str]]:
     return [("", name) for name in shared] or [(task.kind, "")]
 
 
-def planned(
+def plan_pauses(
     tx: Transaction,
     queue: QueueRow,
     targets: list[tuple[str, str]],
@@ -189,7 +189,7 @@ def planned(
     return pauses
 
 
-def write(tx: Transaction, caller: Caller, queue: QueueRow, pauses: list[Pause]) -> None:
+def write_pauses(tx: Transaction, caller: Caller, queue: QueueRow, pauses: list[Pause]) -> None:
     """Save `pauses`, which temporarily stop tasks from starting, and log an event for each."""
     limited = 1 if all(pause.resource for pause in pauses) else 2
     if queue.limited < limited:

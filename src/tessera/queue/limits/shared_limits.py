@@ -41,14 +41,14 @@ def define_shared_limit(
     require_admin_of_all_queues(caller, "a shared limit")
     row = SharedLimitRow(request.resource, request.at_once, request.per_minute, request.tokens_per_minute)
     if row in tx.all("shared_limits_page"):
-        return shown(row)
+        return shared_limit_model(row)
     queues = _affected_queues(tx)
     runtime.reach("define_shared_limit.read")
 
     tx.save("define_shared_limit", row)
-    _changed(tx, caller, queues, row, shared=True)
+    _shared_limit_changed(tx, caller, queues, row, shared=True)
     runtime.reach("define_shared_limit.written")
-    return shown(row)
+    return shared_limit_model(row)
 
 
 def remove_shared_limit(
@@ -66,7 +66,7 @@ def remove_shared_limit(
     runtime.reach("remove_shared_limit.read")
 
     tx.write("remove_shared_limit", resource=row.resource)
-    _changed(tx, caller, queues, SharedLimitRow(row.resource, None, None, None), shared=False)
+    _shared_limit_changed(tx, caller, queues, SharedLimitRow(row.resource, None, None, None), shared=False)
     runtime.reach("remove_shared_limit.written")
     return RemovedSharedLimit(row.resource)
 
@@ -81,7 +81,7 @@ def shared_limits(
     """
     if request.resource is not None:
         rule = SharedRules(tx).of(request.resource) if sees_workspace(caller, None) else None
-        found = [] if rule is None else [shown(rule)]
+        found = [] if rule is None else [shared_limit_model(rule)]
         return SharedLimits(limits=found, used=[], next=None)
     require_admin_of_all_queues(caller, "a shared limit")
     rows = tx.all("shared_in_use", after=request.after or "", now=tx.now, limit=request.limit + 1)
@@ -89,8 +89,8 @@ def shared_limits(
     shared = SharedResources(tx)
     shared.read(row.value for row in page)
     return SharedLimits(
-        limits=[shown(row) for row in tx.all("shared_limits_page")],
-        used=[_used(name, usage, tx.now) for name, usage in shared.usages.items()],
+        limits=[shared_limit_model(row) for row in tx.all("shared_limits_page")],
+        used=[_shared_in_use(name, usage, tx.now) for name, usage in shared.usages.items()],
         next=after,
         steps=lines.counts(tx),
     )
@@ -98,15 +98,18 @@ def shared_limits(
 
 def matching_limits(tx: Transaction, queue: int) -> list[SharedLimit]:
     """Return the cross-queue limits on the resources that tasks in `queue` have used."""
-    return [shown(row) for row in tx.all("shared_limits_of_queue", queue=queue, last=chr(sys.maxunicode))]
+    return [
+        shared_limit_model(row)
+        for row in tx.all("shared_limits_of_queue", queue=queue, last=chr(sys.maxunicode))
+    ]
 
 
-def shown(row: SharedLimitRow | Rule) -> SharedLimit:
+def shared_limit_model(row: SharedLimitRow | Rule) -> SharedLimit:
     """Convert a shared limit's row to its API model."""
     return SharedLimit(row.resource, row.at_once, row.per_minute, row.tokens_per_minute)
 
 
-def _used(name: str, usage: SharedUsage, now: int) -> InUse:
+def _shared_in_use(name: str, usage: SharedUsage, now: int) -> InUse:
     pause = next((row for row in usage.rows.values() if now < usage.paused_until == row.paused_until), None)
     return InUse(
         kind=None,
@@ -129,7 +132,7 @@ def _affected_queues(tx: Transaction) -> list[int]:
     return [queue.queue for queue in tx.all("all_queues") if queue.limited]
 
 
-def _changed(
+def _shared_limit_changed(
     tx: Transaction, caller: Caller, queues: list[int], row: SharedLimitRow, *, shared: bool
 ) -> None:
     tx.save_any("open_groups_everywhere", [Known(0, "")])

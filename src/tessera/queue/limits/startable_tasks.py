@@ -473,7 +473,7 @@ class StartableTasks:
             ungrouped = tx.all("next_ready", queue=queue, limit=depth)
         else:
             ungrouped = tx.all("next_ready_in_lanes", lanes=lanes, limit=depth)
-        if addressed := recipients.next_ready(tx, queue, lanes, filters.addresses, depth):
+        if addressed := recipients.ready_for_recipients(tx, queue, lanes, filters.addresses, depth):
             ungrouped = sorted(ungrouped + addressed, key=reservations.rank)[:depth]
         groups = self._free_groups(lanes, depth)
         floors = [found[-1].priority for found in (ungrouped, groups) if len(found) >= depth]

@@ -94,7 +94,7 @@ def unlimited(tx: Transaction, new: Iterable[reservations.Requesting]) -> list[t
             continue
         if resources.has_lock(task.uses):
             needed[task.queue] = reservations.LOCKING
-        elif not recipients.is_only_entry(task.uses):
+        elif not recipients.has_only_recipient(task.uses):
             needed.setdefault(task.queue, 1)
     if not needed:
         return []

@@ -23,10 +23,10 @@ from tessera.queue.limits.resources import INSIDE
 from tessera.queue.rows import QueueRow, TaskRow
 from tessera.storage.port import Transaction
 
-_PREFIX: Final = f"{INSIDE} "  # no name of a user's resource starts with a space
+_TENANT_ENTRY_PREFIX: Final = f"{INSIDE} "  # no name of a user's resource starts with a space
 
 
-def uses_in(tx: Transaction, queue: QueueRow, uses: str | None, labels: str | None) -> str | None:
+def uses_in_queue(tx: Transaction, queue: QueueRow, uses: str | None, labels: str | None) -> str | None:
     """Return the `uses` column of a task that enters `queue`, with the tenant and recipient in its labels.
 
     Tasks without the queue's label count as one tenant. A workspace's tasks have no labels, so no turns.
@@ -35,20 +35,24 @@ def uses_in(tx: Transaction, queue: QueueRow, uses: str | None, labels: str | No
         return None
     key = queue_settings.get(tx, queue, "turns_by") if queue.limited and not queue.workspace_id else None
     recipient = label_text.value_of(labels, RECIPIENT) if labels else None
-    entries = [entry for entry in _entries(uses) if not entry.startswith((_PREFIX, recipients.ENTRY_PREFIX))]
+    entries = [
+        entry
+        for entry in _entries(uses)
+        if not entry.startswith((_TENANT_ENTRY_PREFIX, recipients.RECIPIENT_ENTRY_PREFIX))
+    ]
     if recipient is not None:
-        entries.append(recipients.ENTRY_PREFIX + recipient)
+        entries.append(recipients.RECIPIENT_ENTRY_PREFIX + recipient)
     if key is not None:
         value = label_text.decode(labels).get(key, "")
-        entries.append(_PREFIX + _digest(f"{key}={value}"))
+        entries.append(_TENANT_ENTRY_PREFIX + _digest(f"{key}={value}"))
     return json_text(sorted(entries)) if entries else None
 
 
 def tenant_of(task: TaskRow, step_uses: Sequence[str]) -> str:
     """Return the tenant whose turn a step takes in the line for a limit."""
     for entry in _entries(task.uses):
-        if entry.startswith(_PREFIX):
-            return entry.removeprefix(_PREFIX)
+        if entry.startswith(_TENANT_ENTRY_PREFIX):
+            return entry.removeprefix(_TENANT_ENTRY_PREFIX)
     return _digest(f"{task.queue} {task.uses} {sorted(step_uses)}{task.labels or ''}")
 
 

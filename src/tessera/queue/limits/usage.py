@@ -75,7 +75,7 @@ class Usage:
 
     def _opens_in_queue_at(self, mark: str, now: int) -> int:
         if mark == USED_INSIDE:
-            is_locked = self.alone and not self.row.resource.startswith(recipients.RESOURCE_PREFIX)
+            is_locked = self.alone and not self.row.resource.startswith(recipients.RECIPIENT_PREFIX)
             return NEVER_US if is_locked else 0
         if self.row.paused_until is not None and now < self.row.paused_until:
             return self.row.paused_until

@@ -18,11 +18,11 @@ from tessera.core.canonical_json import json_text
 from tessera.core.limits import CHILDREN_PER_UPDATE_MAX
 from tessera.core.states import ENDED, FAILED, LEASED, READY, WAITING
 from tessera.queue.finishing.cancel import plan_cancellation, write_cancellation
-from tessera.queue.lineage.cleanups import SUPERSEDED
 from tessera.queue.lineage.discards import decision, withdrawals
 from tessera.queue.lineage.links import takes_successor, waiters_of
 from tessera.queue.lineage.rows import SavedState
 from tessera.queue.lineage.selection import Selected, Selection
+from tessera.queue.lineage.step_history import SUPERSEDED
 from tessera.queue.parking import blocked_tasks
 from tessera.queue.rows import DependencyQuestion
 from tessera.queue.state import tasks, transitions

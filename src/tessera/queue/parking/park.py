@@ -8,12 +8,11 @@ from tessera.core.limits import QUESTIONS_WITH_LEASE_MAX, REASON_BYTES_MAX
 from tessera.core.purposes import meaning_of
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes
-from tessera.queue.jobs import cancelled_jobs
 from tessera.queue.leasing import handover, leases
 from tessera.queue.models import Park, TaskView
 from tessera.queue.parking import schema_text, stored_questions
 from tessera.queue.rows import TaskRow
-from tessera.queue.state import tasks, transitions
+from tessera.queue.state import stored_jobs, tasks, transitions
 from tessera.storage.port import Transaction
 
 
@@ -31,7 +30,7 @@ def park(tx: Transaction, runtime: Runtime, caller: Caller, request: Park) -> Ta
     task, _ = leases.held(tx, caller, request.task_id, request.fencing_token)
     parked = transitions.parked(task, tx.now, request.reason, caller.key_id, request.resume_within)
     view = tasks.view(tx, caller, parked)
-    running = cancelled_jobs.running(tx, [task.serial])
+    running = stored_jobs.running(tx, [task.serial])
     asked = None if schema is None else _open_question(tx, caller, task, request, schema)
     question_id = asked or runtime.new_id("q_")
     runtime.reach("park.read")
@@ -46,7 +45,7 @@ def park(tx: Transaction, runtime: Runtime, caller: Caller, request: Park) -> Ta
         )
         tx.write("insert_question", question_id=question_id, now=tx.now, **values)
     tasks.move(tx, task, parked, "parked", caller.key_id, park=parked.parks)
-    cancelled_jobs.request_stop(tx, running, {task.serial: task}, caller.key_id)
+    stored_jobs.request_stop(tx, running, {task.serial: task}, caller.key_id)
     runtime.reach("park.written")
     return view
 

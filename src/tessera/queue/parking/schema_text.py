@@ -26,7 +26,7 @@ _ANNOTATIONS: Final = frozenset({"$ref", "title", "description", "default", "exa
 _DECIMAL: Final = (r"^(?!^[-+.]*$)[+-]?0*\d*\.?\d*$", r"^[+-]?(\d+\.?\d*|\.\d+)$")
 
 
-def stored(document: Raw, where: str) -> str | None:
+def stored_text(document: Raw, where: str) -> str | None:
     """Return the text to store for a schema, or None if it is null. Raise `InvalidRequest` if too large."""
     text = optional_document(document, where, INPUT_SCHEMA_BYTES_MAX)
     if text is None or not any(word in text for word in ('"properties"', '"$defs"', "(?!")):

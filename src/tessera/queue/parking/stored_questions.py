@@ -37,7 +37,7 @@ class Resumption(Struct, frozen=True):
 def checked_schema(document: Raw, where: str, subject: Subject) -> str | None:
     """Validate a question's answer schema and subject, and return the schema's text to store."""
     text_sizes.check_text_size(json_text(subject), "subject", SUBJECT_BYTES_MAX)
-    schema = schema_text.stored(document, where)
+    schema = schema_text.stored_text(document, where)
     if schema is not None:
         input_schema.validate_schema(schema, where)
     return schema

@@ -17,7 +17,7 @@ from tessera.queue.models import ChildResult, ChildResults, ListChildResults
 from tessera.queue.rows import ChildRow, ChildText, ListedTask, TaskRow
 from tessera.queue.state import stored_results, tasks
 from tessera.queue.state.lineages import Lineages
-from tessera.queue.waits.reasons import of_suspended
+from tessera.queue.waits.reasons import reasons_of_delayed
 from tessera.storage.port import Transaction
 
 
@@ -39,7 +39,7 @@ def child_results(
     current = {row.task_id: lineages.current(row.serial) for row in originals[: request.limit]}
     page = page_of(tx, caller, parent, current)
     ready = {current[child.original_id]: child.task_id for child in page if child.state == "ready"}
-    suspended = {ready[serial]: reason for serial, reason in of_suspended(tx, ready).items()}
+    suspended = {ready[serial]: reason for serial, reason in reasons_of_delayed(tx, ready).items()}
     return ChildResults(
         page,
         cursor=originals[len(page) - 1].serial,

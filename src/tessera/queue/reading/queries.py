@@ -87,9 +87,9 @@ def task(tx: Transaction, runtime: Runtime, caller: Caller, request: AskTask) ->
         if (
             request.follow
             and was_removed(error)
-            and (ending := removed_endings.of_task(tx, caller, request.task_id))
+            and (ending := removed_endings.ending_of(tx, caller, request.task_id))
         ):
-            error.extra[removed_endings.FIELD] = to_builtins(ending)
+            error.extra[removed_endings.ENDING_FIELD] = to_builtins(ending)
         raise
     if request.follow:
         row = lineages.current(tx, task_rows.readable_survivor(tx, caller, row))
@@ -206,7 +206,9 @@ def backlog(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBackl
     )
     if request.by_recipient:
         only_addressed = tx.one("any_unaddressed", queue=queue.queue) is None
-        counts = replace(counts, recipients=recipients.ready_counts(tx, queue), only_addressed=only_addressed)
+        counts = replace(
+            counts, recipients=recipients.ready_counts_by_recipient(tx, queue), only_addressed=only_addressed
+        )
     if request.obstacles:
         counts = replace(
             counts,

@@ -13,7 +13,7 @@ from tessera.core.limits import DETAIL_CHARS_MAX
 from tessera.queue.models import Details
 
 
-def of_brief(brief: str, place: str) -> Details:
+def parse_details(brief: str, place: str) -> Details:
     """Parse the JSON text `brief` into a task's title, description and structured data.
 
     An example: `{"title": "Letter", "brief": "Write a letter", "input": {"to": "Ann"}}`. The `input` field is
@@ -30,7 +30,7 @@ def of_brief(brief: str, place: str) -> Details:
         raise InvalidRequest(detail[:DETAIL_CHARS_MAX]) from error
 
 
-def of_stored_brief(brief: str) -> Details:
+def stored_details(brief: str) -> Details:
     """Parse a task's stored input into a title, a description and structured data.
 
     A corrupt input is loaded from the database as the text `null`. All three parts are then empty.

@@ -14,19 +14,23 @@ from tessera.core.canonical_json import json_text
 from tessera.queue.rows import TaskRow
 from tessera.storage.port import Transaction
 
-_PREFIX: Final = "a duplicate of task "
-_SUFFIX: Final = ", which has the same unique key"
+_DUPLICATE_PREFIX: Final = "a duplicate of task "
+_DUPLICATE_SUFFIX: Final = ", which has the same unique key"
 
 
-def reason(task_id: str) -> str:
+def duplicate_reason(task_id: str) -> str:
     """Return the reason with which a duplicate of the task `task_id` is cancelled."""
-    return f"{_PREFIX}{task_id}{_SUFFIX}"
+    return f"{_DUPLICATE_PREFIX}{task_id}{_DUPLICATE_SUFFIX}"
 
 
 def survivor_id(cancel_reason: str | None) -> str | None:
     """Return the id that a duplicate's reason names, or None for any other reason."""
-    if cancel_reason and cancel_reason.startswith(_PREFIX) and cancel_reason.endswith(_SUFFIX):
-        return cancel_reason.removeprefix(_PREFIX).removesuffix(_SUFFIX)
+    if (
+        cancel_reason
+        and cancel_reason.startswith(_DUPLICATE_PREFIX)
+        and cancel_reason.endswith(_DUPLICATE_SUFFIX)
+    ):
+        return cancel_reason.removeprefix(_DUPLICATE_PREFIX).removesuffix(_DUPLICATE_SUFFIX)
     return None
 
 

@@ -12,9 +12,9 @@ from tessera.core.states import DONE, STATES
 from tessera.queue.state import removed_tasks
 from tessera.storage.port import Transaction
 
-FIELD: Final = "ending"  # of a `NotFound` error
-RETRY: Final = "retry "
-OUTCOME: Final = "outcome "
+ENDING_FIELD: Final = "ending"  # of a `NotFound` error
+RETRY_FACT: Final = "retry "
+OUTCOME_FACT: Final = "outcome "
 
 
 class Ending(Struct, frozen=True):
@@ -31,7 +31,7 @@ class Ending(Struct, frozen=True):
     outcome: dict[str, Any] | None = None
 
 
-def of_task(tx: Transaction, caller: Caller, task_id: str) -> Ending | None:
+def ending_of(tx: Transaction, caller: Caller, task_id: str) -> Ending | None:
     """Return the ending of a removed task, or None if the caller may not read its queue."""
     ending = None
     ended_at = 0
@@ -47,9 +47,9 @@ def of_task(tx: Transaction, caller: Caller, task_id: str) -> Ending | None:
         if last.at < ended_at:  # the last replacement links back to an earlier one
             break
         facts = [row.value for row in tx.all("facts_of_removed", task_id=task_id)]
-        ending = Ending(task_id, STATES[last.state], lenient.decode(_fact(facts, OUTCOME), dict))
+        ending = Ending(task_id, STATES[last.state], lenient.decode(_fact(facts, OUTCOME_FACT), dict))
         ended_at = last.at
-        task_id = "" if last.state == DONE else _fact(facts, RETRY)
+        task_id = "" if last.state == DONE else _fact(facts, RETRY_FACT)
     return ending
 
 

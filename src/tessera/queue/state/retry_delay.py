@@ -8,7 +8,7 @@ from tessera.core.limits import SECOND_US
 from tessera.queue.rows import QueueRow
 
 
-def delay_seconds(base: float, cap: float, failures: int, u: float) -> float:
+def backoff_seconds(base: float, cap: float, failures: int, u: float) -> float:
     """Return the backoff in seconds: `min(cap, base * 2 ** (failures - 1)) * u`, with `u` in [0.5, 1.0].
 
     The calculation does not overflow for any input.
@@ -20,7 +20,7 @@ def delay_seconds(base: float, cap: float, failures: int, u: float) -> float:
     return min(cap, ceiling) * u
 
 
-def delay_us(queue: QueueRow, failures: int, u: float) -> int:
+def backoff_us(queue: QueueRow, failures: int, u: float) -> int:
     """Return the backoff in microseconds for a queue's settings."""
-    seconds = delay_seconds(queue.backoff_base_seconds, queue.backoff_cap_seconds, failures, u)
+    seconds = backoff_seconds(queue.backoff_base_seconds, queue.backoff_cap_seconds, failures, u)
     return int(seconds * SECOND_US)

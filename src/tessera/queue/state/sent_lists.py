@@ -12,7 +12,7 @@ from tessera.queue.state.transitions import NewTask
 from tessera.storage.port import Transaction
 
 
-def add_new(tx: Transaction, new: Sequence[NewTask]) -> None:
+def list_for_senders(tx: Transaction, new: Sequence[NewTask]) -> None:
     """List inserted tasks for their senders. A successor replaces the requeued task on its list."""
     senders = {task.task_id: sender for task in new if (sender := label_text.value_of(task.labels, SENDER))}
     if not senders:
@@ -20,16 +20,16 @@ def add_new(tx: Transaction, new: Sequence[NewTask]) -> None:
     successors = [task.task_id for task in new if task.requeued_from and task.task_id in senders]
     for part in in_parts(successors):
         tx.save_any("replace_sent_tasks", [SimpleNamespace(task_ids=part)])
-    add(tx, senders)
+    add_to_sent_lists(tx, senders)
 
 
-def add(tx: Transaction, senders: Mapping[str, str]) -> None:
+def add_to_sent_lists(tx: Transaction, senders: Mapping[str, str]) -> None:
     """Put tasks on a list, unless they are on one. `senders` is keyed by task id."""
     for part in in_parts(list(senders.items())):
         tx.save_any("add_sent_tasks", [SimpleNamespace(rows=part)])
 
 
-def remove(tx: Transaction, serials: Sequence[int]) -> None:
+def remove_from_sent_lists(tx: Transaction, serials: Sequence[int]) -> None:
     """Take tasks off the lists that they are on."""
     for part in in_parts(serials):
         tx.save_any("remove_sent_tasks", [SimpleNamespace(serials=part)])

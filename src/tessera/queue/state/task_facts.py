@@ -8,18 +8,18 @@ from msgspec import UNSET
 
 from tessera.queue.rows import TaskFacts
 
-NAMES: Final = TaskFacts.__struct_fields__
+FACT_NAMES: Final = TaskFacts.__struct_fields__
 
 
-def given(row: TaskFacts) -> dict[str, Any]:
+def facts_by_name(row: TaskFacts) -> dict[str, Any]:
     """Return the facts that are not null, as keyword arguments for a model."""
-    return {name: value for name in NAMES if (value := getattr(row, name)) is not None}
+    return {name: value for name in FACT_NAMES if (value := getattr(row, name)) is not None}
 
 
-def stored(source: object, parent: TaskFacts | None = None) -> list[Any]:
-    """Return a model's or a row's facts, in the order of `NAMES`. `parent` fills any gaps."""
+def fact_values(source: object, parent: TaskFacts | None = None) -> list[Any]:
+    """Return a model's or a row's facts, in the order of `FACT_NAMES`. `parent` fills any gaps."""
     values = []
-    for name in NAMES:
+    for name in FACT_NAMES:
         value = getattr(source, name, None)
         values.append(getattr(parent, name, None) if value is None or value is UNSET else value)
     return values

@@ -352,7 +352,7 @@ def add_all(
         tx.event(event, task.queue, task.task_id, None, None, key_id, data.get(task.task_id))
     if labelled:
         label_index.save(tx, labelled)
-        sent_lists.add_new(tx, labelled)
+        sent_lists.list_for_senders(tx, labelled)
     if unique:
         tx.save_all("hold_unique_key", sorted(unique, key=lambda task: (task.queue, task.unique_key)))
         tx.save_all("remember_key", unique)
@@ -419,7 +419,7 @@ def view_with(tx: Transaction, task: TaskRow, brief: briefs.Brief | None) -> Tas
         requeued_from=id_of(tx, task.requeued_from),
         cancel_at=UNSET if task.cancel_at is None else rfc3339(task.cancel_at),
         labels=label_text.decode(task.labels) if task.labels else UNSET,
-        **task_facts.given(task),
+        **task_facts.facts_by_name(task),
     )
 
 

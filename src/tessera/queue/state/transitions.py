@@ -79,7 +79,7 @@ def leased(
     task: TaskRow, queue: QueueRow, now: int, worker: str, key_id: str | None, claim_key: str | None
 ) -> TaskRow:
     """Lease a ready task to a worker, incrementing its attempt count and fencing token."""
-    expires_at, hard_expires_at = lease_deadlines.deadlines(queue, now, task.cancel_at)
+    expires_at, hard_expires_at = lease_deadlines.lease_deadlines(queue, now, task.cancel_at)
     return replace(
         task,
         revision=task.revision + 1,
@@ -105,7 +105,7 @@ def extended(task: TaskRow, queue: QueueRow, now: int) -> TaskRow:
     """
     assert task.expires_at is not None
     assert task.hard_expires_at is not None
-    expires_at = lease_deadlines.extended(queue, now, task.hard_expires_at)
+    expires_at = lease_deadlines.expiry_after_heartbeat(queue, now, task.hard_expires_at)
     return replace(
         task, expires_at=expires_at if task.requirement is None else max(expires_at, task.expires_at)
     )
@@ -116,7 +116,7 @@ def renewed(task: TaskRow, queue: QueueRow, now: int) -> TaskRow:
 
     The renewal does not count as a new attempt.
     """
-    expires_at, hard_expires_at = lease_deadlines.deadlines(queue, now, task.cancel_at)
+    expires_at, hard_expires_at = lease_deadlines.lease_deadlines(queue, now, task.cancel_at)
     return replace(
         task,
         revision=task.revision + 1,
@@ -176,7 +176,7 @@ def failed(
     failures = task.failures + 1
     if failures >= queue.max_attempts or not retry:
         return replace(_with_state(task, now, DEAD), failures=failures, last_error=error)
-    start = _if_future(now + retry_delay.delay_us(queue, failures, u), now)
+    start = _if_future(now + retry_delay.backoff_us(queue, failures, u), now)
     return replace(
         _with_state(task, now, READY), failures=failures, last_error=error, due=start, not_before=start
     )

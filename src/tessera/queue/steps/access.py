@@ -9,7 +9,7 @@ from tessera.queue.state import tasks
 from tessera.storage.port import Transaction
 
 
-def readable_task(tx: Transaction, caller: Caller, task_id: str) -> TaskRow:
+def task_with_readable_steps(tx: Transaction, caller: Caller, task_id: str) -> TaskRow:
     """Return a task whose steps the caller may read.
 
     Steps can reveal the task's input, so a caller who may not see the input gets `Forbidden`. Silently hiding

@@ -13,7 +13,7 @@ from tessera.access.grants import Caller
 from tessera.access.guard import Guarded
 from tessera.core.errors import NotFound
 from tessera.core.runtime import Runtime
-from tessera.data.files import blobs, put, stored_blobs
+from tessera.data.files import blobs, stored_blobs, uploads
 from tessera.data.files.models import Blob, Content
 from tessera.data.files.rows import BlobRow, UploadRow
 from tessera.queue.leasing import leases
@@ -42,7 +42,7 @@ def put_step_blob(request: PutStepBlob, sha256: str | None = None) -> Operation[
     The blob is deleted after an hour, unless a recorded step of the task refers to it by then.
     """
     lease = request.task_id, request.fencing_token
-    upload = put.Upload(lambda chunk: VerbStep(_STAGE, _NewChunk(*lease, chunk)))
+    upload = uploads.Upload(lambda chunk: VerbStep(_STAGE, _NewChunk(*lease, chunk)))
     try:
         digest = yield from upload.stage(sha256)
         blob: Blob = yield VerbStep(_PUBLISH, _NewBlob(*lease, upload.staged(digest, None)))
@@ -57,7 +57,7 @@ def step_blob(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadSt
 
     The blob is verified against its hash first.
     """
-    blob = find(tx, access.readable_task(tx, caller, request.task_id).serial, request.sha256)
+    blob = find(tx, access.task_with_readable_steps(tx, caller, request.task_id).serial, request.sha256)
     if blob is None:
         raise NotFound("the task has no step output blob with the requested `sha256`")
     return stored_blobs.content_of(tx, as_blob(blob), request.range)

@@ -18,7 +18,7 @@ from tessera.storage.port import Transaction
 
 def doubts(tx: Transaction, runtime: Runtime, caller: Caller, request: ListDoubts) -> Doubts:
     """List the steps that kept a result despite a difference, or whose changes or costs may be lost."""
-    serial = access.readable_task(tx, caller, request.task_id).serial
+    serial = access.task_with_readable_steps(tx, caller, request.task_id).serial
     last = DOUBT_PREFIX + chr(sys.maxunicode)
     rows = tx.all("doubts_of", serial=serial, first=DOUBT_PREFIX, last=last, limit=PAGE_DEFAULT + 1)
     found = [Doubt(row.name, str(msgspec.json.decode(row.output)), rfc3339(row.recorded_at)) for row in rows]

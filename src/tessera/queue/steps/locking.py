@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from tessera.queue.limits.locking import SHARED_RULES, charge_locks
-from tessera.queue.steps.charges import costs_of, has_amount
+from tessera.queue.steps.metering import costs_of, has_amount
 from tessera.queue.steps.models import RecordCosts, RecordSteps, StartStep
 from tessera.queue.transcripts.rows import Relative
 from tessera.storage.hints import Hints, Planner

@@ -11,7 +11,7 @@ from tessera.core.canonical_json import json_text
 from tessera.queue.limits import lines, step_limits, turns
 from tessera.queue.limits.rules import shared_rule
 from tessera.queue.rows import TaskRow
-from tessera.queue.steps.charges import costs_of, job_ids
+from tessera.queue.steps.metering import costs_of, job_ids
 from tessera.queue.steps.models import RecordCosts, RecordSteps, StartStep
 from tessera.storage.hints import Calls, Hints, Planner, Read
 

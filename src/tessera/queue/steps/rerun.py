@@ -26,7 +26,7 @@ from tessera.queue.state import briefs, task_facts, tasks
 from tessera.queue.steps import stored_steps
 from tessera.queue.steps.models import NewStep, Rerun
 from tessera.queue.steps.rows import StepRow
-from tessera.queue.transcripts.reuse import reused_stream
+from tessera.queue.transcripts.reuse import _reused_stream
 from tessera.storage.port import Transaction
 
 
@@ -45,7 +45,7 @@ def rerun(tx: Transaction, runtime: Runtime, caller: Caller, request: Rerun) -> 
         raise IdempotencyConflict("new_task_id: another task has this id: choose a different one")
     data = json_text({"rerun_of": task.task_id, "from_step": request.from_step})
     marker = step and _marker(task.task_id, step, runtime.new_id(""))
-    stream = reused_stream(tx, task, step.number) if step else {}
+    stream = _reused_stream(tx, task, step.number) if step else {}
     runtime.reach("rerun.read")
 
     enqueue.add(tx, caller, replace(planned, event_data={new_id: data}))
@@ -98,12 +98,14 @@ def _spec(tx: Transaction, task: TaskRow, new_id: str | None) -> TaskSpec:
         labels=label_text.decode(task.labels),
         sender=label_text.value_of(task.labels, SENDER),
         recipient=label_text.value_of(task.labels, RECIPIENT),
-        **task_facts.given(task),
+        **task_facts.facts_by_name(task),
     )
 
 
 def _marker(origin: str, step: StepRow, scope: str) -> dict[str, object]:
     """Return the columns of the entry that marks where the copied history ends."""
     detail = Raw(json_text({"type": "forked", "scope": scope, "origin": origin}).encode())
-    output = stored_steps.shown(step).detail
-    return stored_steps.columns(NewStep(f"forked:{scope}", "forked", "internal", output, detail=detail), "")
+    output = stored_steps.to_model(step).detail
+    return stored_steps.columns_of(
+        NewStep(f"forked:{scope}", "forked", "internal", output, detail=detail), ""
+    )

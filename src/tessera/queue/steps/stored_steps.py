@@ -16,7 +16,7 @@ from tessera.queue.steps.models import NewStep, Step
 from tessera.queue.steps.rows import StepRow
 
 
-def columns(step: NewStep, where: str) -> dict[str, Any]:
+def columns_of(step: NewStep, where: str) -> dict[str, Any]:
     """Validate a step, and return its column values. The caller adds the task, attempt and time.
 
     `where` is the prefix for field names in error messages, which says which step of the request is invalid.
@@ -45,7 +45,7 @@ def is_intact(row: StepRow) -> bool:
     return step_hash(row.key, row.blobs, row.detail, row.output) == row.sha256
 
 
-def shown(row: StepRow, input: str | None = None) -> Step:
+def to_model(row: StepRow, input: str | None = None) -> Step:
     """Convert a row to the API model. Raises `Unavailable` if the row is damaged."""
     if not is_intact(row):
         raise Unavailable(

@@ -9,10 +9,10 @@ import msgspec
 from msgspec import Raw
 
 from tessera.core.models import NULL
-from tessera.queue.transcripts.cursors import Cursor, Place
 from tessera.queue.transcripts.entries import CHUNK, RESET, Label, Mark
 from tessera.queue.transcripts.models import StreamCursor, StreamEvent
 from tessera.queue.transcripts.rows import StreamRow
+from tessera.queue.transcripts.stream_format import Cursor, Place
 
 GAP = "gap"
 STEP_END = "step_end"
@@ -40,7 +40,7 @@ def events_of(
     """Return the events that follow `cursor` in `rows`. Links that are not in `targets` are skipped."""
     events = [
         event
-        for event in _stored(wanted, cursor.offset, rows, targets)
+        for event in _stored_events(wanted, cursor.offset, rows, targets)
         if event.place > cursor.place and (wanted.compact or event.type != STEP_END)
     ]
     if not (wanted.compact or cursor.page_end):
@@ -50,7 +50,7 @@ def events_of(
     return [StreamEvent(str(Cursor(*page, event.place)), *event[1:]) for event in unseen]
 
 
-def _stored(
+def _stored_events(
     wanted: StreamCursor, offset: int, rows: Sequence[StreamRow], targets: Targets
 ) -> Iterator[_Event]:
     missing: set[str | None] = set()  # the tasks whose latest event is a gap
@@ -61,18 +61,18 @@ def _stored(
             yield _Event((start, 0), GAP, task_id=wanted.task_id)
         offset = row.position
         if not is_link:
-            yield from _of_entry(row, row, wanted.task_id)
+            yield from _events_of_entry(row, row, wanted.task_id)
         elif wanted.children and row.label in targets:
             task_id, target = targets[row.label]
             if target is not None:
                 missing.discard(task_id)
-                yield from _of_entry(row, target, task_id)
+                yield from _events_of_entry(row, target, task_id)
             elif task_id not in missing:
                 missing.add(task_id)
                 yield _Event((offset, 0), GAP, task_id=task_id)
 
 
-def _of_entry(row: StreamRow, entry: StreamRow, task_id: str | None) -> Iterator[_Event]:
+def _events_of_entry(row: StreamRow, entry: StreamRow, task_id: str | None) -> Iterator[_Event]:
     """Yield an entry's events at the place of `row`, which is the entry itself or a link to it."""
     end = (row.position, 0)
     (_, step, name) = Label.parse(entry.label)

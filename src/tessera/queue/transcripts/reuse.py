@@ -8,7 +8,7 @@ from tessera.queue.state import lineages
 from tessera.storage.port import Transaction
 
 
-def reused_stream(tx: Transaction, task: TaskRow, before: int) -> dict[str, str]:
+def _reused_stream(tx: Transaction, task: TaskRow, before: int) -> dict[str, str]:
     """Return the parameters of `copy_stream` for the steps and children that ended before a step's number."""
     serials = json_text(lineages.history(tx, task))
     steps = tx.all("reused_steps", serials=serials, serial=task.serial, before=before)

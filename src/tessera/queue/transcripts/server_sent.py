@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from tessera.queue.transcripts.cursors import END_PREFIX
 from tessera.queue.transcripts.models import StreamPage
+from tessera.queue.transcripts.stream_format import END_PREFIX
 
 HEADERS: Final = {
     "content-type": "text/event-stream",
@@ -16,7 +16,7 @@ HEADERS: Final = {
 KEEPALIVE: Final = b": still here\n\n"
 
 
-def encode(page: StreamPage) -> bytes:
+def encode_page(page: StreamPage) -> bytes:
     """Encode a page's events, or the `end` event if the stream has ended."""
     if not page.ended:
         return b"".join(event.server_sent() for event in page.events)

@@ -19,7 +19,6 @@ from tessera.core.states import ENDED, FAILED, STATES
 from tessera.queue.rows import Member, TaskRow
 from tessera.queue.state import tasks
 from tessera.queue.state.lineages import Lineages
-from tessera.queue.transcripts.cursors import LATEST, Cursor
 from tessera.queue.transcripts.entries import RESET, Link
 from tessera.queue.transcripts.events import GAP, Targets, events_of
 from tessera.queue.transcripts.models import (
@@ -31,6 +30,7 @@ from tessera.queue.transcripts.models import (
     StreamPages,
 )
 from tessera.queue.transcripts.rows import StreamRow
+from tessera.queue.transcripts.stream_format import LATEST, Cursor
 from tessera.storage.port import Transaction
 
 

@@ -112,7 +112,7 @@ class Mailboxes:
     """
 
     def __init__(self, tx: Transaction, task: TaskRow, listed: Sequence[WaitMailbox]) -> None:
-        schemas = {each.name: schema_text.stored(each.schema, "mailboxes: schema") for each in listed}
+        schemas = {each.name: schema_text.stored_text(each.schema, "mailboxes: schema") for each in listed}
         if len(schemas) < len(listed):
             raise InvalidRequest("mailboxes: two mailboxes have the same name")
         for schema in filter(None, schemas.values()):

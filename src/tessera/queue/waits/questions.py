@@ -128,7 +128,7 @@ def _new_question(
         key_id=task.key_id,
         asked_at=tx.now,
         text=question.text,
-        answer_schema=schema_text.stored(question.schema, f"{where}.schema"),
+        answer_schema=schema_text.stored_text(question.schema, f"{where}.schema"),
         expires_at=None
         if seconds is None or seconds > QUESTION_SECONDS_MAX
         else tx.now + round(max(seconds, 0) * SECOND_US),

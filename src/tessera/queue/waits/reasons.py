@@ -22,10 +22,12 @@ from tessera.storage.port import Transaction
 def wait_reasons(tx: Transaction, tasks: Sequence[TaskRow]) -> dict[int, str]:
     """Return what each of the given tasks waits for, if anything, keyed by serial."""
     stored = {task.serial: WAIT_REASONS[task.wait_reason] for task in tasks if task.wait_reason is not None}
-    return stored | of_suspended(tx, (task.serial for task in tasks if task.state == READY and task.due))
+    return stored | reasons_of_delayed(
+        tx, (task.serial for task in tasks if task.state == READY and task.due)
+    )
 
 
-def of_suspended(tx: Transaction, serials: Iterable[int]) -> dict[int, str]:
+def reasons_of_delayed(tx: Transaction, serials: Iterable[int]) -> dict[int, str]:
     """Return what each task waits for, if it is stored as ready but shown as waiting."""
     wanted = sorted(serials)
     rows = tx.all("suspended_among", serials=json_text(wanted), now=tx.now) if wanted else []

@@ -11,7 +11,9 @@ from tessera.core.canonical_json import json_text
 from tessera.queue.waits.rows import WaitsRow
 from tessera.storage.port import Transaction
 
-FOR_BUDGET: Final = '{"":null}'  # `awaited` of a task that waits for its budget; no mailbox has this name
+FOR_BUDGET: Final = (
+    '{"":null}'  # `awaited_column` of a task that waits for its budget; no mailbox has this name
+)
 
 
 def of_tasks(tx: Transaction, serials: Iterable[int]) -> dict[int, WaitsRow]:
@@ -30,8 +32,8 @@ def mailboxes_of(row: WaitsRow | None) -> dict[str, str | None]:
     return msgspec.json.decode(row.awaited) if row and row.is_suspended and row.awaited else {}
 
 
-def awaited(mailboxes: dict[str, str | None], limit: str | None) -> str | None:
-    """Return the `awaited` column for the schemas of some mailboxes, and the resource of a limit."""
+def awaited_column(mailboxes: dict[str, str | None], limit: str | None) -> str | None:
+    """Return the `awaited_column` column for the schemas of some mailboxes, and the resource of a limit."""
     return json_text(mailboxes | ({"": limit} if limit else {})) if mailboxes or limit else None
 
 

@@ -14,11 +14,10 @@ from tessera.core.models import raw
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED
 from tessera.core.times.timestamps import rfc3339
-from tessera.queue.jobs import cancelled_jobs
 from tessera.queue.leasing import leases
 from tessera.queue.limits import budgets, lines
 from tessera.queue.rows import TaskRow
-from tessera.queue.state import event_log, tasks, transitions
+from tessera.queue.state import event_log, stored_jobs, tasks, transitions
 from tessera.queue.waits import reasons, suspensions
 from tessera.queue.waits.groups import GroupChanges
 from tessera.queue.waits.mailboxes import Mailboxes
@@ -53,13 +52,13 @@ def update_waits(tx: Transaction, runtime: Runtime, caller: Caller, request: Upd
     ]
     mailboxes = Mailboxes(tx, task, request.mailboxes)
     shortage = budgets.Shortage(tx, task) if request.await_budget and request.suspend else None
-    awaited = suspensions.FOR_BUDGET if shortage else suspensions.awaited(mailboxes.schemas, limit)
+    awaited = suspensions.FOR_BUDGET if shortage else suspensions.awaited_column(mailboxes.schemas, limit)
     waits = Waits(rfc3339(tx.now), children.groups, answers, mailboxes.messages)
     resets = request.reset_failures and task.failures > 0
     after = transitions.recounted(
         task, children.created, children.cancelled, len(questions.new), resets=resets
     )
-    running = cancelled_jobs.running(tx, [task.serial] if request.suspend else [])
+    running = stored_jobs.running(tx, [task.serial] if request.suspend else [])
     unexpired = (row for row in questions.listed if not has_expired(row, tx.now))
     question = (
         next(unexpired, None) if request.suspend and not (shortage or _is_over(request, waits)) else None
@@ -83,7 +82,7 @@ def update_waits(tx: Transaction, runtime: Runtime, caller: Caller, request: Upd
         else:
             shortage.write(tx, runtime)
             _delay(tx, caller.key_id, after, shortage.wait_seconds, awaited)
-        cancelled_jobs.request_stop(tx, running, {task.serial: task}, caller.key_id)
+        stored_jobs.request_stop(tx, running, {task.serial: task}, caller.key_id)
     elif after != task:
         tasks.save(tx, transitions.revised(after))
     runtime.reach("update_waits.written")

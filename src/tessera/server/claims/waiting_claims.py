@@ -218,6 +218,6 @@ def _group_of(caller: Caller, params: Claim) -> Group:
         tuple(sorted(set(_queues(params)))),
         None if kinds is None else tuple(kinds),
         None if effects is None else tuple(effects),
-        similar_claims.addresses(params),
+        similar_claims.addresses_of(params),
         params.runner or None,
     )

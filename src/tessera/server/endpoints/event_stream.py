@@ -93,7 +93,7 @@ class Stream:
     async def _send_page(self, page: Events | StreamPage) -> None:
         if isinstance(page, StreamPage):
             if page.events or page.ended:
-                await self._exchange.write(server_sent.encode(page))
+                await self._exchange.write(server_sent.encode_page(page))
             self._params = structs.replace(self._params, after=page.cursor)
             self._has_ended = bool(page.ended)
         elif page.events:

@@ -59,7 +59,7 @@ class Sessions:
     async def start(self, caller: Caller, prefix: str) -> str:
         """Start a session and return its secret, which is not stored."""
         secret = self._runtime.token()
-        hashes = ui_sessions.Hashes(digest(secret), _prefix_hash(secret, prefix))
+        hashes = ui_sessions.SessionHashes(digest(secret), _prefix_hash(secret, prefix))
         try:
             await self._engine.submit(ui_sessions.start_session, caller, hashes)
         except Unavailable:

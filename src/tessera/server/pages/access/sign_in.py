@@ -7,7 +7,7 @@ from contextlib import suppress
 from functools import partial
 from http import HTTPStatus
 
-from tessera.access import sign_in_links
+from tessera.access import sign_in
 from tessera.access.grants import Caller
 from tessera.core.errors import InvalidRequest, TesseraError, Unauthorized
 from tessera.core.limits import SESSION_SECONDS
@@ -67,7 +67,7 @@ class SignIn:
             form_error=form_error,
             guest_token=form_token(secret),
             needs_store=self._needs_store,
-            wanted=wanted if sign_in_links.is_page(wanted) else "",
+            wanted=wanted if sign_in.is_page(wanted) else "",
         )
 
     async def show_link(self, request: PageRequest) -> Response:
@@ -108,7 +108,7 @@ class SignIn:
         request.http.caller = caller
         wanted = request.form_value("next")
         return redirect(
-            wanted if sign_in_links.is_page(wanted) else request.area,
+            wanted if sign_in.is_page(wanted) else request.area,
             [
                 request.cookies.header("session", session, SESSION_SECONDS),
                 request.cookies.header(_GUEST, "", 0),
@@ -119,14 +119,14 @@ class SignIn:
         """Authenticate `secret`, which is an API key or a sign-in link."""
         engine = self._actions.engine
         token = secret.rpartition("#")[2]
-        if not token.startswith(sign_in_links.PREFIX):
+        if not token.startswith(sign_in.LINK_PREFIX):
             caller = await self._actions.keys.caller(secret, request.address)
             await engine.read(self._actions.key_name_query, caller, None)  # the cache may be out of date
             return caller
         ends = request.http.exchange.endpoints
         uids = await engine.compute(partial(local_peers.uids, ends.client_port, ends.server_port))
         try:
-            caller = await engine.submit(sign_in_links.redeem, sign_in_links.Redemption(token, uids))
+            caller = await engine.submit(sign_in.redeem_link, sign_in.Redemption(token, uids))
         except Unauthorized:
             self._actions.keys.throttle(token, request.address)
             raise

@@ -9,7 +9,7 @@ import os
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from tessera.access import sign_in_links
+from tessera.access import sign_in
 from tessera.core.system.user_name import user_name
 from tessera.server.pages.access import local_peers
 from tessera.server.pages.page_request import PageRequest
@@ -20,10 +20,10 @@ MailReader = Callable[[], Sequence[Any]]  # returns the unread messages, oldest 
 def may_be_owner(request: PageRequest) -> bool:
     """Return True for a local request of a session that began with a sign-in link of the service's user."""
     session = request.session
-    if session is None or not session.key_sha256.startswith(sign_in_links.PREFIX):
+    if session is None or not session.key_sha256.startswith(sign_in.LINK_PREFIX):
         return False
     is_local = request.address.startswith(("127.", "::ffff:127.")) or request.address == "::1"
-    return is_local and session.key_name == sign_in_links.key_name(user_name())
+    return is_local and session.key_name == sign_in.key_name(user_name())
 
 
 def unread(request: PageRequest, read: MailReader) -> Sequence[Any]:

@@ -28,7 +28,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.system.user_name import user_name
 from tessera.storage.port import Transaction
 
-PREFIX: Final = "link_"  # of a token, and of the values that stand in for hashes in the store
+LINK_PREFIX: Final = "link_"  # of a token, and of the values that stand in for hashes in the store
 _PAGE: Final = re.compile(r"/(?:(?:work|admin)(?:/[\w.:~%-]+)*(?:\?[\w.:~%=&+-]*)?)?", re.ASCII)
 _GRANT: Final = ApprovalBody(effect_classes=list(EFFECT_CLASSES), scopes=["admin", "store"])
 
@@ -54,7 +54,7 @@ class Redemption(msgspec.Struct, frozen=True):
     uids: frozenset[int]
 
 
-class _Cutoff(msgspec.Struct, frozen=True):
+class _LinkCutoff(msgspec.Struct, frozen=True):
     prefix: str
     now: int
 
@@ -87,7 +87,7 @@ def link(url: str, token: str, page: str = "/") -> str:
     return f"{url.rstrip('/')}/sign-in{query}#{token}"
 
 
-def issue(tx: Transaction, runtime: Runtime, caller: Caller, recipient: Recipient) -> str:
+def issue_link(tx: Transaction, runtime: Runtime, caller: Caller, recipient: Recipient) -> str:
     """Create the token for a new sign-in link, and delete expired tokens.
 
     Requires direct access to the store, without an API key. Raises `Forbidden` in a process that one of
@@ -99,11 +99,11 @@ def issue(tx: Transaction, runtime: Runtime, caller: Caller, recipient: Recipien
             "cannot create a sign-in link from an agent's worktree, because agents may not sign in",
             next="Run it in your own checkout.",
         )
-    token = PREFIX + runtime.token()
-    tx.save_any("delete_expired_links", [_Cutoff(PREFIX, tx.now)])
+    token = LINK_PREFIX + runtime.token()
+    tx.save_any("delete_expired_links", [_LinkCutoff(LINK_PREFIX, tx.now)])
     tx.write(
         "add_approval",
-        approval_sha256=PREFIX + key_lookup.digest(token),
+        approval_sha256=LINK_PREFIX + key_lookup.digest(token),
         grant_json=msgspec.json.encode(recipient).decode(),
         now=tx.now,
         expires_at=tx.now + SIGN_IN_LINK_SECONDS * SECOND_US,
@@ -111,12 +111,12 @@ def issue(tx: Transaction, runtime: Runtime, caller: Caller, recipient: Recipien
     return token
 
 
-def redeem(tx: Transaction, runtime: Runtime, attempt: Redemption) -> Caller:
+def redeem_link(tx: Transaction, runtime: Runtime, attempt: Redemption) -> Caller:
     """Use up a sign-in link's token, and return the signed-in user's `Caller`.
 
     Raises `Unauthorized` if the token is unknown, expired, already used or meant for another user.
     """
-    stored_as = PREFIX + key_lookup.digest(attempt.token)
+    stored_as = LINK_PREFIX + key_lookup.digest(attempt.token)
     found: ApprovalRow | None = tx.one("approval_hashed", approval_sha256=stored_as)
     if found is None or found.key_id is not None or found.expires_at <= tx.now:
         raise Unauthorized("This link has expired or was already used. Run `tessera sign-in` for a new one.")
@@ -135,7 +135,7 @@ def redeem(tx: Transaction, runtime: Runtime, attempt: Redemption) -> Caller:
         tx.write(
             "add_key",
             key_id=caller.key_id,
-            key_sha256=f"{PREFIX}{caller.key_id}",  # not a hash, so no secret matches it
+            key_sha256=f"{LINK_PREFIX}{caller.key_id}",  # not a hash, so no secret matches it
             name=name,
             grant_json=grant_json,
             now=tx.now,

@@ -23,7 +23,7 @@ from tessera.queue.leasing import leases
 from tessera.queue.rows import TaskRow
 from tessera.queue.state import tasks, transitions
 from tessera.queue.steps import access, blobs, stored_steps
-from tessera.queue.steps.charges import Charges
+from tessera.queue.steps.metering import Charges
 from tessera.queue.steps.models import NewStep, ReadSteps, RecordSteps, Steps, StepsRecorded
 from tessera.queue.steps.rows import StepBlobRow
 from tessera.queue.transcripts.appender import Appender
@@ -90,7 +90,9 @@ class _NewSteps(msgspec.Struct):
 
     def add(self, tx: Transaction, caller: Caller, request: RecordSteps) -> StepsRecorded:
         """Accept all of a request's new steps, or raise an error and accept none."""
-        columns = [stored_steps.columns(step, f"steps[{index}].") for index, step in enumerate(request.steps)]
+        columns = [
+            stored_steps.columns_of(step, f"steps[{index}].") for index, step in enumerate(request.steps)
+        ]
         task, queue = leases.held(tx, caller, request.task_id, request.fencing_token)
         keys = json_text([step.key for step in request.steps])
         known = {row.value for row in tx.all("steps_keyed", task_id=task.task_id, keys=keys)}
@@ -146,7 +148,7 @@ def steps(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadSteps)
 
     A page ends after about 2 MiB. A caller whose API key is limited to one tenant must hold the task's lease.
     """
-    serial = access.readable_task(tx, caller, request.task_id).serial
+    serial = access.task_with_readable_steps(tx, caller, request.task_id).serial
     after = request.after
     prefix = request.from_last
     if prefix is not None:
@@ -160,4 +162,6 @@ def steps(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadSteps)
     rows = tx.all("steps_between", serial=serial, after=after, last=last) if count else []
     found = tx.all("step_inputs_between", serial=serial, after=after, last=last) if request.inputs else []
     inputs = {row.number: row.input for row in found}
-    return Steps([stored_steps.shown(row, inputs.get(row.number)) for row in rows], last, count < len(sizes))
+    return Steps(
+        [stored_steps.to_model(row, inputs.get(row.number)) for row in rows], last, count < len(sizes)
+    )
