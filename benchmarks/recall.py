@@ -31,7 +31,7 @@ import psycopg
 import tessera
 from tessera.core.limits import WRITES_PER_BATCH_MAX
 from tessera.core.names import REFLEXES
-from tessera.data.recall import index, languages
+from tessera.data.recall import index, terms
 from tessera.testing.postgres import Server, database
 
 NUMBER = 100_000
@@ -82,7 +82,7 @@ def measure_searches(search: Callable[[str], object], bare: BareSearch) -> None:
     questions = [sentence.lower().split() for sentence in SENTENCES]
     classes = {
         "a whole question": questions,
-        "its keywords": [sorted(languages.without_stop_words(set(words))) for words in questions],
+        "its keywords": [sorted(terms.without_stop_words(set(words))) for words in questions],
         "a rare word": [[f"t{number}"] for number in range(QUERIES)],
     }
     for name, queries in classes.items():

@@ -16,9 +16,8 @@ from msgspec import structs
 
 from tessera import models
 from tessera.access import sign_in
-from tessera.access.api_keys import caller_for
+from tessera.access.api_keys import caller_for, digest
 from tessera.access.grants import OWNER, Caller
-from tessera.access.key_lookup import digest
 from tessera.api.operations import SURFACE
 from tessera.claims.configured_log import lazy_log, open_local_log
 from tessera.core.credentials import key_files
@@ -324,7 +323,7 @@ class LocalTransport:
         caller = self.caller()
         run, request = decode_operation(verb, ask)
         if row.body == "bytes" or row.is_multi_transaction:
-            from tessera.data.files.upload_bodies import chunk_reader, hash_of
+            from tessera.data.files.uploads import chunk_reader, hash_of
             from tessera.storage.operations import run_steps
 
             if row.body == "bytes":

@@ -12,8 +12,7 @@ import pytest
 from tessera.core.canonical_json import canonical
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DETAIL_CHARS_MAX
-from tessera.queue.parking.input_schema import validate_input, validate_schema
-from tessera.queue.parking.schema_text import INPUT_SCHEMA_BYTES_MAX
+from tessera.queue.parking.input_schema import INPUT_SCHEMA_BYTES_MAX, validate_input, validate_schema
 
 MIB = 1 << 20
 SOON = 5.0  # CPU seconds; bounded cases take about 1% of this, unbounded ones take hours

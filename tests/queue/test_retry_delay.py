@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tessera.queue.models import BACKOFF_SECONDS_MAX
-from tessera.queue.state.retry_delay import backoff_seconds, backoff_us
+from tessera.queue.state.transitions import backoff_seconds, backoff_us
 from tests.support.sample_rows import SECOND, a_queue
 
 EXTREMES = list(itertools.product([0, 1e-9, 1, 1e308], [0, 1, 1e308], [1, 2, 20, 63, 64, 1023, 1024, 10**6]))

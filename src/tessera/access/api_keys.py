@@ -1,25 +1,28 @@
-"""Operations to issue, list, revoke and look up API keys, and to approve issuing a key."""
+"""Issue, list, revoke and authenticate API keys, and approve issuing a key."""
 
 from __future__ import annotations
 
+import hashlib
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
-from tessera.access import grants, key_lookup
-from tessera.access.grants import Caller
+from tessera.access import grants
+from tessera.access.grants import Caller, require_unexpired
 from tessera.access.models import Approval, ApprovalBody, IssuedKey, IssueKeyBody, KeyGrant, KeyRef, Keys
-from tessera.access.rows import ApprovalRow, KeyRow
+from tessera.access.rows import ApprovalRow, KeyRow, KeyValidityRow
 from tessera.core.errors import InvalidRequest, NotFound, ScopeDenied, Unauthorized
 from tessera.core.limits import DAY_SECONDS, SECOND_US
 from tessera.core.models import ListNames
 from tessera.core.names import ALL, DELEGATE, EFFECT_CLASSES, RUNTIME, SCOPES, VIEW
 from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
 from tessera.storage.port import Transaction
 
 APPROVAL_SECONDS: Final = 3_600
+VIEW_SUFFIX: Final = ".view"  # also in `fragments.sql`
 
 
 def issue_key(tx: Transaction, runtime: Runtime, caller: Caller, request: IssueKeyBody) -> IssuedKey:
@@ -38,7 +41,7 @@ def issue_key(tx: Transaction, runtime: Runtime, caller: Caller, request: IssueK
     approval = _check_approval(tx, request.approval, grant) if "public" in grant.effect_classes else None
     key_id = runtime.new_id("k_")
     secret = f"tessera_{runtime.token()}"
-    stored_hash, stored_grant = key_lookup.stored_form(secret, grant)
+    stored_hash, stored_grant = stored_form(secret, grant)
     key = KeyRow(
         key_id=key_id,
         name=request.name,
@@ -63,7 +66,7 @@ def issue_key(tx: Transaction, runtime: Runtime, caller: Caller, request: IssueK
     )
     caller.record(tx, "key_issued", key_id=key.key_id)
     runtime.reach("issue_key.written")
-    return IssuedKey(key=secret, grant=key_lookup.to_model(key))
+    return IssuedKey(key=secret, grant=to_model(key))
 
 
 def issue_approval(tx: Transaction, runtime: Runtime, caller: Caller, request: ApprovalBody) -> Approval:
@@ -82,7 +85,7 @@ def issue_approval(tx: Transaction, runtime: Runtime, caller: Caller, request: A
 
     tx.write(
         "add_approval",
-        approval_sha256=key_lookup.digest(token),
+        approval_sha256=digest(token),
         grant_json=_grant_json(_normalize(request)),
         now=tx.now,
         expires_at=expires_at,
@@ -100,12 +103,12 @@ def revoke_key(tx: Transaction, runtime: Runtime, caller: Caller, request: KeyRe
         raise NotFound("the API key does not exist")
     runtime.reach("revoke_key.read")
     if key.revoked_at is not None:
-        return key_lookup.to_model(key)
+        return to_model(key)
 
     tx.write("revoke_key", key_id=key.key_id, now=tx.now)
     caller.record(tx, "key_revoked", key_id=key.key_id)
     runtime.reach("revoke_key.written")
-    return key_lookup.to_model(msgspec.structs.replace(key, revoked_at=tx.now))
+    return to_model(msgspec.structs.replace(key, revoked_at=tx.now))
 
 
 def keys(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames) -> Keys:
@@ -113,7 +116,7 @@ def keys(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames) 
     grants.require_admin(caller)
     rows: list[KeyRow] = tx.all("keys_page", after=request.after or "", limit=request.limit + 1)
     page, after = page_of(rows, request.limit, "key_id")
-    return Keys(keys=[key_lookup.to_model(row) for row in page], next=after)
+    return Keys(keys=[to_model(row) for row in page], next=after)
 
 
 def caller_for(tx: Transaction, runtime: Runtime, key_sha256: str) -> Caller:
@@ -122,7 +125,7 @@ def caller_for(tx: Transaction, runtime: Runtime, key_sha256: str) -> Caller:
     if key is None:
         raise Unauthorized
     grants.require_unexpired(key.expires_at, key.revoked_at, tx.now)
-    return grants.caller_of(key.key_id, key_lookup.grant_of(key))
+    return grants.caller_of(key.key_id, grant_of(key))
 
 
 def _check_approval(tx: Transaction, token: str | None, grant: ApprovalBody) -> str:
@@ -135,7 +138,7 @@ def _check_approval(tx: Transaction, token: str | None, grant: ApprovalBody) -> 
             "issuing a key that allows `public` side effects needs an approval token: "
             "run `tessera key-approvals issue` on the store's machine"
         )
-    sha256 = key_lookup.digest(token)
+    sha256 = digest(token)
     found: ApprovalRow | None = tx.one("approval_hashed", approval_sha256=sha256)
     fresh = found is not None and found.key_id is None and tx.now < found.expires_at
     if found is None or not fresh or found.grant_json != _grant_json(grant):
@@ -182,3 +185,53 @@ def _check_workspace(tx: Transaction, grant: ApprovalBody) -> None:
 def _grant_json(grant: ApprovalBody) -> str:
     """Encode a key's permissions as JSON, for storage and comparison. Fields are in the model's order."""
     return msgspec.json.encode(grant).decode()
+
+
+def digest(secret: str) -> str:
+    """Return the hex SHA-256 under which a secret is stored. Accepts any string, even invalid Unicode."""
+    return hashlib.sha256(secret.encode(errors="surrogatepass")).hexdigest()
+
+
+def require_valid_key(tx: Transaction, caller: Caller) -> None:
+    """Raise `Unauthorized` if the caller's API key is unknown, expired or revoked as of this transaction."""
+    if caller.key_id is None:
+        return
+    key: KeyValidityRow | None = tx.one("key_standing", key_id=caller.key_id)
+    if key is None:
+        raise Unauthorized
+    require_unexpired(key.expires_at, key.revoked_at, tx.now)
+
+
+def stored_form(secret: str, grant: ApprovalBody) -> tuple[str, ApprovalBody]:
+    """Return the hash and the permissions to store for a new API key.
+
+    The `view` scope is stored as a suffix of the hash. A process that does not know the scope, and would let
+    the key write, therefore cannot find it.
+    """
+    if VIEW not in grant.scopes:
+        return digest(secret), grant
+    others = [scope for scope in grant.scopes if scope != VIEW]
+    return digest(secret) + VIEW_SUFFIX, replace(grant, scopes=others)
+
+
+def grant_of(key: KeyRow) -> ApprovalBody:
+    """Decode the permissions stored with an API key."""
+    grant = msgspec.json.decode(key.grant_json, type=ApprovalBody)
+    return replace(grant, scopes=[*grant.scopes, VIEW]) if key.is_view else grant
+
+
+def to_model(key: KeyRow) -> KeyGrant:
+    """Convert a key's row to its response model, which does not include the secret."""
+    grant = grant_of(key)
+    return KeyGrant(
+        key_id=key.key_id,
+        name=key.name,
+        queues=grant.queues,
+        kinds=grant.kinds,
+        effect_classes=list(grant.effect_classes),
+        scopes=list(grant.scopes),
+        workspace_id=grant.workspace_id,
+        created_at=rfc3339(key.created_at),
+        expires_at=rfc3339(key.expires_at),
+        revoked_at=rfc3339_or_none(key.revoked_at),
+    )

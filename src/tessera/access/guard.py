@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from tessera.access import key_lookup
+from tessera.access import api_keys
 from tessera.access.grants import Caller
 from tessera.core.models import Model
 from tessera.core.operations.batch_outcomes import result_or_error
@@ -52,7 +52,7 @@ class Guarded:
     def _check(self, tx: Transaction, caller: Caller) -> None:
         if caller.key_id is None:
             return
-        key_lookup.require_valid_key(tx, caller)
+        api_keys.require_valid_key(tx, caller)
         if self._authorize is not None:
             self._authorize(caller)
 

@@ -1,10 +1,14 @@
-"""Single-use links with which the store's owner signs in to the web UI.
+"""Sign in to the web UI: single-use links for the store's owner, and the stored sessions.
 
 A link contains a random token, of which only the hash is stored. On a user's first sign-in, an API key is
 registered to represent that user, so that their actions are attributed and their access can be revoked. That
 key works only through browser sessions, never as a bearer token.
 
+These operations receive and store only hashes of a session's secrets.
+
 Why: docs/decisions/web-ui.md#sign-in-links
+
+Why: docs/decisions/web-ui.md#sessions-are-stored-as-hashes
 """
 
 from __future__ import annotations
@@ -15,11 +19,14 @@ from typing import Final
 from urllib.parse import quote, urlsplit
 
 import msgspec
+from msgspec import Struct
+from msgspec.structs import asdict
 
-from tessera.access import grants, key_lookup
+from tessera.access import api_keys, grants
 from tessera.access.grants import Caller
 from tessera.access.models import ApprovalBody
-from tessera.access.rows import ApprovalRow, KeyRow
+from tessera.access.rows import ApprovalRow, KeyRow, SessionHash, UiSessionRow
+from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, Unauthorized
 from tessera.core.limits import DAY_SECONDS, SECOND_US, SESSION_SECONDS, SIGN_IN_LINK_SECONDS
 from tessera.core.names import EFFECT_CLASSES
@@ -31,6 +38,7 @@ from tessera.storage.port import Transaction
 LINK_PREFIX: Final = "link_"  # of a token, and of the values that stand in for hashes in the store
 _PAGE: Final = re.compile(r"/(?:(?:work|admin)(?:/[\w.:~%-]+)*(?:\?[\w.:~%=&+-]*)?)?", re.ASCII)
 _GRANT: Final = ApprovalBody(effect_classes=list(EFFECT_CLASSES), scopes=["admin", "store"])
+SESSIONS_PER_KEY_MAX: Final = 20  # beyond this limit, the key's oldest session is ended
 
 
 class Recipient(msgspec.Struct, frozen=True):
@@ -103,7 +111,7 @@ def issue_link(tx: Transaction, runtime: Runtime, caller: Caller, recipient: Rec
     tx.save_any("delete_expired_links", [_LinkCutoff(LINK_PREFIX, tx.now)])
     tx.write(
         "add_approval",
-        approval_sha256=LINK_PREFIX + key_lookup.digest(token),
+        approval_sha256=LINK_PREFIX + api_keys.digest(token),
         grant_json=msgspec.json.encode(recipient).decode(),
         now=tx.now,
         expires_at=tx.now + SIGN_IN_LINK_SECONDS * SECOND_US,
@@ -116,7 +124,7 @@ def redeem_link(tx: Transaction, runtime: Runtime, attempt: Redemption) -> Calle
 
     Raises `Unauthorized` if the token is unknown, expired, already used or meant for another user.
     """
-    stored_as = LINK_PREFIX + key_lookup.digest(attempt.token)
+    stored_as = LINK_PREFIX + api_keys.digest(attempt.token)
     found: ApprovalRow | None = tx.one("approval_hashed", approval_sha256=stored_as)
     if found is None or found.key_id is not None or found.expires_at <= tx.now:
         raise Unauthorized("This link has expired or was already used. Run `tessera sign-in` for a new one.")
@@ -144,3 +152,55 @@ def redeem_link(tx: Transaction, runtime: Runtime, attempt: Redemption) -> Calle
         grants.OWNER.record(tx, "key_issued", key_id=caller.key_id)
     tx.write("consume_approval", approval_sha256=stored_as, key_id=caller.key_id)
     return caller
+
+
+class SessionHashes(Struct, frozen=True):
+    """The hashes of a session's two secrets."""
+
+    cookie_sha256: str
+    prefix_sha256: str
+
+
+class _SessionCutoff(Struct, frozen=True):
+    until: int
+
+
+def start_session(tx: Transaction, runtime: Runtime, caller: Caller, hashes: SessionHashes) -> None:
+    """Store a session of the caller's API key, and delete expired sessions."""
+    newest_first = [row.cookie_sha256 for row in tx.all("ui_sessions_of_key", key_id=caller.key_id)]
+    end_sessions(tx, runtime, newest_first[SESSIONS_PER_KEY_MAX - 1 :])
+    _delete_expiring(tx, tx.now)
+    tx.write(
+        "add_ui_session",
+        cookie_sha256=hashes.cookie_sha256,
+        prefix_sha256=hashes.prefix_sha256,
+        key_id=caller.key_id,
+        expires_at=tx.now + SESSION_SECONDS * SECOND_US,
+    )
+
+
+def describe_session(
+    tx: Transaction, runtime: Runtime, caller: Caller, hashes: SessionHashes
+) -> UiSessionRow:
+    """Return a session of the caller's API key without storing it."""
+    return tx.one("unstored_ui_session", key_id=caller.key_id, **asdict(hashes))
+
+
+def find_sessions(tx: Transaction, runtime: Runtime, cookie_hashes: list[str]) -> list[UiSessionRow]:
+    """Return the unexpired sessions of these cookies. Their keys may have expired or been revoked."""
+    return tx.all("ui_sessions_hashed", hashes=json_text(cookie_hashes), now=tx.now)
+
+
+def end_sessions(tx: Transaction, runtime: Runtime, cookie_hashes: list[str]) -> None:
+    """Delete the sessions of these cookies, if they exist."""
+    if cookie_hashes:
+        tx.save_any("delete_ui_session", [SessionHash(each) for each in cookie_hashes])
+
+
+def end_all_sessions(tx: Transaction) -> None:
+    """Delete every session."""
+    _delete_expiring(tx, tx.now + SESSION_SECONDS * SECOND_US)
+
+
+def _delete_expiring(tx: Transaction, until: int) -> None:
+    tx.save_any("delete_expiring_ui_sessions", [_SessionCutoff(until)])

@@ -174,15 +174,15 @@ _ROWS: tuple[Row, ...] = (
         "limits define", idempotent=True,
     ),
     Row(
-        "queue.limits.shared_limits.define_shared_limit", "DefineSharedLimit", "SharedLimit",
+        "queue.limits.queue_limits.define_shared_limit", "DefineSharedLimit", "SharedLimit",
         "/v1/limits/shared/define", "admin for all queues", "limits define --all-queues",
     ),
     Row(
-        "queue.limits.shared_limits.remove_shared_limit", "SharedLimitRef", "RemovedSharedLimit",
+        "queue.limits.queue_limits.remove_shared_limit", "SharedLimitRef", "RemovedSharedLimit",
         "/v1/limits/shared/remove", "admin for all queues", "limits unshare",
     ),
     Row(
-        "queue.limits.shared_limits.shared_limits", "AskSharedLimits", "SharedLimits", "/v1/limits/shared",
+        "queue.limits.queue_limits.shared_limits", "AskSharedLimits", "SharedLimits", "/v1/limits/shared",
         "admin for all queues; any key with `resource`", "limits show --all-queues", "GET",
     ),
     Row(
@@ -226,7 +226,7 @@ _ROWS: tuple[Row, ...] = (
         urgent=True, idempotent=True,
     ),
     Row(
-        "queue.leasing.read_lease.read_lease", "ReadLease", "LeaseText", "/v1/tasks/{task_id}/lease/{part}",
+        "queue.leasing.leases.read_lease", "ReadLease", "LeaseText", "/v1/tasks/{task_id}/lease/{part}",
         _HOLDER, "read-lease", "GET",
     ),
     Row(
@@ -347,11 +347,11 @@ _ROWS: tuple[Row, ...] = (
         "tasks handover", "GET",
     ),
     Row(
-        "queue.handover.sent_tasks.sent_tasks", "ListSentTasks", "SentTasks", "/v1/sent-tasks", _ANY,
+        "queue.handover.overview.sent_tasks", "ListSentTasks", "SentTasks", "/v1/sent-tasks", _ANY,
         "status", "GET",
     ),
     Row(
-        "queue.handover.sent_tasks.mark_sent_tasks", "MarkSentTasks", "MarkedSentTasks",
+        "queue.handover.overview.mark_sent_tasks", "MarkSentTasks", "MarkedSentTasks",
         "/v1/sent-tasks/mark", "key for the queue and the task's kind", "mcp", idempotent=True,
     ),
     Row(
@@ -377,11 +377,11 @@ _ROWS: tuple[Row, ...] = (
         _ANY, "questions list", "GET",
     ),
     Row(
-        "queue.handover.instructions.set_instructions", "SetInstructions", "Instructions", "/v1/instructions",
+        "queue.handover.notes.set_instructions", "SetInstructions", "Instructions", "/v1/instructions",
         "admin", "instructions set",
     ),
     Row(
-        "queue.handover.instructions.instructions", "AskInstructions", "QueueInstructions",
+        "queue.handover.notes.instructions", "AskInstructions", "QueueInstructions",
         "/v1/instructions", _QUEUE, "instructions show", "GET",
     ),
     Row(
@@ -393,7 +393,7 @@ _ROWS: tuple[Row, ...] = (
         "/v1/tasks/{task_id}/transcript", _QUEUE, "logs", "GET",
     ),
     Row(
-        "queue.transcripts.append_streams.append_streams", "AppendStreams", "StreamsAppended", "/v1/streams",
+        "queue.transcripts.streams.append_streams", "AppendStreams", "StreamsAppended", "/v1/streams",
         _HOLDER, "work", idempotent=True,
     ),
     Row(
@@ -414,8 +414,8 @@ _ROWS: tuple[Row, ...] = (
         "/v1/tasks/{task_id}/messages", _QUEUE, "tasks show", "GET",
     ),
     Row(
-        "queue.steps.admission.start_step", "StartStep", "StepAdmission", "/v1/steps/start", _HOLDER, "work",
-        idempotent=True, many="queue.steps.admission.start_many",
+        "queue.steps.metering.start_step", "StartStep", "StepAdmission", "/v1/steps/start", _HOLDER, "work",
+        idempotent=True, many="queue.steps.metering.start_many",
     ),
     Row(
         "queue.steps.metering.record_costs", "RecordCosts", "StepsRecorded", "/v1/steps/costs", _QUEUE,
@@ -426,11 +426,11 @@ _ROWS: tuple[Row, ...] = (
         "work", idempotent=True,
     ),
     Row(
-        "queue.limits.label_budgets.define_budget", "DefineBudget", "BudgetRule", "/v1/budgets/define",
+        "queue.limits.named_budgets.define_budget", "DefineBudget", "BudgetRule", "/v1/budgets/define",
         "admin for all queues", "limits budget", idempotent=True,
     ),
     Row(
-        "queue.limits.label_budgets.budgets", "AskBudgets", "Budgets", "/v1/budgets",
+        "queue.limits.named_budgets.budgets", "AskBudgets", "Budgets", "/v1/budgets",
         "admin for all queues; any key with `label`", "limits budgets", "GET",
     ),
     Row(
@@ -462,14 +462,14 @@ _ROWS: tuple[Row, ...] = (
         "GET",
     ),
     Row(
-        "queue.steps.open_doubts.doubt_groups", "Nothing", "DoubtGroups", "/v1/doubts", _ANY, "status", "GET",
+        "queue.steps.doubts.doubt_groups", "Nothing", "DoubtGroups", "/v1/doubts", _ANY, "status", "GET",
     ),
     Row(
-        "queue.steps.open_doubts.doubted_tasks", "ListDoubtedTasks", "DoubtedTasks", "/v1/doubts/tasks", _ANY,
+        "queue.steps.doubts.doubted_tasks", "ListDoubtedTasks", "DoubtedTasks", "/v1/doubts/tasks", _ANY,
         "tasks doubts", "GET",
     ),
     Row(
-        "queue.steps.open_doubts.dismiss_doubts", "DismissDoubts", "DismissedDoubts", "/v1/doubts/dismiss",
+        "queue.steps.doubts.dismiss_doubts", "DismissDoubts", "DismissedDoubts", "/v1/doubts/dismiss",
         "admin", "tasks doubts", idempotent=True,
     ),
     Row(
@@ -664,11 +664,11 @@ _ROWS: tuple[Row, ...] = (
         "GET", tool="wide",
     ),
     Row(
-        "data.recall.reading.noun", "NounRef", "Noun", "/v1/nouns/{place}/{key}", _STORE, "documents show",
+        "data.recall.search.noun", "NounRef", "Noun", "/v1/nouns/{place}/{key}", _STORE, "documents show",
         "GET", tool="wide",
     ),
     Row(
-        "data.recall.reading.read_noun", "ReadNoun", "NounText", "/v1/nouns/{place}/{key}/text", _STORE,
+        "data.recall.search.read_noun", "ReadNoun", "NounText", "/v1/nouns/{place}/{key}/text", _STORE,
         "documents read", "GET", tool="wide",
     ),
     Row(

@@ -11,9 +11,8 @@ from tessera.changes.related_tasks import Lookup, Lookups
 from tessera.core.documents import lenient
 from tessera.core.errors import NotFound
 from tessera.queue.models import TaskView
-from tessera.queue.state import removed_endings
-from tessera.queue.state.removed_endings import Ending
-from tessera.queue.state.removed_tasks import was_removed
+from tessera.queue.state import removed_tasks
+from tessera.queue.state.removed_tasks import Ending, was_removed
 
 
 class Removed(NamedTuple):
@@ -75,7 +74,7 @@ class LookupsWithRemoved:
             return self._lookup(task_id, follow)
         except NotFound as error:
             if was_removed(error) and (
-                ending := lenient.convert(error.extra.get(removed_endings.ENDING_FIELD), Ending)
+                ending := lenient.convert(error.extra.get(removed_tasks.ENDING_FIELD), Ending)
             ):
                 self._endings[task_id] = ending
             raise

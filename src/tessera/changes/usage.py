@@ -11,7 +11,7 @@ from tessera.core.limits import PAGE_MAX
 from tessera.core.operations.paging import all_items
 from tessera.core.text.money import amount_text, total_text
 from tessera.library import Tessera
-from tessera.queue.jobs.token_counts import tokens_in
+from tessera.queue.state.stored_jobs import tokens_in
 
 
 class Used(Struct, frozen=True):

@@ -38,7 +38,7 @@ from tessera.core.names import EFFECT_RANK, LITE, RUNTIME
 from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED, READY
 from tessera.core.times.timestamps import rfc3339
-from tessera.queue.claiming.retry_after import retry_after_in_queue
+from tessera.queue.claiming.candidates import retry_after_in_queue
 from tessera.queue.leasing import overdue
 from tessera.queue.rows import QueueRow, RequirementRow, TaskRow
 from tessera.queue.state import briefs, tasks

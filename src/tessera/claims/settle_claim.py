@@ -14,7 +14,7 @@ from typing import Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
-from tessera.access import key_lookup
+from tessera.access import api_keys
 from tessera.access.grants import Caller
 from tessera.claims.models import Claimed, Proof
 from tessera.claims.rows import AgentRow, ClaimRow, RequestRow
@@ -26,7 +26,7 @@ from tessera.core.states import READY
 from tessera.core.times.timestamps import rfc3339
 from tessera.queue.leasing import leases, overdue
 from tessera.queue.rows import QueueRow, TaskRow
-from tessera.queue.state import brief_details, briefs, tasks, transitions
+from tessera.queue.state import briefs, tasks, transitions
 from tessera.queue.state.briefs import Brief
 from tessera.storage.port import Overdue, Transaction
 
@@ -117,7 +117,7 @@ def _loss_reason(
     if not is_wanted or task.due is not None or queue.paused:
         return "gone"
     try:
-        key_lookup.require_valid_key(tx, Caller(claim.key_id))
+        api_keys.require_valid_key(tx, Caller(claim.key_id))
     except Unauthorized:
         return "unauthorized"
     agent: AgentRow | None = tx.one("agent_named", workspace_id=claim.workspace_id, agent_id=claim.agent_id)
@@ -157,7 +157,7 @@ def claimed_response(tx: Transaction, task: TaskRow, claim: ClaimRow, brief: Bri
 
     If the task's stored input is corrupt, the fields `title`, `brief` and `input` are left empty.
     """
-    details = brief_details.stored_details(brief.text)
+    details = briefs.stored_details(brief.text)
     contents = leases.contents(tx, task, brief)
     proof = proof_of(claim)
     assert task.expires_at is not None

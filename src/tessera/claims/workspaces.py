@@ -12,9 +12,9 @@ from typing import Final
 import msgspec
 from msgspec import UNSET, Struct
 
+from tessera.access.api_keys import digest
 from tessera.access.grants import Caller, require_admin, require_task_access, sees_workspace, workspace_filter
 from tessera.access.guard import Guarded
-from tessera.access.key_lookup import digest
 from tessera.access.rows import WorkspaceRow
 from tessera.claims.claim_message import Commitments
 from tessera.claims.local_log import LOCAL
@@ -48,10 +48,10 @@ from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED
 from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
-from tessera.queue.creating import requirements
+from tessera.queue.creating import split
 from tessera.queue.models import Details, Enqueued, EnqueuedBefore
 from tessera.queue.rows import NamedTask, QueueRow
-from tessera.queue.state import new_tasks, removed_tasks, task_facts, tasks
+from tessera.queue.state import new_tasks, removed_tasks, tasks
 from tessera.storage.operations import Operation, VerbStep
 from tessera.storage.port import Transaction
 
@@ -237,12 +237,12 @@ def define_lite_task(tx: Transaction, runtime: Runtime, caller: Caller, request:
     requirement_key = (
         queue.queue,
         request.required_role_id,
-        requirements.capabilities_text(request.required_capabilities),
+        split.capabilities_text(request.required_capabilities),
     )
-    numbers, missing = requirements.number_requirements(tx, [requirement_key])
+    numbers, missing = split.number_requirements(tx, [requirement_key])
     task_id = request.task_id or runtime.new_id("task_")
     task = msgspec.structs.replace(
-        new_tasks.build(tx, task_facts.fact_values(request), task_id, queue, LITE, READ, brief),
+        new_tasks.build(tx, tasks.fact_values(request), task_id, queue, LITE, READ, brief),
         depends_on=tuple(depends_on),
         pending_deps=sum(state not in ENDED for state in depends_on.values()),
         requirement=numbers[requirement_key],
@@ -251,7 +251,7 @@ def define_lite_task(tx: Transaction, runtime: Runtime, caller: Caller, request:
     runtime.reach("define_lite_task.read")
 
     tasks.add_lanes(tx, lanes)
-    requirements.add_requirements(tx, missing)
+    split.add_requirements(tx, missing)
     tasks.add_all(tx, [task], "enqueued", caller.key_id, {})
     runtime.reach("define_lite_task.written")
     return Enqueued(task_id=task.task_id)

@@ -11,7 +11,7 @@ from tessera.access.grants import Caller, require_store_scope
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import NotFound
 from tessera.core.runtime import Runtime
-from tessera.data.files.buckets import require_bucket
+from tessera.data.files.objects import require_bucket
 from tessera.data.files.rows import ObjectRow
 from tessera.data.recall.rows import NamedFileRow
 from tessera.data.records import dead_ends

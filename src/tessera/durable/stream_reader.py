@@ -23,7 +23,7 @@ from tessera.core.limits import SECOND_US, STREAMS_PER_REQUEST_MAX
 from tessera.core.network.asgi_servers import EXIT_POLL_SECONDS, is_server_exiting
 from tessera.core.system.fork_detection import after_fork, notice_fork
 from tessera.durable.deploying.connection import Connection
-from tessera.queue.transcripts import server_sent
+from tessera.queue.transcripts import stream_format
 from tessera.worker.outages import Outage
 
 POLL_SECONDS_MIN: Final = 0.008
@@ -203,7 +203,7 @@ class EventResponse:
         self._poller = poller
         self._read = read
         self._place = place
-        self._start = server_sent.KEEPALIVE
+        self._start = stream_format.KEEPALIVE
         self._has_more = False
 
     def open(self) -> tuple[int, dict[str, str]]:
@@ -214,23 +214,23 @@ class EventResponse:
         try:
             with Outage():
                 page = self._read(**self._place)
-                if server_sent.is_exhausted(self._place["after"], page):
+                if stream_format.is_exhausted(self._place["after"], page):
                     self._start = b""
-                    return 204, server_sent.HEADERS
-                self._start += server_sent.encode_page(page)
+                    return 204, stream_format.HEADERS
+                self._start += stream_format.encode_page(page)
                 self._place["after"] = page.cursor
                 self._has_more = not page.ended
         except (NotFound, InvalidRequest) as error:
             self._start = msgspec.json.encode(error.problem())
-            return error.status, server_sent.HEADERS | {"content-type": "application/problem+json"}
-        return 200, server_sent.HEADERS
+            return error.status, stream_format.HEADERS | {"content-type": "application/problem+json"}
+        return 200, stream_format.HEADERS
 
     def body(self) -> Iterator[bytes]:
         """Yield the body for a WSGI server, which notices a disconnect when it writes."""
         yield self._start
         if self._has_more:
             for page in self._poller.pages(self._place, limits.STREAM_KEEPALIVE_SECONDS):
-                yield server_sent.encode_page(page) if page else server_sent.KEEPALIVE
+                yield stream_format.encode_page(page) if page else stream_format.KEEPALIVE
 
     async def body_async(self) -> AsyncIterator[bytes]:
         """Yield the body for an ASGI server, until the stream ends or the server shuts down."""
@@ -245,7 +245,7 @@ class EventResponse:
                 idle_seconds += EXIT_POLL_SECONDS
                 if page or idle_seconds >= limits.STREAM_KEEPALIVE_SECONDS:
                     idle_seconds = 0.0
-                    yield server_sent.encode_page(page) if page else server_sent.KEEPALIVE
+                    yield stream_format.encode_page(page) if page else stream_format.KEEPALIVE
 
 
 def respond(request: Any, poller: Poller, read: Callable[..., models.StreamPage], **place: Any) -> Any:

@@ -13,7 +13,7 @@ from tessera.core.errors import Unavailable
 from tessera.core.limits import ERASURE_TRANSACTIONS_MAX
 from tessera.core.models import Nothing
 from tessera.core.runtime import Runtime
-from tessera.data.files import stored_blobs
+from tessera.data.files import blobs
 from tessera.erasure.models import EraseOptions, Erasure
 from tessera.storage.operations import Operation, ReadStep, VerbStep, Work
 from tessera.storage.port import Transaction
@@ -67,7 +67,7 @@ def _sweep(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) 
     require_admin(caller)
     if tx.one("upload_left_behind", now=tx.now) is None:
         return False
-    stored_blobs.sweep(tx, runtime)
+    blobs.sweep(tx, runtime)
     return True
 
 

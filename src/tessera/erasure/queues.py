@@ -25,7 +25,7 @@ from tessera.core.limits import (
 from tessera.core.names import REMOVED_QUEUE_PREFIX
 from tessera.core.operations import key_prefixes
 from tessera.core.runtime import Runtime
-from tessera.data.records import dead_end_removal
+from tessera.data.records import dead_ends as dead_end_removal
 from tessera.erasure import purging
 from tessera.erasure.models import RemovedQueue, RemoveQueue
 from tessera.erasure.rows import QueueBlockers

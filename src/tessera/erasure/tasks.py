@@ -27,7 +27,7 @@ from tessera.core.limits import INTEGER_MAX, PAGE_MAX, REMOVED_STEPS_PAGE, REMOV
 from tessera.core.runtime import Runtime
 from tessera.core.states import DONE, ENDED, STATES
 from tessera.core.text import label_text
-from tessera.data.records import dead_end_removal
+from tessera.data.records import dead_ends as dead_end_removal
 from tessera.erasure import purging
 from tessera.erasure.models import ErasedTasks, EraseTasks
 from tessera.erasure.rows import Dependent
@@ -35,7 +35,7 @@ from tessera.monitoring.alerts import details as alerts
 from tessera.monitoring.statistics import rollup
 from tessera.monitoring.triage import ui_changes
 from tessera.queue.inbox.rows import InboxRow
-from tessera.queue.limits import recipients, resources
+from tessera.queue.limits import resources
 from tessera.queue.limits.rows import LimitStateRow
 from tessera.queue.limits.rules import MINUTE_US, recent_starts
 from tessera.queue.rows import TaskRow
@@ -370,7 +370,7 @@ class _ResourceRows:
 
 def _is_idle(row: LimitStateRow, now: int) -> bool:
     is_paused = (row.paused_until or 0) > now
-    is_locked = row.alone and not row.resource.startswith(recipients.RECIPIENT_PREFIX)
+    is_locked = row.alone and not row.resource.startswith(resources.RECIPIENT_PREFIX)
     return not (row.leased or is_locked or row.inside or is_paused or recent_starts(row.started, now))
 
 

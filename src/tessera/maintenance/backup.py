@@ -22,7 +22,7 @@ from typing import NoReturn
 
 from msgspec.structs import replace
 
-from tessera.access import ui_sessions
+from tessera.access import sign_in
 from tessera.access.grants import OWNER
 from tessera.claims.audit import verify_topics
 from tessera.claims.local_log import LOCAL
@@ -294,7 +294,7 @@ def store_restored(tx: Transaction, runtime: Runtime, at_least: int, revoked: st
         tx.write("revoke_keys", revoked=revoked, now=tx.now)
     if sizes.approvals:
         tx.write("end_approvals", now=tx.now)
-    ui_sessions.end_all_sessions(tx)  # their users may have signed out after the backup
+    sign_in.end_all_sessions(tx)  # their users may have signed out after the backup
     runtime.reach("restore.written")
     return Epoch(
         epoch=epoch,

@@ -23,9 +23,9 @@ from tessera.core.runtime import Runtime
 from tessera.core.text import label_text
 from tessera.core.times.timestamps import rfc3339
 from tessera.maintenance.rows import BudgetCharges, CostHistory, RemovedSpending
-from tessera.queue.jobs.token_counts import tokens_in
 from tessera.queue.limits import named_budgets
 from tessera.queue.limits.rows import BudgetRow
+from tessera.queue.state.stored_jobs import tokens_in
 from tessera.storage.port import Engine, Transaction
 
 CHECK: Final = "budgets"

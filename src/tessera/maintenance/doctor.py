@@ -16,7 +16,7 @@ from tessera.maintenance import health
 from tessera.maintenance.models import Advice, Diagnosis, FileFigures, TimeFigures
 from tessera.monitoring.triage.models import AskFailures
 from tessera.monitoring.triage.search import failures
-from tessera.queue.limits import stalled, waiting
+from tessera.queue.limits import waiting
 from tessera.queue.reading.dashboard_queries import AskParked, parked
 from tessera.storage import file_systems
 from tessera.storage.disk_state import MOUNTED_READ_ONLY, SANDBOXED
@@ -287,7 +287,7 @@ def _check_queues(tx: Transaction) -> Iterator[Advice]:
     """Report the queues whose ready tasks do not start because the queue is paused, stalled or at a limit."""
     queues = tx.all("all_queues")
     health = {row.name: row for row in tx.all("health", now=tx.now)}
-    stalled_names = stalled.stalled_queues(tx, queues, health)
+    stalled_names = waiting.stalled_queues(tx, queues, health)
     for queue in queues:
         name = queue.name
         ready = health[name].queued
@@ -305,7 +305,7 @@ def _check_queues(tx: Transaction) -> Iterator[Advice]:
         if name in stalled_names:
             message = f"queue {name} is stalled: it has {tasks}, and no worker has claimed one for "
             fix = "start a worker whose API key covers the kinds and effect classes of these tasks"
-            yield Advice("queues", "note", f"{message}{stalled.STALLED_SECONDS // 60} minutes or more", fix)
+            yield Advice("queues", "note", f"{message}{waiting.STALLED_SECONDS // 60} minutes or more", fix)
         if held := waiting.held_back(tx, queue):
             least = "at least " if held == HELD_BACK_COUNTED_MAX < ready else ""
             message = f"queue {name} has {tasks}, {least}{held} held back by a limit, a pause or a lock"

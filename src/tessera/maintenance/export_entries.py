@@ -23,7 +23,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import STATES
 from tessera.core.text import label_text
 from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
-from tessera.data.files import stored_blobs
+from tessera.data.files import blobs
 from tessera.maintenance import export_tasks
 from tessera.maintenance.entries import (
     BUILT_IN_BUCKETS,
@@ -52,12 +52,12 @@ from tessera.maintenance.import_plan import HELD
 from tessera.maintenance.models import Exported, ExportEntries
 from tessera.maintenance.rows import ExportedItem, ExportedObject, StepOfTask
 from tessera.queue import define_queue
-from tessera.queue.limits import label_budgets
-from tessera.queue.limits.shared_limits import matching_limits
+from tessera.queue.limits import named_budgets
+from tessera.queue.limits.queue_limits import matching_limits
 from tessera.queue.rows import QueueRow
 from tessera.queue.schedules.models import Missed, Overlap
 from tessera.queue.state import removed_tasks, tasks
-from tessera.queue.steps import stored_steps
+from tessera.queue.steps import recorded_steps
 from tessera.storage.port import Transaction
 
 TASKS_PER_EXPORT_READ: Final = 20  # tasks that an export reads at a time, with all their related rows
@@ -319,7 +319,7 @@ class _Reader:
         """Yield the amounts that are declared for labels, if all queues are exported."""
         after = self._request.after or ""
         for row in self._tx.all("budget_rules_page", after=after, limit=PAGE_MAX) if self._is_whole else ():
-            yield row.name, [BudgetRuleEntry(**asdict(label_budgets.rule_model(row)))]
+            yield row.name, [BudgetRuleEntry(**asdict(named_budgets.rule_model(row)))]
 
     def records(self) -> Pages:
         """Yield every version of every record (a JSON document stored by key).
@@ -523,7 +523,7 @@ def _steps(tx: Transaction, queues: str, after: str, limit: int, left_out: dict[
             serial = row.serial
             number = row.number + 1
             done = 0
-            if not stored_steps.is_intact(row):
+            if not recorded_steps.is_intact(row):
                 left_out[f"{row.task_id} step {row.number}"] = "it is damaged on disk: restore a backup"
                 continue
             hashes = msgspec.json.decode(row.blobs)
@@ -551,7 +551,7 @@ def _blob_chunks(
     count = 0
     for sha256 in dict.fromkeys(hashes):
         blob = tx.one("step_blob_named", serial=step.serial, sha256=sha256)
-        for number in range(max(1, stored_blobs.chunks_in(blob.size)) if blob else 0):
+        for number in range(max(1, blobs.chunks_in(blob.size)) if blob else 0):
             count += 1
             if count > skipped:
                 chunk = tx.one("chunk", upload=blob.upload, chunk=number) if blob.size else None

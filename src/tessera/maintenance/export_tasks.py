@@ -36,7 +36,7 @@ from tessera.maintenance.rows import ExportedLeaf, ExportedLink, ExportedNote, E
 from tessera.queue.leasing import handover
 from tessera.queue.limits import resources
 from tessera.queue.rows import TaskRow
-from tessera.queue.state import briefs, removed_tasks, stored_results, task_facts, tasks, titles
+from tessera.queue.state import briefs, removed_tasks, stored_results, tasks, titles
 from tessera.queue.waits import suspensions
 from tessera.storage.port import Transaction
 from tessera.storage.tables.declarations import TABLES
@@ -134,7 +134,7 @@ class TaskPage:
             unread_by=next((part.sender for part in self._of(row, "sent_tasks")), UNSET),
             unique_key=details.unique_key,
             unique_seconds=details.after_end / SECOND_US if details.after_end is not None else None,
-            **task_facts.facts_by_name(row),
+            **tasks.facts_by_name(row),
         )
 
     def _with_relations(self, task: TaskEntry, row: TaskRow) -> TaskEntry:

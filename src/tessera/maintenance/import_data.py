@@ -21,8 +21,8 @@ from tessera.core.canonical_json import canonical, json_text
 from tessera.core.limits import DESCRIPTION_BYTES_MAX, PAYLOAD_BYTES_MAX, RECORD_BYTES_MAX
 from tessera.core.names import TOMBSTONES
 from tessera.core.text.text_sizes import check_text_size
+from tessera.data.files.blobs import Publication, Staged
 from tessera.data.files.rows import BlobRow, BucketRow, ObjectRow
-from tessera.data.files.stored_blobs import Publication, Staged
 from tessera.data.recall import file_ends, index
 from tessera.data.records import erased_versions, versions
 from tessera.data.records.rows import FeedRow, RecordRow

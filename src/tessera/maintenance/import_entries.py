@@ -67,8 +67,8 @@ from tessera.maintenance.import_task_parts import TaskParts
 from tessera.maintenance.import_tasks import Tasks
 from tessera.maintenance.models import Imported, ImportEntries
 from tessera.maintenance.rows import PendingLink
-from tessera.queue.finishing import dependencies
-from tessera.queue.finishing.dependencies import Waiter
+from tessera.queue.finishing import endings
+from tessera.queue.finishing.endings import Waiter
 from tessera.queue.rows import QueueRow, TaskRow
 from tessera.queue.state import tasks
 from tessera.queue.waits import suspensions
@@ -245,7 +245,7 @@ def _plan_finish(
             plan.passed_over[f"children of {task.task_id}"] = (
                 "they were not imported, so it no longer waits for them: export their queues together"
             )
-    plan.then(partial(dependencies.release_waiters, tx, [Waiter(task, 0, 0) for task in waiting]))
+    plan.then(partial(endings.release_waiters, tx, [Waiter(task, 0, 0) for task in waiting]))
     if len(waiting) == TASKS_PER_CHANGE_MAX:
         return True
     plan.then(

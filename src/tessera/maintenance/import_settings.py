@@ -30,9 +30,9 @@ from tessera.maintenance.import_plan import LeftOut, Plan, day, instant, instant
 from tessera.monitoring.statistics.rows import UncountedChange
 from tessera.queue.creating.enqueue import queue_for
 from tessera.queue.limits import queue_limits
-from tessera.queue.limits.label_budgets import rule_row
+from tessera.queue.limits.named_budgets import rule_row
 from tessera.queue.limits.queue_limits import Pause
-from tessera.queue.schedules import due_slots, slots
+from tessera.queue.schedules import schedules, slots
 from tessera.queue.schedules.rows import ScheduleRow
 from tessera.queue.state.removed_tasks import DAY_US
 from tessera.retention.rows import CostRow
@@ -146,7 +146,7 @@ class Settings:
     def _take_schedule(self, entry: ScheduleEntry) -> bool:
         plan = self._plan
         task = canonical(entry.task, "task", BRIEF_BYTES_MAX)
-        spec = due_slots.validated_spec(task)
+        spec = schedules.validated_spec(task)
         row = ScheduleRow(
             name=entry.name,
             revision=0,
@@ -162,7 +162,7 @@ class Settings:
             next_at=instant_or_none(entry.next_at, "next_at"),
             last_task_id=entry.last_task_id,
         )
-        slots.checked(due_slots.times_of(row))
+        slots.checked(schedules.times_of(row))
         stored = self._schedules.get(row.name)
         if stored is not None:
             if _definition(stored) != _definition(row):
@@ -226,7 +226,7 @@ class Settings:
 
 
 def _definition(row: ScheduleRow) -> tuple[object, ...]:
-    return row.task, due_slots.times_of(row), row.missed, row.overlap
+    return row.task, schedules.times_of(row), row.missed, row.overlap
 
 
 def _day_or_zero(text: str) -> int:

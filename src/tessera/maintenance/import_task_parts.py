@@ -41,7 +41,7 @@ from tessera.core.names import EFFECT_RANK
 from tessera.core.purposes import Subject
 from tessera.core.states import DEAD, DONE, ENDED, INPUT, STATE_NUMBER
 from tessera.core.text.text_sizes import check_text_size
-from tessera.data.files import stored_blobs
+from tessera.data.files import blobs as stored_blobs
 from tessera.maintenance.entries import (
     BudgetEntry,
     EditEntry,
@@ -65,10 +65,10 @@ from tessera.maintenance.import_plan import Conflict, LeftOut, Plan, day, instan
 from tessera.maintenance.import_tasks import OTHER_TASK, OUTDATED, ImportedTask, Tasks
 from tessera.maintenance.rows import StoredPart
 from tessera.monitoring.statistics.rows import UncountedChange
-from tessera.queue.parking import schema_text
+from tessera.queue.parking import input_schema
 from tessera.queue.rows import TaskRow
 from tessera.queue.state import briefs, removed_tasks, stored_results
-from tessera.queue.steps import blobs, stored_steps
+from tessera.queue.steps import blobs, recorded_steps
 from tessera.queue.steps.models import NewStep
 from tessera.queue.steps.rows import StepBlobRow
 from tessera.retention.receipt_log import ReceiptWriter
@@ -340,7 +340,7 @@ class TaskParts:
             known = self._wait_keys.setdefault((entry.task_id, entry.wait_key), entry.question_id)
             if known != entry.question_id or entry.park is None:
                 raise LeftOut(_DIVERGED)
-        schema = schema_text.stored_text(entry.answer_schema, "answer_schema")
+        schema = input_schema.stored_text(entry.answer_schema, "answer_schema")
         purpose, subject, closed_as = _meaning(entry, schema)
         return self._add_named(
             "question",
@@ -486,7 +486,7 @@ class _Steps:
         step = NewStep(
             **fields, output=Raw(entry.output_json.encode()), detail=Raw(entry.detail_json.encode())
         )
-        columns = stored_steps.columns_of(step, "")
+        columns = recorded_steps.columns_of(step, "")
         known = self._hashes.get((entry.task_id, entry.key))
         if known is not None:
             if known != columns["sha256"]:

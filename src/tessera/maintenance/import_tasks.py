@@ -30,17 +30,17 @@ from tessera.core.states import (
     WAITING,
 )
 from tessera.core.text import label_text
-from tessera.data.recall import reflex_texts
+from tessera.data.recall import index
 from tessera.maintenance.entries import Entry, RecordEntry, TaskEntry, TaskProgress, references
 from tessera.maintenance.import_data import add_tombstone
 from tessera.maintenance.import_plan import HELD, Conflict, LeftOut, Plan, instant, instant_or_none
 from tessera.monitoring.statistics.rows import UncountedChange
 from tessera.queue.creating import unique_tasks
 from tessera.queue.finishing import failures
-from tessera.queue.limits import resources, task_groups, turns
-from tessera.queue.parking import schema_text
+from tessera.queue.limits import resources, task_groups
+from tessera.queue.parking import input_schema
 from tessera.queue.rows import KeyHolder, PortableColumns, QueueRow, TaskRow
-from tessera.queue.state import briefs, removed_tasks, sent_lists, task_facts, tasks, titles
+from tessera.queue.state import briefs, label_index, removed_tasks, tasks, titles
 from tessera.queue.waits import suspensions
 
 OTHER_TASK: Final = "another task has this id"
@@ -108,7 +108,7 @@ class Tasks:
         grants.require_task_access(plan.caller, queue.name, entry.kind)
         grants.may_start(plan.caller, EFFECT_RANK[entry.effect_class])
         brief = briefs.accepted(entry.brief, "brief")
-        schema = schema_text.stored_text(entry.input_schema, "input_schema")
+        schema = input_schema.stored_text(entry.input_schema, "input_schema")
         later = {other: instant(at, "later") for other, at in (entry.later or {}).items()}
         row = self._row(entry, queue)
         progress = _progress(entry)
@@ -141,7 +141,7 @@ class Tasks:
             value = failures.tombstone(
                 queue, task_id, row.kind, sha256, row.failures, row.last_error, row.updated_at
             )
-            words = reflex_texts.input_text(brief.encode()[: reflex_texts.BRIEF_BYTES_READ], title)
+            words = index.input_text(brief.encode()[: index.BRIEF_BYTES_READ], title)
             add_tombstone(plan, task_id, value, row.updated_at, words)
         lost = self._report_missing_links(entry, is_new=True)
         if entry.missing_inputs or (lost and row.state in (DEAD, CANCELLED)):
@@ -164,7 +164,7 @@ class Tasks:
             self._plan.add("hold_unique_key", **row)
         unlimited = task_groups.unlimited(self._tx, self.new.values())
         self._plan.then(partial(task_groups.limit, self._tx, unlimited))
-        self._plan.then(partial(sent_lists.add_to_sent_lists, self._tx, self._unread_by))
+        self._plan.then(partial(label_index.add_to_sent_lists, self._tx, self._unread_by))
         self._plan.then(self._announce)
 
     def _announce(self) -> None:
@@ -237,9 +237,9 @@ class Tasks:
             parked_by=entry.parked_by if parked else None,
             last_error=entry.last_error,
             cancel_reason=entry.cancel_reason,
-            uses=turns.uses_in_queue(self._tx, queue, resources.encode(entry.uses, entry.alone), labels),
+            uses=resources.uses_in_queue(self._tx, queue, resources.encode(entry.uses, entry.alone), labels),
             labels=labels,
-            **dict(zip(task_facts.FACT_NAMES, task_facts.fact_values(entry), strict=True)),
+            **dict(zip(tasks.FACT_NAMES, tasks.fact_values(entry), strict=True)),
         )
 
     def _state(self, entry: TaskEntry) -> tuple[int, int | None]:

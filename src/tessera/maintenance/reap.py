@@ -7,11 +7,11 @@ from functools import partial
 from tessera.access.grants import Caller, require_admin
 from tessera.core.models import Nothing
 from tessera.core.runtime import Runtime
-from tessera.data.files import stored_blobs
+from tessera.data.files import blobs
 from tessera.data.recall import backfill
 from tessera.queue.leasing import overdue
 from tessera.queue.models import Reaped
-from tessera.queue.schedules import due_slots, slot_clock
+from tessera.queue.schedules import schedules, slot_clock
 from tessera.retention import removal
 from tessera.storage.port import Overdue, Transaction
 
@@ -28,9 +28,9 @@ def reap(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) ->
         raise Overdue(*(partial(overdue.settle_queue, queue) for queue in queues))
     now = slot_clock.wall_clock(runtime)
     if due := tx.all("queues_with_slots", now=now, ahead=now + slot_clock.LATE_US):
-        raise Overdue(*(partial(due_slots.settle_schedules, row.value) for row in due))
+        raise Overdue(*(partial(schedules.settle_schedules, row.value) for row in due))
     if tx.one("upload_left_behind", now=tx.now) is not None:
-        raise Overdue(stored_blobs.sweep)
+        raise Overdue(blobs.sweep)
     if backfill.is_due(tx):
         raise Overdue(backfill.catch_up)
     if removal.is_due(tx):

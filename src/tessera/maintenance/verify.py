@@ -17,8 +17,8 @@ from tessera.core.operations.progress import ProgressCallback
 from tessera.core.runtime import Runtime
 from tessera.core.states import DEAD, STATES
 from tessera.core.times.timestamps import rfc3339
+from tessera.data.files.blobs import intact
 from tessera.data.files.rows import BlobRow
-from tessera.data.files.stored_blobs import intact
 from tessera.data.recall import backfill
 from tessera.maintenance import budget_audit
 from tessera.maintenance.event_audit import Audit
@@ -27,7 +27,7 @@ from tessera.maintenance.rows import BlobSizes, BriefToCheck, ProblemRow, Restor
 from tessera.queue.leasing.leases import result_id
 from tessera.queue.rows import RemovedTask
 from tessera.queue.state import removed_tasks, stored_results
-from tessera.queue.steps import blobs, stored_steps
+from tessera.queue.steps import blobs, recorded_steps
 from tessera.retention import receipt_log
 from tessera.storage.port import Transaction
 
@@ -276,7 +276,7 @@ def _check_steps(tx: Transaction, report: _Report) -> Iterator[Problem]:
     while rows := tx.all("steps_to_check", serial=serial, number=number, limit=VERIFY_BYTES_PAGE):
         for row in rows:
             item = f"step {row.number} of task {row.task_id}"
-            if not stored_steps.is_intact(row):
+            if not recorded_steps.is_intact(row):
                 yield item, "does not match its hash"
                 continue
             for sha256 in msgspec.json.decode(row.blobs):

@@ -17,9 +17,9 @@ from tessera.core.limits import PRIORITY_MAX
 from tessera.core.names import EFFECT_RANK
 from tessera.core.rows import Text
 from tessera.core.task_addresses import ORIGIN, origin_of
-from tessera.queue.claiming import similar_claims
+from tessera.queue.claiming import candidates as similar_claims
 from tessera.queue.claiming.submit_and_claim import BehindWaitingClaims, claim_of, without_claim
-from tessera.queue.limits import recipients
+from tessera.queue.limits import resources
 from tessera.queue.limits.rows import GroupedRow
 from tessera.queue.models import (
     Claim,
@@ -305,7 +305,7 @@ def _d1_address_reads(
     """Yield the further queries of a claim with addresses, which always checks the queue's limits."""
     yield from (Read("limits_of", (queue,)), Read("queue_states", (queue,)), Read("shared_rules", ()))
     yield planner.read("next_groups", lanes=lanes, skip=None, limit=limit)
-    for key in map(recipients.recipient_key, addresses):
+    for key in map(resources.recipient_key, addresses):
         yield planner.read("next_ready_for", queue=queue, key=key, lanes=lanes, limit=limit)
     for priority in (-PRIORITY_MAX - 1, 0):
         yield planner.read("resources_with_more", queue=queue, above=priority)

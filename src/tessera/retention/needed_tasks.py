@@ -16,7 +16,7 @@ from tessera.changes.names import derived_id, next_round_id, with_landings
 from tessera.core.canonical_json import json_text
 from tessera.core.names import CLEANUP_PREFIX
 from tessera.core.states import CANCELLED, DEAD, ENDED
-from tessera.queue.state import duplicates
+from tessera.queue.state import lineages
 from tessera.queue.state.lineages import Lineages
 from tessera.queue.state.tasks import named, numbered
 from tessera.queue.waits.cleanup import id_for
@@ -71,7 +71,7 @@ class NeededTasks:
         needed = self.outputs(tasks)
         needed |= _continued_in_later_round(self._tx, [task for task in tasks if task.queue in self._teams])
         cancelled = numbered(self._tx, (task.serial for task in tasks if task.state == CANCELLED))
-        needed.update(duplicates.survivors(self._tx, cancelled.values()))  # their ids still lead somewhere
+        needed.update(lineages.survivors(self._tx, cancelled.values()))  # their ids still lead somewhere
         serials = json_text([task.serial for task in tasks])
         referenced = {
             row.value for row in self._tx.all("tasks_referenced", serials=serials, now=self._tx.now)

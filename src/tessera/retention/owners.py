@@ -7,7 +7,7 @@ task's labels and relatives were in its row. An *owner* keeps one of those facts
 - `ancestor TASK_ID`: it was a descendant of that task.
 - `retry TASK_ID`: it was in the same lineage (chain of requeues) as that task.
 - `outcome JSON`: how a team's landing ended, or `{}` for a failed task of a plan.
-  `queue/state/removed_endings.py` reads it.
+  `queue/state/removed_tasks.py` reads it.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ from tessera.core.canonical_json import json_text
 from tessera.core.documents import lenient
 from tessera.core.names import TOMBSTONES
 from tessera.core.states import DONE
-from tessera.queue.state import removed_endings
+from tessera.queue.state import removed_tasks
 from tessera.queue.state.lineages import Lineages
 from tessera.retention.rows import EndedTask, Owner
 from tessera.storage.port import Transaction
 
 LABEL: Final = "label "
 ANCESTOR: Final = "ancestor "
-RETRY: Final = removed_endings.RETRY_FACT
+RETRY: Final = removed_tasks.RETRY_FACT
 _OWNER_CHARS_MAX: Final = 256  # in an export
 
 
@@ -54,7 +54,7 @@ def _outcomes(tx: Transaction, tasks: Sequence[EndedTask]) -> Iterator[Owner]:
     for task in tasks:
         is_round = task.task_id.startswith(PLAN_ID_PREFIX) or round_of(task.task_id)[0]
         if task.queue in queues or (is_round and task.state != DONE):
-            fact = removed_endings.OUTCOME_FACT + json_text(remains_of(outcomes.get(task.serial)))
+            fact = removed_tasks.OUTCOME_FACT + json_text(remains_of(outcomes.get(task.serial)))
             if len(fact) <= _OWNER_CHARS_MAX:
                 yield Owner(task.task_id, fact)
 

@@ -11,7 +11,7 @@ from tessera.core.models import Nothing
 from tessera.core.names import ALL
 from tessera.core.runtime import Runtime
 from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
-from tessera.data.files.buckets import require_bucket
+from tessera.data.files.objects import require_bucket
 from tessera.queue.rows import QueueRow
 from tessera.queue.state.tasks import get_queue
 from tessera.retention import receipt_log, sweeps

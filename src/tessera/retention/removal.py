@@ -15,7 +15,7 @@ from tessera.core.models import Nothing
 from tessera.core.names import EVENT_NUMBER, TOMBSTONES
 from tessera.core.runtime import Runtime
 from tessera.core.states import DEAD
-from tessera.data.records import dead_end_removal
+from tessera.data.records import dead_ends as dead_end_removal
 from tessera.monitoring.statistics import rollup
 from tessera.retention import owners, sweeps, task_deletion
 from tessera.retention.models import Removed

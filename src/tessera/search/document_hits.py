@@ -16,7 +16,7 @@ from tessera.core.failures.subtask_errors import failed_subtasks, readable_error
 from tessera.core.names import REFLEXES, TOMBSTONES
 from tessera.core.runtime import Runtime
 from tessera.core.states import DONE
-from tessera.data.recall import lookups, redacted, relevance, terms
+from tessera.data.recall import candidates, excerpts, relevance, terms
 from tessera.data.recall.index import DEAD_END
 from tessera.data.recall.models import MatchReflex, NounScent, ReflexMatch, SearchNouns
 from tessera.data.recall.reflexes import match_reflex
@@ -57,7 +57,7 @@ def _document_hit(noun: NounScent) -> SearchHit:
 def _reflex_hit(match: ReflexMatch) -> SearchHit:
     title = previews.title(match.key)
     document = bytes(match.step).decode()
-    step = redact(previews.plain(redacted.redacted_value(document)), document)
+    step = redact(previews.plain(excerpts.redacted_value(document)), document)
     return SearchHit("reflex", f"{REFLEXES}/{match.key}", title, fitted(title, step), match.score)
 
 
@@ -128,10 +128,10 @@ def _indexed_texts(tx: Transaction, caller: Caller, query: str) -> dict[str, str
     `match_reflex` is not enough: one shared word is too little for a warning, but enough for a search.
     """
     scope = dict(warns=DEAD_END, queues=dead_ends.queues_of(caller))
-    weighed = lookups.weighed(tx, "find_reflex_counts", terms.parse(query), **scope)
+    weighed = candidates.weighed(tx, "find_reflex_counts", terms.parse(query), **scope)
     if not any(term.is_known for term in weighed):
         return {}
-    rows = tx.all("find_reflexes", terms=lookups.any_of(weighed), limit=CANDIDATES_MAX, **scope)
+    rows = tx.all("find_reflexes", terms=candidates.any_of(weighed), limit=CANDIDATES_MAX, **scope)
     return {row.key: row.text for row in rows}
 
 

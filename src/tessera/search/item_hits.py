@@ -15,7 +15,7 @@ from tessera.access.grants import Caller, sees_queue
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
 from tessera.core.states import DONE
-from tessera.data.recall import candidates, excerpts, lookups, redacted, relevance
+from tessera.data.recall import candidates, excerpts, relevance
 from tessera.data.recall.relevance import Document, Text
 from tessera.data.recall.terms import Term, meaningful, parse
 from tessera.queue.state import stored_results, tasks
@@ -79,7 +79,7 @@ def _hit(terms: list[Term], item: Item, notes: str, score: float, task: previews
     elif row.kind == NOTE:
         text = item.text
     else:
-        text = previews.plain(redacted.redacted_value(decoded(row.content) or "null"))
+        text = previews.plain(excerpts.redacted_value(decoded(row.content) or "null"))
     summary, passage = previews.summary(terms, title, redact(text, documents), redact(notes, documents))
     return SearchHit(
         kind=_KINDS[row.kind],
@@ -117,7 +117,9 @@ class ItemCandidates:
         terms = parse(query)
         self._sought = meaningful(terms)
         is_whole = self._sees_feeds and self._sees_inputs and len(self._queues) == self._count_queues()
-        total, *counts = lookups.counted(tx, "find_item_counts", terms, is_whole=int(is_whole), **self._scope)
+        total, *counts = candidates.counted(
+            tx, "find_item_counts", terms, is_whole=int(is_whole), **self._scope
+        )
         self._is_in_index = any(counts)
         self._unindexed = list(self._unindexed_matches())
         more = Counter(place for match in self._unindexed for place in set(match.places))

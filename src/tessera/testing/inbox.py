@@ -17,7 +17,8 @@ from msgspec.structs import replace
 
 from tessera.core.runtime import Runtime
 from tessera.library import Tessera
-from tessera.queue.inbox import delivery, facts
+from tessera.queue.inbox import delivery
+from tessera.queue.inbox import entries as facts
 from tessera.queue.inbox.entries import Entry
 from tessera.storage.app_connections import Exchange, Visibility, is_sqlalchemy
 from tessera.storage.port import Engine, Transaction

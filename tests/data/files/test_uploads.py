@@ -12,8 +12,8 @@ import pytest
 from tessera.access.grants import OWNER
 from tessera.core.errors import TesseraError
 from tessera.core.limits import UPLOAD_SECONDS
+from tessera.data.files.blobs import sweep
 from tessera.data.files.models import PutBlob
-from tessera.data.files.stored_blobs import sweep
 from tessera.data.files.uploads import put_blob
 from tessera.storage.operations import TakeBytes, VerbStep, Work
 from tests.support.harness import StoreHarness

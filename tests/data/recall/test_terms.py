@@ -4,7 +4,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from tessera.data.recall import reflex_texts, relevance, summaries, terms, words
+from tessera.data.recall import index, relevance, summaries, terms, words
 from tessera.data.recall.relevance import Document, Text
 
 
@@ -86,7 +86,7 @@ def test_every_summary_has_the_match_and_fits(before, after, times):
 
 
 def test_a_dead_task_has_all_its_input_in_the_last_line():
-    task_input = reflex_texts.input_text(b'{"body":"for\\nAcme","password":"hunter2"}', "Acme invoices")
-    text = reflex_texts.dead_end_text({"kind": "Build", "last_error": "No  space"}, task_input)
+    task_input = index.input_text(b'{"body":"for\\nAcme","password":"hunter2"}', "Acme invoices")
+    text = index.dead_end_text({"kind": "Build", "last_error": "No  space"}, task_input)
     assert text.endswith("\nacme invoices\tfor acme")
-    assert reflex_texts.without_input(text) == "build\nno space\nno space\n"
+    assert index.without_input(text) == "build\nno space\nno space\n"

@@ -5,7 +5,7 @@ import hashlib
 
 import pytest
 
-from tessera.data.recall.token_estimate import estimate_tokens
+from tessera.data.recall.summaries import estimate_tokens
 
 DIGEST = hashlib.sha256(b"tessera").digest()
 # Each line, with its tokens in OpenAI's o200k encoding.

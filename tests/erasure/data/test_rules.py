@@ -13,7 +13,7 @@ import pytest
 import tessera
 from tessera import Tessera
 from tessera.core.names import TOMBSTONES
-from tessera.data.records import dead_end_removal
+from tessera.data.records import dead_ends
 from tests.support import raw_sql
 from tests.support.harness import StoreHarness
 from tests.support.refusals import refused, unchanged
@@ -80,7 +80,7 @@ def test_dead_ends_that_a_release_left(
     harness.fail(harness.leased(harness.queue("b", max_attempts=1), task_id="here", brief={"x": "narwhal"}))
     store.set_retention("tasks", "a", 0)
     with monkeypatch.context() as release:
-        release.setattr(dead_end_removal, "find_inputs", lambda *_: [])
+        release.setattr(dead_ends, "find_inputs", lambda *_: [])
         store.remove_expired()
     store.set_retention("tasks", "a", None)
     assert "gone" in str(store.match_reflex("walrus"))

@@ -11,8 +11,7 @@ import tessera
 from tessera.access.grants import OWNER
 from tessera.core.models import decode
 from tessera.models import TaskBatch
-from tessera.queue.inbox.entries import entry
-from tessera.queue.inbox.facts import StoreSnapshot
+from tessera.queue.inbox.entries import StoreSnapshot, entry
 from tessera.team.supervisor.idle import Drain
 from tessera.worker import Worker
 

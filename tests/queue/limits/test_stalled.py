@@ -19,7 +19,7 @@ from tessera.cli.monitoring.dashboard import read_dashboard
 from tessera.maintenance.doctor import contents
 from tessera.monitoring.alerts.detection import DetectorState, detect
 from tessera.monitoring.alerts.rules_file import Channel, Rule, Rules
-from tessera.queue.limits.stalled import STALLED_SECONDS
+from tessera.queue.limits.waiting import STALLED_SECONDS
 from tessera.server.pages.monitoring.attention import AttentionCache
 from tessera.testing import World
 from tests.queue.limits.scene import Scene

@@ -4,7 +4,7 @@ import pytest
 
 import tessera
 from tessera.monitoring.doubts import all_doubted
-from tessera.queue.steps import open_doubts
+from tessera.queue.steps import doubts
 from tests.claims.workspace_helpers import agents_key, put, set_up_workspace, won
 from tests.queue.addresses.conftest import on_every_engine, team, url  # noqa: F401
 from tests.support.refusals import refused
@@ -84,7 +84,7 @@ def test_retries_and_exports_keep_doubts_and_dismissals(harness, tmp_path):
 
 
 def test_the_count_is_bounded(harness, monkeypatch):
-    monkeypatch.setattr(open_doubts, "TASKS_COUNTED_MAX", 1)
+    monkeypatch.setattr(doubts, "TASKS_COUNTED_MAX", 1)
     for task_id in "ab":
         doubted(harness.store, task_id)
 

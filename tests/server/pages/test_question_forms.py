@@ -14,7 +14,7 @@ import pytest
 
 from tessera.core.errors import InvalidRequest
 from tessera.durable.validation.values import schema_of
-from tessera.queue.parking import input_schema, schema_text
+from tessera.queue.parking import input_schema
 from tests.server.pages.answers import answer
 from tests.server.pages.ui_client import Page, UiClient, parked
 from tests.server.running import RunningService
@@ -138,4 +138,4 @@ def test_recursive_and_exploding_definitions_are_rejected(target: str) -> None:
     }
     schema = msgspec.Raw(msgspec.json.encode({"$ref": "#/$defs/0", "$defs": definitions | {"10": {}}}))
     with pytest.raises(InvalidRequest, match=r"\$ref"):
-        input_schema.validate_schema(schema_text.stored_text(schema, "input_schema") or "")
+        input_schema.validate_schema(input_schema.stored_text(schema, "input_schema") or "")

@@ -9,9 +9,9 @@ import pytest
 from starlette.testclient import TestClient
 
 import tessera
-from tessera.access import sign_in, ui_sessions
+from tessera.access import sign_in
 from tessera.access.grants import OWNER
-from tessera.access.ui_sessions import SESSIONS_PER_KEY_MAX
+from tessera.access.sign_in import SESSIONS_PER_KEY_MAX
 from tessera.core.limits import SESSION_SECONDS
 from tessera.errors import Unavailable
 from tessera.monitoring.triage import ui_changes
@@ -225,8 +225,8 @@ def test_signing_out_works_while_the_store_is_unreachable(nodes, key, monkeypatc
     form = browser.get().form(action)
     cookies = dict(browser.cookies)
     with monkeypatch.context() as outage:
-        outage.setattr(ui_sessions, "find_sessions", refuse)
-        outage.setattr(ui_sessions, "end_sessions", refuse)
+        outage.setattr(sign_in, "find_sessions", refuse)
+        outage.setattr(sign_in, "end_sessions", refuse)
         browser.request(action, {"form": "wrong"}, 403)
         browser.request(action, form, 303)
 
@@ -237,8 +237,8 @@ def test_signing_out_works_while_the_store_is_unreachable(nodes, key, monkeypatc
 @on_every_engine
 def test_one_node_signs_in_and_out_while_the_store_refuses_writes(nodes, key, monkeypatch):
     earlier = Browser(nodes[:1]).sign_in(key.key)
-    monkeypatch.setattr(ui_sessions, "start_session", refuse)
-    monkeypatch.setattr(ui_sessions, "end_sessions", refuse)
+    monkeypatch.setattr(sign_in, "start_session", refuse)
+    monkeypatch.setattr(sign_in, "end_sessions", refuse)
     for browser in (earlier, Browser(nodes[:1]).sign_in(key.key)):
         assert "Signed in" in browser.get().text
         cookies = dict(browser.cookies)

@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 
-from tessera.queue.state.retry_delay import backoff_seconds
+from tessera.queue.state.transitions import backoff_seconds
 from tests.support.harness import StoreHarness
 from tests.support.raw_sql import open_sqlite
 from tests.support.refusals import dump, refused

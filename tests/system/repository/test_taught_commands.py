@@ -35,7 +35,7 @@ SOURCE_EXCEPTIONS = {
     "cli/lite/views.py": {"submit"},
     "cli/tasks/commands.py": {"cancel"},
     "cli/tasks/views.py": {"heartbeat", "submit"},
-    "data/files/buckets.py": {"buckets"},
+    "data/files/objects.py": {"buckets"},
     # Only these commands page through a history that is too long for `logs`.
     "cli/tasks/timeline.py": {"notes", "questions"},
     # Only this command shows a worker's expired leases.

@@ -9,7 +9,7 @@ import json
 
 from benchmarks.schedules import define_copies
 from tessera.core import limits
-from tessera.queue.schedules.due_slots import MISSED_SLOTS_MAX
+from tessera.queue.schedules.schedules import MISSED_SLOTS_MAX
 from tests.system.sizes.queue_fixture import LEASE_SECONDS, QueueFixture, nonzero
 from tests.system.sizes.table import case
 

@@ -10,21 +10,15 @@ from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from tessera.access.grants import Caller, require_store_scope
+from tessera.core.errors import NotFound
 from tessera.core.limits import DESCRIPTION_BYTES_MAX
 from tessera.core.models import ListNames
-from tessera.core.operations import key_prefixes
+from tessera.core.operations import compare_and_set, key_prefixes
 from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.text.text_sizes import check_text_size
 from tessera.core.times.timestamps import rfc3339
-from tessera.data.files import stored_blobs
-from tessera.data.files.buckets import (
-    bucket_model,
-    check_version,
-    object_model,
-    require_bucket,
-    require_version,
-)
+from tessera.data.files import blobs
 from tessera.data.files.models import (
     BucketConfig,
     BucketInfo,
@@ -41,6 +35,7 @@ from tessera.data.files.models import (
 )
 from tessera.data.files.rows import BucketRow, ObjectRow
 from tessera.data.recall import file_ends, index
+from tessera.data.records import erased_versions
 from tessera.storage.port import Transaction
 
 
@@ -48,7 +43,7 @@ class StagedVersion(Struct, frozen=True):
     """A request to save uploaded content as a new version of an object."""
 
     object: PutObject
-    staged: stored_blobs.Staged
+    staged: blobs.Staged
 
 
 def define_bucket(tx: Transaction, runtime: Runtime, caller: Caller, request: BucketConfig) -> BucketInfo:
@@ -95,7 +90,7 @@ def publish_object(tx: Transaction, runtime: Runtime, caller: Caller, request: S
     staged = request.staged
     bucket = require_bucket(tx, put.bucket)
     head, number = check_version(tx, bucket, put.key, put.expected_version)
-    publication = stored_blobs.prepare(tx, staged)
+    publication = blobs.prepare(tx, staged)
     ends = file_ends.of_publication(tx, publication)
     version = ObjectRow(
         key=put.key,
@@ -107,7 +102,7 @@ def publish_object(tx: Transaction, runtime: Runtime, caller: Caller, request: S
     )
     runtime.reach("publish_object.read")
 
-    stored_blobs.publish(tx, caller, publication, stands_alone=False)
+    blobs.publish(tx, caller, publication, stands_alone=False)
     _add_version(tx, bucket.bucket, head, version)
     index.index_object(tx, bucket.name, version, ends)
     caller.record(
@@ -133,7 +128,7 @@ def get_object(tx: Transaction, runtime: Runtime, caller: Caller, request: GetOb
     bucket = require_bucket(tx, request.bucket)
     row = require_version(tx, bucket, request.key, request.version)
     return replace(
-        stored_blobs.content(tx, row.sha256, request.range),
+        blobs.content(tx, row.sha256, request.range),
         content_type=row.content_type,
         bucket=bucket.name,
         key=row.key,
@@ -180,3 +175,62 @@ def _add_version(tx: Transaction, bucket: int, head: ObjectRow | None, version: 
     else:
         tx.write("move_object_head", bucket=bucket, key=version.key, version=version.version)
         tx.write("change_bucket", bucket=bucket, objects=0, bytes=version.size - head.size)
+
+
+def require_bucket(tx: Transaction, name: str) -> BucketRow:
+    """Return a bucket by name, or raise `NotFound`."""
+    bucket: BucketRow | None = tx.one("bucket_named", name=name)
+    if bucket is None:
+        raise NotFound("the bucket does not exist: create it with `tessera buckets define NAME`")
+    return bucket
+
+
+def check_version(
+    tx: Transaction, bucket: BucketRow, key: str, expected: int | None
+) -> tuple[ObjectRow | None, int]:
+    """Return an object's latest version and the next version number.
+
+    Raises `VersionConflict` if the latest version is not the expected one.
+    """
+    head: ObjectRow | None = tx.one("object_head", bucket=bucket.bucket, key=key)
+    if head is not None:
+        return head, compare_and_set.next_version(head.version, expected, "object")
+    name = bucket.name, key
+    erased = erased_versions.read(tx, "object", [name]).get(name, 0)
+    return None, compare_and_set.next_version(None, expected, "object", erased)
+
+
+def require_version(tx: Transaction, bucket: BucketRow, key: str, version: int | None) -> ObjectRow:
+    """Return the given version of an object, or the latest if `version` is None. Raises `NotFound`."""
+    row: ObjectRow | None
+    if version is None:
+        row = tx.one("object_head", bucket=bucket.bucket, key=key)
+    else:
+        row = tx.one("object_version", bucket=bucket.bucket, key=key, version=version)
+    if row is None:
+        raise NotFound(f"the object{'' if version is None else ' version'} does not exist")
+    return row
+
+
+def object_model(bucket: str, row: ObjectRow) -> ObjectMeta:
+    """Convert an object version's row to its response model."""
+    return ObjectMeta(
+        bucket=bucket,
+        key=row.key,
+        version=row.version,
+        sha256=row.sha256,
+        size=row.size,
+        content_type=row.content_type,
+        created_at=rfc3339(row.created_at),
+    )
+
+
+def bucket_model(row: BucketRow) -> BucketInfo:
+    """Convert a bucket's row to its response model."""
+    return BucketInfo(
+        name=row.name,
+        description=row.description,
+        objects=row.objects,
+        bytes=row.bytes,
+        created_at=rfc3339(row.created_at),
+    )

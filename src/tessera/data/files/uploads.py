@@ -1,4 +1,4 @@
-"""Multi-transaction uploads: `put_blob` and `put_object`.
+"""The `put_blob` and `put_object` operations, which upload content over several transactions.
 
 Content is first staged: stored in hidden chunks, one per transaction. One short transaction then publishes
 it, which makes it visible to readers. If the caller provides the hash and the store already has an intact
@@ -13,14 +13,14 @@ import hashlib
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import Any, BinaryIO
 
 from tessera.access.guard import Guarded
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import BLOB_BYTES_MAX, CHUNK_BYTES_MAX
 from tessera.data.files import blobs, objects
+from tessera.data.files.blobs import Staged
 from tessera.data.files.models import Blob, BlobRef, ObjectMeta, PutBlob, PutObject
-from tessera.data.files.stored_blobs import Staged
 from tessera.storage.operations import Operation, ReadStep, TakeBytes, VerbStep, Work
 
 _STAGE = Guarded(blobs.stage_chunk, provisional=True)
@@ -126,3 +126,33 @@ class Upload:
         self.name = yield self._stage_step(blobs.Chunk(self.name, self._chunks, piece))
         self._chunks += 1
         self._size += len(piece)
+
+
+def hash_of(body: bytes | BinaryIO) -> str | None:
+    """Return the hash of in-memory content, or None if `body` is a file.
+
+    A file can be read only once, so it cannot be hashed before the upload. Raises `InvalidRequest` if
+    in-memory content exceeds the blob size limit.
+    """
+    if not isinstance(body, bytes):
+        return None
+    if len(body) > BLOB_BYTES_MAX:
+        raise InvalidRequest(f"body: larger than {BLOB_BYTES_MAX:,} bytes")
+    return hashlib.sha256(body).hexdigest()
+
+
+def chunk_reader(body: bytes | BinaryIO) -> Callable[[], bytes | memoryview]:
+    """Return a function that returns the body's next chunk, or empty bytes at the end."""
+    if not isinstance(body, bytes):
+        return partial(_read, body)
+    view = memoryview(body)
+    pieces = (view[start : start + CHUNK_BYTES_MAX] for start in range(0, len(body), CHUNK_BYTES_MAX))
+    return lambda: next(pieces, b"")
+
+
+def _read(file: BinaryIO) -> bytes:
+    """Read the next chunk of a file, which must be open in binary, blocking mode."""
+    piece: object = file.read(CHUNK_BYTES_MAX)
+    if not isinstance(piece, bytes):
+        raise InvalidRequest("body: the file did not return bytes: open it in binary mode, with blocking I/O")
+    return piece

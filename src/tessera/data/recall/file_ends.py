@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from tessera.core.limits import CHUNK_BYTES_MAX, NOUN_TEXT_BYTES_MAX
+from tessera.data.files.blobs import Publication
 from tessera.data.files.rows import BlobRow, ChunkRow
-from tessera.data.files.stored_blobs import Publication
 from tessera.storage.port import Transaction
 
 _END_BYTES: Final = NOUN_TEXT_BYTES_MAX // 2

@@ -4,34 +4,44 @@ The index is updated in the same transaction as each write. Indexing never cause
 unreadable content is indexed by its key only.
 
 See docs/decisions/files-and-search.md#one-index-for-records-and-objects.
+
+It has one wording per line. A reflex starts with its normalized trigger, for exact matches. A dead task
+starts with its kind and its error. Its input must be the last line, because that is the line which every
+version's retention removes. A tab separates the input's title from its body.
 """
 
 from __future__ import annotations
 
 import hashlib
 from collections.abc import Sequence
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
+from tessera.core import text_tasks
 from tessera.core.canonical_json import json_text
-from tessera.core.limits import BATCH_BYTES_MAX, NOUN_TEXT_BYTES_MAX
+from tessera.core.documents import lenient
+from tessera.core.failures.causes import error_summary
+from tessera.core.limits import BATCH_BYTES_MAX, NOUN_TEXT_BYTES_MAX, TRIGGER_CHARS_MAX
 from tessera.core.names import REFLEXES, TOMBSTONES
 from tessera.data.files.rows import ObjectRow
-from tessera.data.recall import plain_text, reflex_texts
+from tessera.data.recall import plain_text
+from tessera.data.recall.plain_text import cut, line
 from tessera.data.recall.rows import BriefStart, NounKeys, NounRow
-from tessera.data.recall.words import indexable, normalized
+from tessera.data.recall.words import folded, indexable, normalized, spaced
 from tessera.data.records.rows import RecordRow
 from tessera.storage.port import Transaction
 
 # Ends the text of a complete entry. Older versions never write it, so `backfill.py` finds their entries.
 _COMPLETE: Final = "\n"
 _WORDS_BYTES_MAX: Final = 640 << 10  # normalizing can lengthen text, and PostgreSQL's vectors hold 1 MiB
-
 IN_STORE = 0
 IN_BUCKET = 1
 STEP = 0
 DEAD_END = 1
+BRIEF_BYTES_READ: Final = 32 << 10
+_INPUT_CHARS_MAX: Final = 2_000
+_INDEX_ENTRY_BYTES_MAX: Final = 2_600  # PostgreSQL rejects longer values in an ordinary index
 
 
 def index_record(
@@ -81,10 +91,10 @@ def brief_beginning(tx: Transaction, task_id: str) -> str:
     Return an empty string if the input is unreadable or private to one tenant, because all tenants can search
     the index.
     """
-    row: BriefStart | None = tx.one("brief_beginning", task_id=task_id, bytes=reflex_texts.BRIEF_BYTES_READ)
+    row: BriefStart | None = tx.one("brief_beginning", task_id=task_id, bytes=BRIEF_BYTES_READ)
     if row is None or not row.bytes:  # SQLite's substr of an empty blob is NULL
         return ""
-    return reflex_texts.input_text(row.bytes, row.title)
+    return input_text(row.bytes, row.title)
 
 
 def index_value(
@@ -108,9 +118,9 @@ def index_value(
     text = extracted.text if is_deferred else extracted.text + _COMPLETE
     _index_noun(tx, NounRow(IN_STORE, store, key, version, len(document), sha256, extracted.title, text))
     if store == REFLEXES:
-        index_reflex(tx, store, key, STEP, reflex_texts.reflex_text(value))
+        index_reflex(tx, store, key, STEP, reflex_text(value))
     elif store == TOMBSTONES:
-        index_reflex(tx, store, key, DEAD_END, reflex_texts.dead_end_text(value, brief))
+        index_reflex(tx, store, key, DEAD_END, dead_end_text(value, brief))
 
 
 def noun_index_params(in_bucket: int, place: str, key: str, title: str, text: str) -> dict[str, object]:
@@ -151,3 +161,51 @@ def index_reflex(tx: Transaction, store: str, key: str, warns: int, text: str) -
     tx.write("add_reflex", **params, text=text)
     for statement, words in reflex_index_statements(store, key, warns, text):
         tx.write(statement, **words)
+
+
+def reflex_text(value: Any) -> str:
+    """Return the text of a reflex, or an empty string unless `value` has a `trigger` and a `step`."""
+    if not isinstance(value, dict) or "step" not in value or not isinstance(value.get("trigger"), str):
+        return ""
+    trigger = value["trigger"][:TRIGGER_CHARS_MAX]
+    exact = folded(trigger)
+    in_parts = folded(spaced(trigger))
+    room = max(_INDEX_ENTRY_BYTES_MAX - len(exact.encode()), 0)
+    return exact if in_parts == exact else exact + cut(f"\n{line(trigger)}", room)
+
+
+def dead_end_text(value: Any, task_input: str) -> str:
+    """Return the text of a dead task, given its tombstone, or an empty string if that is malformed."""
+    if not isinstance(value, dict) or not isinstance(value.get("kind"), str):
+        return ""
+    error = value.get("last_error")
+    error = error if isinstance(error, str) else ""
+    summary = error and _wording(error_summary(error))  # a traceback has it at the end
+    return "\n".join([folded(value["kind"]), folded(error[:TRIGGER_CHARS_MAX]), summary, task_input])
+
+
+def input_text(start: bytes, title: str | None) -> str:
+    """Return the last line of a dead task's text, given its title and the start of its JSON input."""
+    brief = lenient.decode(start, dict[str, Any])
+    own_title, body = text_tasks.own_words(start.decode(errors="ignore") if brief is None else brief)
+    if title and not own_title.startswith(title.removesuffix("…")):
+        body = f"{own_title} {body}"
+        own_title = title
+    return "\t".join(dict.fromkeys(map(_wording, (own_title, body)))).strip()
+
+
+def _wording(text: str) -> str:
+    """Normalize a text, except the identifiers, whose capitals mark their parts."""
+    return " ".join(
+        folded(word) if spaced(word) == word else word for word in line(text[:_INPUT_CHARS_MAX]).split()
+    )
+
+
+def wordings(text: str) -> set[str]:
+    """Return the normalized queries that match a stored text exactly."""
+    return {folded(part) for each in text.split("\n") for part in (each, *each.split("\t"))}
+
+
+def without_input(dead_end: str) -> str:
+    """Return a dead task's text without its last line, which is the task's input."""
+    return dead_end[: dead_end.rfind("\n") + 1]

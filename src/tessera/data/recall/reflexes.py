@@ -16,7 +16,7 @@ from tessera.core.documents import lenient
 from tessera.core.names import REFLEXES, TOMBSTONES
 from tessera.core.runtime import Runtime
 from tessera.data.files.rows import ChunkRow
-from tessera.data.recall import lookups, reflex_texts, similarity, words
+from tessera.data.recall import candidates, index, similarity, words
 from tessera.data.recall.index import DEAD_END, STEP
 from tessera.data.recall.models import DeadEnd, MatchReflex, Recalled, ReflexMatch
 from tessera.data.recall.rows import ReflexRow
@@ -55,7 +55,7 @@ def _similar(
 ) -> dict[str, float]:
     """Score the reflexes, or else the dead tasks, that the indexes propose. Return the scores by key."""
     scope = dict(warns=warns, queues=dead_ends.queues_of(caller) if warns else None)
-    terms = lookups.weighed(tx, "find_reflex_counts", terms, **scope)
+    terms = candidates.weighed(tx, "find_reflex_counts", terms, **scope)
     rows = _candidates(tx, terms, limit=max(request.limit, CANDIDATES_MIN), **scope)
     if not rows:
         return {}
@@ -64,14 +64,14 @@ def _similar(
     cosine = _dead_end_cosine if warns else _reflex_cosine
     query = words.folded(request.query)
     scores = {row.key: similarity.score(cosine(comparison, row.text)) for row in rows}
-    return scores | {row.key: 1.0 for row in rows if query in reflex_texts.wordings(row.text)}
+    return scores | {row.key: 1.0 for row in rows if query in index.wordings(row.text)}
 
 
 def _candidates(tx: Transaction, terms: Sequence[Term], **scope: object) -> set[ReflexRow]:
     """Search by the words that the index has, and by the trigrams of the others."""
     rows: set[ReflexRow] = set()
     if any(term.is_known for term in terms):
-        rows.update(tx.all("find_reflexes", terms=lookups.any_of(terms), **scope))
+        rows.update(tx.all("find_reflexes", terms=candidates.any_of(terms), **scope))
     misspelt = [term.written for term in terms if term.role is Role.WORD and not term.is_known]
     trigrams = dict.fromkeys(word[at : at + 3] for word in misspelt for at in range(len(word) - 2))
     if 0 < len(trigrams) <= TRIGRAMS_MAX:

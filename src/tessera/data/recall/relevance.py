@@ -18,7 +18,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from tessera.data.recall import languages, words
+from tessera.data.recall import terms, words
 from tessera.data.recall.terms import Role, Term, as_written, meaningful
 
 _SATURATION: Final = 1.2  # BM25's k1
@@ -44,7 +44,7 @@ class Text:
     @cached_property
     def keywords(self) -> Set[str]:
         """The distinct words, except stop words."""
-        return languages.without_stop_words(set(self._spaced.split()))
+        return terms.without_stop_words(set(self._spaced.split()))
 
     def has(self, term: Term) -> bool:
         """Return True if the text has any form of a term."""

@@ -1,7 +1,8 @@
-"""The `search_nouns` operation, which finds stored JSON records and files by their text."""
+"""Operations that find stored JSON records and files (nouns) by their text, and read what was found."""
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Sequence
 from typing import Any, Final
 
@@ -9,23 +10,38 @@ from msgspec.structs import replace
 
 from tessera.access.grants import Caller, require_store_scope
 from tessera.core.documents import lenient
+from tessera.core.errors import NotFound
 from tessera.core.failures.causes import cause_of
-from tessera.core.limits import SLICE_BYTES_DEFAULT
+from tessera.core.limits import RECORD_BYTES_MAX, SLICE_BYTES_DEFAULT
 from tessera.core.names import is_own_store
 from tessera.core.runtime import Runtime
-from tessera.data.files import buckets
-from tessera.data.files.rows import ChunkRow
-from tessera.data.recall import candidates, excerpts, file_ends, lookups, redacted, relevance, summaries
-from tessera.data.recall.index import IN_STORE
-from tessera.data.recall.models import Nouns, NounScent, SearchNouns
+from tessera.core.text import text_slices
+from tessera.core.times.timestamps import rfc3339
+from tessera.data.files import blobs, objects
+from tessera.data.files.rows import BucketRow, ChunkRow, ObjectRow
+from tessera.data.recall import candidates, excerpts, file_ends, relevance, summaries
+from tessera.data.recall.index import IN_BUCKET, IN_STORE
+from tessera.data.recall.models import (
+    Noun,
+    NounRef,
+    Nouns,
+    NounScent,
+    NounText,
+    NounVersion,
+    ReadNoun,
+    SearchNouns,
+)
 from tessera.data.recall.relevance import Document, Ranked, Text
-from tessera.data.recall.rows import FoundNoun
+from tessera.data.recall.rows import FoundNoun, SliceRow
 from tessera.data.recall.terms import Role, Term, as_prefixes, parse
 from tessera.data.recall.words import folded
 from tessera.data.records import dead_ends
+from tessera.data.records.rows import RecordHeadRow
 from tessera.storage.port import Transaction
 
 _ON_TOPIC_SHARE: Final = 0.5  # with less of the query, a document never displaces Tessera's own records
+VERSIONS_SHOWN_MAX: Final = 20  # the latest versions listed for a record or object
+_UTF8_BYTES_MAX = 4  # per character
 
 
 def search_nouns(tx: Transaction, runtime: Runtime, caller: Caller, request: SearchNouns) -> Nouns:
@@ -39,7 +55,7 @@ def search_nouns(tx: Transaction, runtime: Runtime, caller: Caller, request: Sea
     """
     require_store_scope(caller)
     if request.bucket is not None:
-        buckets.require_bucket(tx, request.bucket)
+        objects.require_bucket(tx, request.bucket)
     terms = parse(request.query)
     if not terms:
         return Nouns(nouns=[])
@@ -62,7 +78,7 @@ def _named_by_stop_word(
 
 
 def _search(tx: Transaction, caller: Caller, request: SearchNouns, terms: Sequence[Term]) -> list[NounScent]:
-    terms = lookups.weighed(tx, "find_noun_counts", terms, queues=dead_ends.queues_of(caller))
+    terms = candidates.weighed(tx, "find_noun_counts", terms, queues=dead_ends.queues_of(caller))
     if not any(term.is_known for term in terms):
         return []
     rows = candidates.find(tx, caller, request, terms)
@@ -97,7 +113,7 @@ def _knowledge_first(rows: Sequence[FoundNoun], ranked: Sequence[Ranked]) -> lis
 
 
 def _result(tx: Transaction, row: FoundNoun, terms: Sequence[Term], score: float) -> NounScent:
-    shown = redacted.redacted_text(tx, row)
+    shown = excerpts.redacted_text(tx, row)
     excerpt = summaries.excerpt(shown.title, shown.text, terms)
     summary = excerpt.summary
     first = 0
@@ -127,3 +143,90 @@ def _offset(tx: Transaction, row: FoundNoun, passage: str) -> int:
         return file_ends.offset_in_file(excerpts.locate(ends, passage), row.size)
     value: ChunkRow | None = tx.one("record_bytes", store=row.place, key=row.key)
     return 0 if value is None else excerpts.locate(value.bytes, passage)
+
+
+def noun(tx: Transaction, runtime: Runtime, caller: Caller, request: NounRef) -> Noun:
+    """Return the metadata and recent versions of a stored JSON record or file, without its content."""
+    require_store_scope(caller)
+    bucket, version = _head(tx, caller, request)
+    if bucket is not None:
+        params = dict(bucket=bucket.bucket, key=request.key)
+        row: ObjectRow = tx.one("object_version", **params, version=version)
+        sha256 = row.sha256
+        content_type = row.content_type
+        statement = "object_lasts"
+    else:
+        params = dict(store=request.place, key=request.key)
+        value: SliceRow = tx.one("record_slice", **params, version=version, first=0, length=RECORD_BYTES_MAX)
+        sha256 = hashlib.sha256(value.bytes).hexdigest()
+        content_type = "application/json"
+        statement = "record_lasts"
+    recent = tx.all(statement, **params, limit=VERSIONS_SHOWN_MAX)
+    home = IN_STORE if bucket is None else IN_BUCKET
+    title = tx.one("noun_title", in_bucket=home, place=request.place, key=request.key)
+    return Noun(
+        ref=f"{request.place}/{request.key}",
+        store=request.place if bucket is None else None,
+        bucket=None if bucket is None else request.place,
+        title=request.key if title is None else title.value,
+        content_type=content_type,
+        size=recent[0].size,
+        sha256=sha256,
+        version=version,
+        created_at=rfc3339(recent[0].created_at),
+        versions=[NounVersion(entry.version, entry.size, rfc3339(entry.created_at)) for entry in recent],
+    )
+
+
+def read_noun(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadNoun) -> NounText:
+    """Read part of a noun (a stored JSON record or file) as text.
+
+    A file is verified against its hash first. The content must be UTF-8. To read a binary file, use
+    `get_object`.
+    """
+    require_store_scope(caller)
+    bucket, head = _head(tx, caller, request)
+    length = request.length + _UTF8_BYTES_MAX  # read extra bytes to complete the last character
+    if bucket is not None:
+        row = objects.require_version(tx, bucket, request.key, request.version)
+        version = row.version
+        size = row.size
+        blob = blobs.require_blob(tx, row.sha256)
+        data = b"".join(blobs.read_verified(tx, blob, request.first, length))
+    else:
+        params = dict(store=request.place, key=request.key, first=request.first, length=length)
+        value: SliceRow | None = tx.one("record_slice", **params, version=request.version or head)
+        if value is None:
+            raise NotFound("the record version does not exist")
+        version = value.version
+        size = value.size
+        data = value.bytes
+    text = text_slices.decode_slice(data, request.length, request.first)
+    text_bytes = len(text.encode())
+    end = request.first + text_bytes
+    return NounText(
+        f"{request.place}/{request.key}",
+        version,
+        size,
+        request.first,
+        text_bytes,
+        text,
+        end if end < size else None,
+    )
+
+
+def _head(tx: Transaction, caller: Caller, request: NounRef) -> tuple[BucketRow | None, int]:
+    """Look up a stored file or JSON record, and return `(bucket, latest version number)`.
+
+    Only files are kept in buckets, so `bucket` is None for a record. Raises `NotFound` if nothing is found.
+    """
+    if request.home != "store":
+        bucket: BucketRow | None = tx.one("bucket_named", name=request.place)
+        latest = None if bucket is None else tx.one("object_head", bucket=bucket.bucket, key=request.key)
+        if latest is not None:
+            return bucket, latest.version
+    if request.home != "bucket" and not dead_ends.is_hidden(tx, caller, request.place, request.key):
+        head: RecordHeadRow | None = tx.one("record_head", store=request.place, key=request.key)
+        if head is not None:
+            return None, head.version
+    raise NotFound("the record or object does not exist")

@@ -12,7 +12,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from tessera.data.recall import languages, words
+from tessera.data.recall import terms, words
 from tessera.data.recall.relevance import Text, bounded_weight
 from tessera.data.recall.stop_words import ROUTINE_WORDS
 from tessera.data.recall.terms import Role, Term, parse, without_frames
@@ -135,9 +135,7 @@ def repeats(text: str, title: str) -> bool:
 def abbreviated(term: Term) -> Term:
     """Let a common abbreviation also match its word, and the word its abbreviation."""
     other = _SYNONYMS.get(term.written)
-    return (
-        replace(term, forms=(*term.forms, *languages.word_forms(other, languages.ENGLISH))) if other else term
-    )
+    return replace(term, forms=(*term.forms, *terms.word_forms(other, terms.ENGLISH))) if other else term
 
 
 def corrected(term: Term, vocabulary: Sequence[str]) -> Term:

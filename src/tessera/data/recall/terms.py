@@ -1,19 +1,25 @@
-"""Turn a query into search terms. Any text is a valid query, and nothing in it is an operator."""
+"""Turn a query into search terms. Any text is a valid query, and nothing in it is an operator.
+
+The index stores words as they were written, and only queries are stemmed. So an index stays valid when the
+stemmer changes, and a document needs no language.
+"""
 
 from __future__ import annotations
 
 import re
 import unicodedata
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence, Set
 from enum import Enum, auto
-from functools import cached_property
+from functools import cache, cached_property, lru_cache
 from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from tessera.data.recall import languages, words
+from tessera.data.recall import words
+from tessera.data.recall.stop_words import STOP_WORDS
+from tessera.data.recall.words import common_start, normalized
 
 TERMS_MAX: Final = 256  # a longer query loses its middle, because a traceback ends with its error
 _COMPOUND_WORDS_MAX: Final = 8
@@ -26,6 +32,20 @@ _FRAMES: Final = re.compile(
 )
 _FRAME_STRESS: Final = 0.2
 _VERSION: Final = re.compile(r"\W*[vV]?(\d+)\.\d")
+ENGLISH: Final = "english"
+_BY_SCRIPT: Final = {
+    "ARABIC": "arabic",
+    "ARMENIAN": "armenian",
+    "CYRILLIC": "russian",
+    "DEVANAGARI": "hindi",
+    "GREEK": "greek",
+    "TAMIL": "tamil",
+}
+# Arabic attaches its article, "and" and some prepositions to the start of a word.
+_ARABIC_STARTS: Final = ("", "ال", "و", "وال", "ب", "بال", "ل", "لل")
+_EVIDENCE_MIN: Final = 2  # stop words. One may be a coincidence, as in "MIT license" or "os error".
+_PREFIX_CHARS_MIN: Final = 3
+_ENGLISH_PREFIX_CHARS_MIN: Final = 5  # a shorter stem starts too many other words, as `log` starts `login`
 
 
 class Role(Enum):
@@ -71,7 +91,7 @@ class Term(Struct, frozen=True, dict=True, cache_hash=True):
 def parse(query: str) -> list[Term]:
     """Return the distinct terms of a query, in order."""
     query = unicodedata.normalize("NFKC", query)
-    language = languages.language_of_text(set(words.of_text(query)))
+    language = language_of_text(set(words.of_text(query)))
     if query.isupper() and " " in query:  # emphasis, rather than acronyms
         query = query.lower()
     found = {term.forms: replace(term, stress=_FRAME_STRESS) for term in _of_text(query, language)}
@@ -158,8 +178,78 @@ def _of_identifier(identifier: str, language: str) -> Iterator[Term]:
 
 def _of_word(word: str, default_language: str) -> Term:
     written = words.normalized(word)
-    language = languages.language_of_word(word, default_language)
+    language = language_of_word(word, default_language)
     is_acronym = len(word) > 1 and word.isupper()
-    if written in languages.stop_words(language) and not is_acronym:
+    if written in stop_words(language) and not is_acronym:
         return Term(written, (written,), Role.STOP_WORD)
-    return Term(written, languages.word_forms(word.lower(), language))
+    return Term(written, word_forms(word.lower(), language))
+
+
+@cache
+def stop_words(language: str) -> frozenset[str]:
+    """Return a language's normalized stop words."""
+    return frozenset(normalized(STOP_WORDS.get(language, "")).split())
+
+
+def language_of_text(words: Set[str]) -> str:
+    """Return the language that has the most stop words among the normalized `words`. Default: English."""
+    counts = {name: len(words & stop_words(name)) for name in STOP_WORDS if name not in _BY_SCRIPT.values()}
+    language = max(counts, key=counts.__getitem__)
+    return language if counts[language] >= _EVIDENCE_MIN else ENGLISH
+
+
+def without_stop_words(words: Set[str]) -> Set[str]:
+    """Remove the stop words from the normalized words of a text."""
+    default = language_of_text(words)
+    return {word for word in words if word not in stop_words(language_of_word(word, default))}
+
+
+def language_of_word(word: str, default: str) -> str:
+    """Return the language that a word's script implies, or else `default`."""
+    if word.isascii():
+        return default
+    script = unicodedata.name(word[0], "").partition(" ")[0]
+    return _BY_SCRIPT.get(script, default)
+
+
+@lru_cache(maxsize=8_192)
+def word_forms(word: str, language: str) -> tuple[str, ...]:
+    """Return the normalized forms that share a lower-case word's stem. A prefix ends with `*`."""
+    import snowballstemmer  # imported lazily: it loads every language
+
+    plain = normalized(word)
+    if any(map(str.isdigit, word)):
+        return (plain,)
+    stem_of = snowballstemmer.stemmer(language).stemWord  # a stemmer cannot be shared between threads
+    if language == ENGLISH and plain.isascii():
+        return _english_forms(plain, stem_of)
+    stem = normalized(stem_of(word))
+    if language == "arabic" and len(stem) >= _PREFIX_CHARS_MIN:
+        prefixes = tuple(start + stem for start in _ARABIC_STARTS)
+        if plain.startswith(prefixes):
+            return tuple(f"{prefix}*" for prefix in prefixes)
+    root = common_start([plain, stem])
+    return (f"{root}*" if len(root) >= _PREFIX_CHARS_MIN else plain,)
+
+
+def _english_forms(word: str, stem_of: Callable[[str], str]) -> tuple[str, ...]:
+    stem = stem_of(word)
+    root = common_start([word, stem])
+    if root.endswith(("e", "i")):  # these letters change with the ending: `policies` and `policy`
+        root = root[:-1]
+    if len(root) >= _ENGLISH_PREFIX_CHARS_MIN:
+        return (f"{root}*",)
+    inflected = {form for form in _inflections(stem) if stem_of(form) == stem}
+    return tuple(sorted({word, *inflected}))
+
+
+def _inflections(stem: str) -> list[str]:
+    """Return the spellings that English endings may give a stem. Some are not words."""
+    if stem.endswith("i"):
+        return [stem[:-1] + ending for ending in ("i", "is", "y", "ie", "ies", "ied", "ying")]
+    if stem.endswith("e"):
+        return [stem[:-1] + ending for ending in ("e", "es", "ed", "ing", "ely")]
+    last = stem[-1]
+    return [
+        stem + ending for ending in ("", "s", "e", "es", "ed", "ing", "ings", "ly", f"{last}ed", f"{last}ing")
+    ]

@@ -1,12 +1,16 @@
-"""Decide which dead ends (the tombstones of dead tasks) a caller may read.
+"""Read and remove dead ends: the records (tombstones) that describe dead-lettered tasks.
 
 Other records are shared by all queues. A tombstone quotes its task's error, so it belongs to the task's
 queue. The queue is read from the tombstone, which can outlive the task.
+
+A transaction reads before it writes, so each removal is a pair of functions.
 
 Why: docs/decisions/keys.md#dead-ends-belong-to-their-queue
 """
 
 from __future__ import annotations
+
+from collections.abc import Sequence
 
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
@@ -14,6 +18,9 @@ from tessera.core.limits import PAGE_BYTES_MAX
 from tessera.core.names import TOMBSTONES
 from tessera.core.operations import key_prefixes
 from tessera.core.text import text_sizes
+from tessera.data.recall import index
+from tessera.data.recall.rows import ReflexRow
+from tessera.data.records import versions
 from tessera.data.records.models import ListRecords
 from tessera.data.records.rows import RecordRow, RecordSizeRow
 from tessera.storage.port import Transaction
@@ -49,3 +56,31 @@ def _visible(
     tx: Transaction, caller: Caller, prefix: str, after: str | None, limit: int
 ) -> list[RecordSizeRow]:
     return tx.all("dead_ends_page", queues=queues_of(caller), limit=limit, **key_prefixes.page(prefix, after))
+
+
+def find(tx: Transaction, task_ids: Sequence[str]) -> list[str]:
+    """Return those of `task_ids` that have a dead end, for `remove`."""
+    if not task_ids:
+        return []
+    heads = versions.latest_numbers(tx, [(TOMBSTONES, task_id) for task_id in task_ids])
+    return [task_id for _, task_id in heads]
+
+
+def remove(tx: Transaction, found: Sequence[str]) -> None:
+    """Delete the dead ends that `find` returned, with their index entries."""
+    if found:
+        versions.remove(tx, TOMBSTONES, found)
+
+
+def find_inputs(tx: Transaction, task_ids: Sequence[str]) -> list[ReflexRow]:
+    """Return the tasks' dead ends that still hold a copy of the input, for `remove_inputs`."""
+    if not task_ids:
+        return []
+    rows: list[ReflexRow] = tx.all("reflex_texts", store=TOMBSTONES, keys=json_text(task_ids))
+    return [row for row in rows if index.without_input(row.text) != row.text]
+
+
+def remove_inputs(tx: Transaction, found: Sequence[ReflexRow]) -> None:
+    """Index the dead ends that `find_inputs` returned by their kind and error only."""
+    for row in found:
+        index.index_reflex(tx, TOMBSTONES, row.key, index.DEAD_END, index.without_input(row.text))

@@ -25,8 +25,8 @@ from tessera.durable.declaring.signatures import Signature, Version, is_listed, 
 from tessera.durable.deploying.store_setup import new_queue
 from tessera.opening import LocalTransport, decode_operation
 from tessera.queue.inbox import entries
-from tessera.queue.inbox.facts import ExistingTask, Lookup, StoreSnapshot, read_snapshot
-from tessera.queue.inbox.prerequisites import Prerequisites
+from tessera.queue.inbox.delivery import Prerequisites
+from tessera.queue.inbox.entries import ExistingTask, Lookup, StoreSnapshot, read_snapshot
 from tessera.queue.models import TaskBatch, TaskSpec
 from tessera.queue.state.removed_tasks import packed
 from tessera.storage.app_connections import Exchange, Visibility, is_async

@@ -13,7 +13,7 @@ from concurrent.futures import Future, wait
 from typing import Any, Final, TypeVar
 from urllib.parse import urlsplit
 
-from tessera.access.key_lookup import digest
+from tessera.access.api_keys import digest
 from tessera.core.errors import Unavailable
 from tessera.core.locations.store_urls import Where, is_database, path_of, resolve_store_url
 from tessera.core.runtime import Runtime, runtime_of

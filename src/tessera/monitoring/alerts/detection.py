@@ -43,9 +43,9 @@ from tessera.monitoring.alerts.rows import (
 from tessera.monitoring.alerts.rules_file import DEAD, KEY, QUESTION, STALLED, Rule, Rules
 from tessera.monitoring.triage.causes import causes_of
 from tessera.queue.leasing.handover import titled_inputs
-from tessera.queue.limits import stalled
+from tessera.queue.limits import waiting
 from tessera.queue.rows import HealthRow
-from tessera.queue.state.event_search import first_event_at
+from tessera.queue.state.event_log import first_event_at
 from tessera.queue.state.lineages import Lineages
 from tessera.storage.port import Transaction
 
@@ -53,7 +53,7 @@ ALERTS_PER_CHECK: Final = 1_000  # questions turned into alerts per check; the r
 ALERT_EVENTS_PER_CHECK: Final = 20_000  # event log entries scanned per check
 # Events that may resolve an alert about tasks.
 _RESOLVING_EVENTS: Final = frozenset(EVENT_NUMBER[name] for name in ("requeued", "dismissed", "removed"))
-_WATCHED_EVENTS: Final = json_text(sorted({*stalled.ACTIVITY, *_RESOLVING_EVENTS}))
+_WATCHED_EVENTS: Final = json_text(sorted({*waiting.ACTIVITY, *_RESOLVING_EVENTS}))
 # After start-up, give workers this long to reconnect before reporting a stalled queue.
 _GRACE_US: Final = 60 * SECOND_US
 _KEY_CHECK_US: Final = 60 * SECOND_US
@@ -297,7 +297,7 @@ def _recent_activity(tx: Transaction, rules: Rules, place: int) -> dict[str, int
 
 def _latest_activity(events: list[QueueActivity]) -> dict[str, int]:
     """Return the time of each queue's latest activity (such as a claim or a resume), keyed by queue name."""
-    last_activity = (event for event in events if event.type in stalled.ACTIVITY)
+    last_activity = (event for event in events if event.type in waiting.ACTIVITY)
     return {event.queue: event.at for event in sorted(last_activity, key=lambda event: event.at)}
 
 
@@ -324,7 +324,7 @@ def _check_stalled(
             closed[alert.alert_id] = "tasks are being claimed again"
             continue
         queue = queues.get(row.name)
-        if queue is None or (idle_since := stalled.idle_since(tx, queue, row)) is None:
+        if queue is None or (idle_since := waiting.idle_since(tx, queue, row)) is None:
             if alert is not None:
                 reason = "no task can be claimed now" if row.queued else "no tasks are queued"
                 closed[alert.alert_id] = "paused" if queue is not None and queue.paused else reason

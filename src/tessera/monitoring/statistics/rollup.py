@@ -51,7 +51,7 @@ from tessera.monitoring.statistics.tally import (
     details_of,
 )
 from tessera.monitoring.triage.costs import UNKNOWN
-from tessera.queue.jobs.token_counts import tokens_in
+from tessera.queue.state.stored_jobs import tokens_in
 from tessera.storage.port import Transaction
 
 STATISTICS_WORKERS_MAX: Final = 500  # worker names per queue and bucket; further workers share one name

@@ -11,7 +11,7 @@ from tessera.core.limits import EVENTS_SEARCHED_MAX, SECOND_US
 from tessera.core.names import EVENT_NUMBER
 from tessera.core.runtime import Runtime
 from tessera.monitoring.triage.rows import DoneInMinute
-from tessera.queue.state.event_search import first_event_at
+from tessera.queue.state.event_log import first_event_at
 from tessera.storage.port import Transaction
 
 HOUR_US: Final = 3_600 * SECOND_US

@@ -40,12 +40,12 @@ from tessera.monitoring.triage.models import (
     RequeueTasks,
 )
 from tessera.queue.finishing import target_moves
-from tessera.queue.finishing.cancel import plan_cancellation, write_cancellation
+from tessera.queue.finishing.endings import plan_cancellation, write_cancellation
+from tessera.queue.lineage.requeue import Succession
 from tessera.queue.lineage.selection import Selection, check_mode
-from tessera.queue.lineage.succession import Succession
 from tessera.queue.rows import EventRow, TaskRow
 from tessera.queue.state import event_log, tasks, transitions
-from tessera.queue.state.event_search import first_event_at, next_event_seq
+from tessera.queue.state.event_log import first_event_at, next_event_seq
 from tessera.storage.port import Transaction
 
 DISMISSED: Final = "dismissed: it needs nobody"

@@ -16,11 +16,11 @@ from tessera.core.times.request_times import parse_time
 from tessera.monitoring.triage.models import AskCosts, Cost, Costs, WorkflowCost, WorkflowRef
 from tessera.monitoring.triage.rows import DailyCost, JobCost, ModelUsage, RunCost
 from tessera.monitoring.triage.search import titles
-from tessera.queue.jobs.token_counts import tokens_in
 from tessera.queue.limits import budgets
 from tessera.queue.rows import TaskRow
 from tessera.queue.state import removed_tasks, tasks
 from tessera.queue.state.lineages import Lineages
+from tessera.queue.state.stored_jobs import tokens_in
 from tessera.storage.port import Transaction
 
 RUNS_MAX = 10

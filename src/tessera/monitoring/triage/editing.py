@@ -25,7 +25,7 @@ from tessera.monitoring.triage.models import Edited, EditTasks
 from tessera.monitoring.triage.rows import EditRow
 from tessera.queue.creating import unique_tasks
 from tessera.queue.leasing import handover
-from tessera.queue.limits import task_groups, turns
+from tessera.queue.limits import resources, task_groups
 from tessera.queue.rows import QueueRow, TaskRow
 from tessera.queue.state import briefs, event_log, tasks, titles, transitions
 from tessera.storage.port import Transaction
@@ -101,7 +101,7 @@ def edit_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: EditT
 def _with_turns(tx: Transaction, edit: Edit) -> Edit:
     """Make an edited task follow the `turns_by` of its queue, which may be a new one."""
     task = edit.after
-    uses = turns.uses_in_queue(tx, tasks.queue_of(tx, task), task.uses, task.labels)
+    uses = resources.uses_in_queue(tx, tasks.queue_of(tx, task), task.uses, task.labels)
     return replace(edit, after=replace(task, uses=uses))
 
 

@@ -30,7 +30,7 @@ from tessera.monitoring.triage.rows import HandledTasks
 from tessera.queue.rows import TaskRow
 from tessera.queue.state import label_index, tasks
 from tessera.queue.state.lineages import Lineages, successors
-from tessera.queue.waits.reasons import wait_reasons
+from tessera.queue.waits.suspensions import wait_reasons
 from tessera.storage.port import Transaction
 
 TEXT_SCANNED_BYTES_MAX: Final = 32 << 20  # briefs and outputs scanned by a text search

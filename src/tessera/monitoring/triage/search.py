@@ -36,7 +36,7 @@ from tessera.queue.leasing import handover
 from tessera.queue.rows import TaskRow
 from tessera.queue.state import tasks
 from tessera.queue.state.lineages import Lineages, successors
-from tessera.queue.waits.reasons import wait_reasons
+from tessera.queue.waits.suspensions import wait_reasons
 from tessera.storage.port import Transaction
 
 OUTPUT_BYTES_MAX: Final = 16 << 10  # of each output in a page

@@ -53,7 +53,7 @@ from tessera.queue.limits import resources
 from tessera.queue.models import Announced, AnnounceWorker
 from tessera.queue.rows import EventRow, TaskRow
 from tessera.queue.state import tasks
-from tessera.queue.state.event_search import first_event_at
+from tessera.queue.state.event_log import first_event_at
 from tessera.storage.port import Transaction
 
 LEASES_SCANNED_MAX: Final = 5_000  # leases scanned for the list of workers

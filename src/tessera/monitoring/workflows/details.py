@@ -17,7 +17,7 @@ from tessera.monitoring.workflows.phases import Phase, phases
 from tessera.monitoring.workflows.rows import LeaseCostRow, StepOutline
 from tessera.queue.leasing import handover
 from tessera.queue.state import tasks
-from tessera.queue.state.event_search import first_event_at
+from tessera.queue.state.event_log import first_event_at
 from tessera.storage.port import Transaction
 
 EVENTS_SEARCHED_MAX: Final = 200_000

@@ -25,7 +25,7 @@ from tessera.queue.models import TaskRef
 from tessera.queue.rows import TaskRow
 from tessera.queue.state import tasks
 from tessera.queue.state.lineages import Lineages
-from tessera.queue.waits.reasons import reasons_of_delayed
+from tessera.queue.waits.suspensions import reasons_of_delayed
 from tessera.storage.port import Transaction
 
 MEMBERS_MAX: Final = 12_000

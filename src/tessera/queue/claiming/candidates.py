@@ -1,4 +1,12 @@
-"""Find the next tasks to lease, for all the claims in one transaction."""
+"""Find the next tasks to lease, for all the claims in one transaction.
+
+A *suspect* is a task that has made no progress since its lease expired. The more often it was lost, the fewer
+suspects may share its worker. This applies only to workers that have called `announce_worker`.
+
+Why: docs/decisions/leases-and-claims.md#a-program-never-continues-a-python-task
+
+Why: docs/decisions/leases-and-claims.md#suspects-are-retried-apart
+"""
 
 from __future__ import annotations
 
@@ -8,29 +16,29 @@ from itertools import islice
 from operator import attrgetter
 from typing import Final
 
+import msgspec
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
-from tessera.core.limits import RETRY_AFTER_SECONDS_MAX
-from tessera.queue.claiming import pipelines, retry_after, similar_claims
-from tessera.queue.claiming.suspects import Suspects
+from tessera.core.limits import RETRY_AFTER_SECONDS_MAX, SECOND_US
 from tessera.queue.leasing import overdue
 from tessera.queue.limits import shared_usage
 from tessera.queue.limits.rows import GroupedRow
 from tessera.queue.limits.shared_usage import SharedResources
 from tessera.queue.limits.startable_tasks import Filters, Start, StartableTasks, first_start
-from tessera.queue.models import Claim
-from tessera.queue.rows import QueueRow, TaskRow
+from tessera.queue.models import Claim, ClaimBatch
+from tessera.queue.rows import HeldSuspect, QueueRow, TaskRow
 from tessera.queue.state import briefs
 from tessera.storage.port import Transaction
 
 RETRY_HELD_SECONDS: Final = 5  # suggested retry delay when limits block tasks until a lease ends
 RETRY_SHARED_SECONDS: Final = 2  # suggested retry delay of a queue that awaits its turn at a resource
 SUSPECTS_SKIPPED_MAX: Final = 1_024  # how far a claim searches past crashed tasks that it may not take
-
 _LAPSE = attrgetter("lapse")
 Scan = tuple[int, Filters]  # the first item is a queue's number
+SUSPECT_SLOT_DIVISORS: Final = {1: 2, 2: 8}  # by crashes: such tasks may fill 1/n of a worker's slots
 
 
 class LimitCapacity(Struct):
@@ -108,7 +116,7 @@ class LimitCapacity(Struct):
             return RETRY_AFTER_SECONDS_MAX
         if startable.passed_over():
             return 1
-        seconds = retry_after.retry_after(startable.soonest(), self.tx.now)
+        seconds = retry_after(startable.soonest(), self.tx.now)
         if startable.waits_for_turn():
             return min(seconds, RETRY_SHARED_SECONDS)
         return min(seconds, RETRY_HELD_SECONDS) if startable.waits_for_leases() else seconds
@@ -135,9 +143,7 @@ class CandidateTasks(Struct):
     def first(self, queue: QueueRow, filters: Filters, caller: Caller, request: Claim) -> list[TaskRow]:
         """Return the queue's next ready tasks, except those already assigned in this transaction."""
         found = self._first_admitted(queue, filters, caller, request)
-        while request.runner and (
-            narrower := pipelines._without_python_tasks(self.tx, queue, filters, found)
-        ):
+        while request.runner and (narrower := _without_python_tasks(self.tx, queue, filters, found)):
             filters = narrower
             found = self._first_admitted(queue, filters, caller, request)
         return found
@@ -145,7 +151,7 @@ class CandidateTasks(Struct):
     def _first_admitted(
         self, queue: QueueRow, filters: Filters, caller: Caller, request: Claim
     ) -> list[TaskRow]:
-        depth = limit = similar_claims.tasks_wanted(request)
+        depth = limit = tasks_wanted(request)
         demand = self._demand(caller, request, limit)
         found = self._first(queue, filters, limit, demand)
         while any(map(_LAPSE, found)):
@@ -196,11 +202,9 @@ class CandidateTasks(Struct):
             return limit
         if not self._demands:
             for other_caller, other in self.requests:
-                signature = similar_claims.claim_signature(other_caller, other)
-                self._demands[signature] = self._demands.get(signature, 0) + similar_claims.tasks_wanted(
-                    other
-                )
-        return self._demands[similar_claims.claim_signature(caller, request)]
+                signature = claim_signature(other_caller, other)
+                self._demands[signature] = self._demands.get(signature, 0) + tasks_wanted(other)
+        return self._demands[claim_signature(caller, request)]
 
     def _first_within_limits(
         self, queue: QueueRow, filters: Filters, limit: int, demand: int
@@ -231,3 +235,102 @@ class CandidateTasks(Struct):
         self._scans[scan] = deque(found), len(found) < limit
         if found:
             self.intact_briefs |= briefs.each_intact(self.tx, found)
+
+
+def _without_python_tasks(
+    tx: Transaction, queue: QueueRow, filters: Filters, found: Sequence[TaskRow]
+) -> Filters | None:
+    """Return `filters` without the kinds of the Python tasks in `found`, or None if there are none."""
+    rows = tx.all("with_python_history", serials=json_text([task.serial for task in found])) if found else []
+    if not rows:
+        return None
+    serials = {row.value for row in rows}
+    functions = {task.kind for task in found if task.serial in serials}
+    if filters.kinds is None:
+        kinds = {lane.kind for lane in tx.all("lanes_of_queue", queue=queue.queue)}
+    else:
+        kinds = msgspec.json.decode(filters.kinds, type=set[str])
+    return replace(filters, kinds=json_text(sorted(kinds - functions)))
+
+
+class _Suspect(Struct, frozen=True):
+    crashes: int
+    is_last_chance: bool
+    has_outlived: bool  # it has run twice as long as the lease that it lost
+
+
+class Suspects(Struct):
+    """Decides which suspects each worker may take, for all the claims in one transaction."""
+
+    tx: Transaction
+    _workers: dict[str, tuple[int | None, dict[int, _Suspect]]] = field(default_factory=dict)
+
+    def admit(self, worker: str, task: TaskRow) -> bool:
+        """Return True if `worker` may run `task` beside the tasks that it holds or was already offered."""
+        if worker not in self._workers:
+            slots = self.tx.one("slots_of_worker", worker=worker).value
+            rows = self.tx.all("suspects_of_worker", worker=worker, now=self.tx.now) if slots else []
+            self._workers[worker] = slots, {row.serial: self._suspect(row) for row in rows}
+        (slots, held) = self._workers[worker]
+        new = self._suspect(task)
+        if not slots or not new.crashes or task.serial in held:
+            return True
+        others = [
+            each
+            for each in held.values()
+            if each.crashes and (new.is_last_chance or each.is_last_chance or not each.has_outlived)
+        ]
+        is_full = new.is_last_chance or len(others) * SUSPECT_SLOT_DIVISORS.get(new.crashes, slots) >= slots
+        if any(is_full or each.is_last_chance or each.crashes != new.crashes for each in others):
+            return False
+        held[task.serial] = new
+        return True
+
+    def _suspect(self, task: TaskRow | HeldSuspect) -> _Suspect:
+        lapse = overdue.read_lapse(task.lapse)
+        now = self.tx.now
+        return _Suspect(
+            lapse.crashes,
+            overdue.is_last_chance(self.tx.one("queue_numbered", queue=task.queue), lapse, task.failures),
+            now - (task.claimed_at or now) > 2 * (lapse.expires_at - lapse.claimed_at),
+        )
+
+
+def claim_signature(caller: Caller, request: Claim) -> tuple[object, ...]:
+    """Return a key for grouping claim requests. Requests with equal keys compete for the same tasks."""
+    return (
+        caller.key_id,
+        request.queue,
+        tuple(request.queues or ()),
+        tuple(request.kinds or ()),
+        tuple(request.effect_classes or ()),
+        addresses_of(request),
+    )
+
+
+def addresses_of(request: Claim) -> tuple[str, ...]:
+    """Return the distinct addresses of a claim request, in order."""
+    return tuple(sorted(set(request.addresses))) if request.addresses else ()
+
+
+def tasks_wanted(request: Claim) -> int:
+    """Return how many tasks a claim request asks for."""
+    return request.limit if isinstance(request, ClaimBatch) else 1
+
+
+def retry_after_in_queue(tx: Transaction, queue: QueueRow) -> int:
+    """Return the number of seconds until the queue's next timed event, such as a retry or a lease expiry.
+
+    The result is rounded up, and clamped to between 1 and 30.
+    """
+    return retry_after(tx.one("earliest_due", queue=queue.queue).value, tx.now)
+
+
+def retry_after(instant: int | None, now: int) -> int:
+    """Return the number of seconds until `instant`, rounded up and clamped to the range 1 to 30.
+
+    Return 30 if `instant` is None.
+    """
+    if instant is None:
+        return RETRY_AFTER_SECONDS_MAX
+    return max(1, min(RETRY_AFTER_SECONDS_MAX, -((now - instant) // SECOND_US)))

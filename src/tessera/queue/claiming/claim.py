@@ -20,10 +20,11 @@ from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import RETRY_AFTER_SECONDS_MAX
 from tessera.core.operations.batch_outcomes import only, result_or_error
 from tessera.core.runtime import Runtime
-from tessera.queue.claiming import queue_shares, retry_after, similar_claims, spent_budgets
+from tessera.queue.claiming import candidates, queue_shares
+from tessera.queue.claiming import candidates as similar_claims
 from tessera.queue.claiming.candidates import CandidateTasks, LimitCapacity
 from tessera.queue.leasing import handover, leases, overdue
-from tessera.queue.limits import shared_usage
+from tessera.queue.limits import budgets, shared_usage
 from tessera.queue.limits.startable_tasks import Filters
 from tessera.queue.models import (
     Claim,
@@ -224,7 +225,7 @@ def _decide(
             return existing
     chosen = _choose(runtime, caller, request, queues, filters, group.candidates)
     _require_needed_work(tx, (task for task, _ in chosen), request.runner)
-    spent_budgets.require_unspent(tx, (task for task, _ in chosen))
+    budgets.require_unspent(tx, (task for task, _ in chosen))
     intact = group.candidates.intact_briefs
     assigned = [_assign(tx, caller, request, task, queue, intact.get(task.serial)) for task, queue in chosen]
     group.assignments.add(caller, request, assigned)
@@ -422,7 +423,7 @@ def _empty(
         earliest = tx.one("earliest_due", queue=queue.queue).value
         slot = _next_scheduled(tx, runtime, queue.queue)
         for due in (earliest, slot, group.assignments.first_expiry(queue)):
-            seconds = min(seconds, retry_after.retry_after(due, tx.now))
+            seconds = min(seconds, candidates.retry_after(due, tx.now))
     return Empty(retry_after_seconds=seconds)
 
 
@@ -448,7 +449,7 @@ def _next_scheduled(tx: Transaction, runtime: Runtime, queue: int) -> int | None
 
 
 def _run_due_schedules(queue: int, tx: Transaction, runtime: Runtime) -> int:
-    from tessera.queue.schedules.due_slots import (
+    from tessera.queue.schedules.schedules import (
         settle_schedules,  # loads cronsim and zoneinfo, which are slow
     )
 

@@ -32,7 +32,7 @@ from tessera.queue.models import (
 )
 from tessera.queue.parking import blocked_tasks
 from tessera.queue.rows import KeyHolder, NamedTask, QueueRow
-from tessera.queue.state import briefs, new_tasks, removed_tasks, task_facts, tasks, titles
+from tessera.queue.state import briefs, new_tasks, removed_tasks, tasks, titles
 from tessera.queue.state.transitions import NewTask
 from tessera.storage.port import Transaction
 
@@ -299,7 +299,7 @@ def _planned(
     labels = label_text.encode(labels_of(spec) | (mark or {})) if has_labels else None
     task_id = spec.task_id or runtime.new_id("t_")
     effect = EFFECT_RANK[spec.effect_class]
-    facts = task_facts.fact_values(spec)
+    facts = tasks.fact_values(spec)
     task = replace(
         new_tasks.build(tx, facts, task_id, queue, spec.kind, effect, brief, spec.title, uses, labels),
         depends_on=depends_on,

@@ -1,8 +1,12 @@
-"""The `split` and `fan_out` operations, which create child tasks and make the parent wait for them."""
+"""The `split` and `fan_out` operations, which create child tasks and make the parent wait for them.
+
+Only a workspace's private queues use requirements. Many tasks have the same requirement, so each distinct
+one is stored once per queue and has a numeric id.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -16,24 +20,17 @@ from tessera.core.network.trace_context import well_formed
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED
 from tessera.core.text import label_text
-from tessera.queue.creating import requirements
 from tessera.queue.leasing import leases
 from tessera.queue.limits import resources, task_groups
 from tessera.queue.models import Child, Children, FanOut, Split
-from tessera.queue.rows import QueueRow, TaskRow
-from tessera.queue.state import (
-    brief_details,
-    briefs,
-    new_tasks,
-    removed_tasks,
-    task_facts,
-    tasks,
-    transitions,
-)
+from tessera.queue.rows import QueueRow, RequirementRow, TaskRow
+from tessera.queue.state import briefs, new_tasks, removed_tasks, tasks, transitions
+from tessera.queue.state.transitions import NewTask
 from tessera.storage.port import Transaction
 
 NESTING_LEVELS_MAX: Final = 4
 DESCENDANTS_UNFINISHED_MAX: Final = 10_000
+Requirement = tuple[int, str, str]  # queue number, role id, and capabilities as a JSON array
 
 
 def split(tx: Transaction, runtime: Runtime, caller: Caller, request: Split) -> Children:
@@ -109,13 +106,13 @@ class NewChildren:
         self._lanes = tasks.missing_lanes(tx, {(child.queue, child.kind, child.effect) for child in children})
         self._unlimited = task_groups.unlimited(tx, children)
         self._event_data = dict.fromkeys(task_ids, json_text({"parent": parent.task_id}))
-        self.tasks, self._requirements = requirements._inherit_requirement(tx, parent, children)
+        self.tasks, self._requirements = _inherit_requirement(tx, parent, children)
 
     def write(self, tx: Transaction, key_id: str | None) -> None:
         """Insert the children. The parent's row is not changed."""
         tasks.add_lanes(tx, self._lanes)
         task_groups.limit(tx, self._unlimited)
-        requirements.add_requirements(tx, self._requirements)
+        add_requirements(tx, self._requirements)
         tasks.add_all(tx, self.tasks, "enqueued", key_id, self._event_data)
 
 
@@ -174,7 +171,7 @@ def _child(
         raise InvalidRequest(f"children[{index}].labels: a task in a workspace cannot have labels: omit them")
     depends_on = tuple(task_ids[earlier] for earlier in dict.fromkeys(child.after)) if child.after else ()
     labels = _labels(parent, child) if child.labels or parent.labels else None
-    facts = task_facts.fact_values(child, parent)
+    facts = tasks.fact_values(child, parent)
     uses = _uses(parent, child)
     return replace(
         new_tasks.build(tx, facts, task_ids[index], queue, kind, effect, brief, child.title, uses, labels),
@@ -216,4 +213,55 @@ def _check_workspace(parent_queue: QueueRow, queue: QueueRow, kind: str, brief: 
         raise InvalidRequest(
             f"{place}.kind: must be `{LITE}`, the only task kind allowed in a workspace's queue"
         )
-    brief_details.parse_details(brief, place)
+    briefs.parse_details(brief, place)
+
+
+def capabilities_text(capabilities: Iterable[str]) -> str:
+    """Serialize the capability names that a task requires of an agent, as a sorted JSON array."""
+    return json_text(sorted(set(capabilities)))
+
+
+def number_requirements(
+    tx: Transaction, wanted: Iterable[Requirement]
+) -> tuple[dict[Requirement, int], list[RequirementRow]]:
+    """Look up or assign a numeric id for each task requirement in `wanted`.
+
+    A requirement is the role and capabilities that an agent needs to claim a task in a given queue. Return
+    `(ids, rows)`. `rows` holds the new requirements, which the caller must insert.
+    """
+    numbers: dict[Requirement, int] = {}
+    missing: list[RequirementRow] = []
+    for queue, role_id, capabilities in sorted(set(wanted)):
+        known: RequirementRow | None = tx.one(
+            "requirement_like", queue=queue, role_id=role_id, capabilities=capabilities
+        )
+        if known is None:
+            number = tx.one("next_requirement").value + len(missing)
+            known = RequirementRow(number, queue, role_id, capabilities)
+            missing.append(known)
+        numbers[queue, role_id, capabilities] = known.requirement
+    return numbers, missing
+
+
+def _inherit_requirement(
+    tx: Transaction, parent: TaskRow, children: list[NewTask]
+) -> tuple[list[NewTask], list[RequirementRow]]:
+    """Make `children` require the same agent role and capabilities as `parent`.
+
+    Return the updated children, and any new `requirements` rows that the caller must insert. These rows are
+    stored per queue, so a child in another queue may need a new one.
+    """
+    if parent.requirement is None:
+        return children, []
+    required: RequirementRow = tx.one("requirement_numbered", requirement=parent.requirement)
+    wants = [(child.queue, required.role_id, required.capabilities) for child in children]
+    numbers, missing = number_requirements(tx, wants)
+    return [
+        replace(child, requirement=numbers[want]) for child, want in zip(children, wants, strict=True)
+    ], missing
+
+
+def add_requirements(tx: Transaction, missing: Sequence[RequirementRow]) -> None:
+    """Insert rows that state the role and capabilities needed to claim a task."""
+    for row in missing:
+        tx.save("add_requirement", row)

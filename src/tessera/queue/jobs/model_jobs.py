@@ -26,12 +26,12 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import CANCEL_REQUESTED, JOB_ENDED, LEASED
 from tessera.core.times.timestamps import rfc3339
 from tessera.queue.finishing import endings, failures
-from tessera.queue.jobs.token_counts import tokens_in
 from tessera.queue.leasing import leases, overdue
 from tessera.queue.limits import budgets
 from tessera.queue.models import Job, Jobs, KnownJob, ListJobs, RegisterJob, UpdateJob
 from tessera.queue.rows import JobRow, TaskRow
 from tessera.queue.state import removed_tasks, stored_jobs, tasks
+from tessera.queue.state.stored_jobs import tokens_in
 from tessera.storage.port import Overdue, Transaction
 
 CANCELLED = "model job cancelled"

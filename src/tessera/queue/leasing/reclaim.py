@@ -18,7 +18,7 @@ from tessera.core.errors import StaleLease, Unavailable
 from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED, READY
 from tessera.queue.claiming.candidates import LimitCapacity
-from tessera.queue.leasing import heartbeat, lapses, leases, overdue
+from tessera.queue.leasing import heartbeat, leases, overdue
 from tessera.queue.models import Heartbeat, Lease, Reclaim
 from tessera.queue.state import event_log, removed_tasks, tasks, transitions
 from tessera.storage.port import Overdue, Transaction
@@ -34,7 +34,7 @@ def reclaim(tx: Transaction, runtime: Runtime, caller: Caller, request: Reclaim)
     """
     task = tasks.get_task(tx, caller, request.task_id, reject_removed=removed_tasks.reject_stale_lease)
     queue = tasks.queue_of(tx, task)
-    lapse = lapses.read_lapse(task.lapse)
+    lapse = overdue.read_lapse(task.lapse)
     require_task_access(caller, queue.name, task.kind)
     reject_workspace_queue(queue.workspace_id)
     reject_delegate(caller, "claim tasks")
@@ -64,7 +64,7 @@ def reclaim(tx: Transaction, runtime: Runtime, caller: Caller, request: Reclaim)
     if not may_start or (has_timed_out and not (request.after_deadline or request.after_pause)):
         raise StaleLease
     after = transitions.leased(replace(task, due=None), queue, tx.now, lapse.worker, caller.key_id, claim_key)
-    after = lapses.with_lapse(after, lapse, crashes=lapse.crashes - 1)
+    after = overdue.with_lapse(after, lapse, crashes=lapse.crashes - 1)
     # The event log can only reset the count, so an expiry is excused only if it is the first failure.
     is_excused = request.after_pause and after.failures == 1 and (has_timed_out or not queue.max_crashes)
     after = replace(after, failures=0) if is_excused else after

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from tessera.core.canonical_json import json_text
 from tessera.core.text import label_text
-from tessera.queue.limits.label_budgets import rule_names
+from tessera.queue.limits.named_budgets import rule_names
 from tessera.queue.limits.rows import BudgetRow
 from tessera.queue.rows import TaskRow
 from tessera.storage.hints import Hints, Planner, Read

@@ -5,6 +5,18 @@ Each name starts with a *mark*, one character that gives the task's access mode:
 - `+db`: the task shares `db` with other tasks.
 - `!db`: the task needs an exclusive lock on `db`.
 - `/db`: the task uses a part of `db`, such as `db/users`, so it must wait while `db` is locked.
+
+Such a task uses a hidden resource that names its recipient, which takes it out of the indexes of ordinary
+tasks. It joins no task group either, so it is found only through the index `tasks_ready_for`.
+
+The resource's usage row is stored as locked, which claims ignore.
+
+Claims serve task groups in turn, and a task's resources decide its group. So each task in such a queue gets a
+resource that stands for its tenant. Its mark is `INSIDE`, which no limit, pause, view or export includes.
+
+Why: docs/decisions/limits.md#a-recipient-is-a-hidden-resource
+
+Why: docs/decisions/limits.md#tenants-take-turns
 """
 
 from __future__ import annotations
@@ -12,17 +24,28 @@ from __future__ import annotations
 import posixpath
 from collections.abc import Sequence
 from functools import lru_cache
+from hashlib import sha256
 from typing import Final
 
 import msgspec
 
 from tessera.core.canonical_json import json_text
+from tessera.core.task_addresses import RECIPIENT
+from tessera.core.text import label_text
+from tessera.queue import queue_settings
+from tessera.queue.rows import QueueRow, TaskRow
+from tessera.storage.port import Transaction
 
 PATH: Final = "path:"  # starts the name of a resource that is a file or directory
 TOGETHER: Final = "+"
 ALONE: Final = "!"
 INSIDE: Final = "/"
 USED_INSIDE: Final = "~"  # stored as `INSIDE`: an ancestor of a resource that is shared, not locked
+RECIPIENT_PREFIX: Final = " *"  # a user's resource cannot contain `*`
+RECIPIENT_ENTRY_PREFIX: Final = (
+    USED_INSIDE + RECIPIENT_PREFIX
+)  # sorts after every other entry of a `uses` column
+_TENANT_ENTRY_PREFIX: Final = f"{INSIDE} "  # no name of a user's resource starts with a space
 
 
 def encode(uses: Sequence[str], alone: Sequence[str]) -> str | None:
@@ -87,3 +110,75 @@ def _ancestors(name: str) -> set[str]:
     """Return a resource's ancestors. For example, `a/b/c` has the ancestors `a` and `a/b`."""
     parents = {_normalized(name[:place]) for place, char in enumerate(name) if char == "/" and place}
     return (parents | {f"{PATH}."} if name.startswith(PATH) else parents) - {name}
+
+
+def is_addressed(uses: str | None) -> bool:
+    """Return True if a task or a task group with this `uses` column has a recipient."""
+    return uses is not None and RECIPIENT_ENTRY_PREFIX in uses
+
+
+def has_only_recipient(uses: str) -> bool:
+    """Return True if a `uses` column names a recipient and no other resource."""
+    return uses.startswith('["' + RECIPIENT_ENTRY_PREFIX)
+
+
+def recipient_key(recipient: str) -> str:
+    """Return the end of the `uses` column of a recipient's tasks, by which they are indexed."""
+    return json_text([RECIPIENT_ENTRY_PREFIX + recipient]).removeprefix("[")
+
+
+def ready_for_recipients(
+    tx: Transaction, queue: int, lanes: str, addresses: Sequence[str], limit: int
+) -> list[TaskRow]:
+    """Return the first `limit` ready tasks for each address, in `lanes` (a JSON array)."""
+    found: list[TaskRow] = []
+    for address in addresses:
+        found += tx.all("next_ready_for", queue=queue, key=recipient_key(address), lanes=lanes, limit=limit)
+    return found
+
+
+def ready_counts_by_recipient(tx: Transaction, queue: QueueRow) -> dict[str, int]:
+    """Count a queue's ready tasks by recipient, except delayed ones."""
+    return {_recipient(row.key): row.tasks for row in tx.all("ready_by_recipient", queue=queue.queue)}
+
+
+def _recipient(key: str) -> str:
+    return msgspec.json.decode(key.removesuffix("]"), type=str).removeprefix(RECIPIENT_ENTRY_PREFIX)
+
+
+def uses_in_queue(tx: Transaction, queue: QueueRow, uses: str | None, labels: str | None) -> str | None:
+    """Return the `uses` column of a task that enters `queue`, with the tenant and recipient in its labels.
+
+    Tasks without the queue's label count as one tenant. A workspace's tasks have no labels, so no turns.
+    """
+    if not (queue.limited or uses or (labels and RECIPIENT in labels)):
+        return None
+    key = queue_settings.get(tx, queue, "turns_by") if queue.limited and not queue.workspace_id else None
+    recipient = label_text.value_of(labels, RECIPIENT) if labels else None
+    entries = [
+        entry
+        for entry in _entries(uses)
+        if not entry.startswith((_TENANT_ENTRY_PREFIX, RECIPIENT_ENTRY_PREFIX))
+    ]
+    if recipient is not None:
+        entries.append(RECIPIENT_ENTRY_PREFIX + recipient)
+    if key is not None:
+        value = label_text.decode(labels).get(key, "")
+        entries.append(_TENANT_ENTRY_PREFIX + _digest(f"{key}={value}"))
+    return json_text(sorted(entries)) if entries else None
+
+
+def tenant_of(task: TaskRow, step_uses: Sequence[str]) -> str:
+    """Return the tenant whose turn a step takes in the line for a limit."""
+    for entry in _entries(task.uses):
+        if entry.startswith(_TENANT_ENTRY_PREFIX):
+            return entry.removeprefix(_TENANT_ENTRY_PREFIX)
+    return _digest(f"{task.queue} {task.uses} {sorted(step_uses)}{task.labels or ''}")
+
+
+def _entries(uses: str | None) -> list[str]:
+    return msgspec.json.decode(uses or "[]", type=list[str])
+
+
+def _digest(text: str) -> str:
+    return sha256(text.encode()).hexdigest()[:16]

@@ -22,15 +22,14 @@ from tessera.core.limits import GROUPS_RECHECKED, NEVER_US, PRIORITY_MAX
 from tessera.core.runtime import Runtime
 from tessera.core.task_addresses import SENDER, barred_agent
 from tessera.core.text import label_text
-from tessera.queue.limits import recipients, reservations, resources
-from tessera.queue.limits.capacity import QUEUE, Capacity, Hold, used_by
+from tessera.queue.limits import reservations, resources
+from tessera.queue.limits.capacity import QUEUE, Capacity, Hold, Usage, Used, used_by
 from tessera.queue.limits.reservations import LAST
 from tessera.queue.limits.resources import ALONE, INSIDE, TOGETHER, USED_INSIDE
 from tessera.queue.limits.rows import GroupedRow, GroupRow, LimitStateRow, NamedRank
 from tessera.queue.limits.rules import Rules, Target
 from tessera.queue.limits.shared_usage import SharedResources
 from tessera.queue.limits.task_groups import Known
-from tessera.queue.limits.usage import Usage, Used
 from tessera.queue.rows import QueueRow, TaskRow
 from tessera.storage.port import Overdue, Transaction
 
@@ -112,7 +111,7 @@ def first_start(tx: Transaction, queue: QueueRow, filters: Filters) -> Start | N
     lanes = filters.lanes(tx, queue.queue)
     first: GroupedRow | None = tx.one("next_grouped", queue=queue.queue, lanes=lanes)
     if first is not None and not first.is_second:
-        return None if recipients.is_addressed(first.uses) else _start(tx, queue, first)
+        return None if resources.is_addressed(first.uses) else _start(tx, queue, first)
     if not filters.has_all_lanes or (
         first is None and tx.all("next_groups", lanes=lanes, skip=None, limit=1)
     ):
@@ -274,7 +273,7 @@ class StartableTasks:
         self._start(task, self._capacity.usages)
         if task.uses is not None:
             self._taken.append(task)
-            if not recipients.is_addressed(task.uses):
+            if not resources.is_addressed(task.uses):
                 self._served.add(self._group_number(task))
 
     def own_tasks(self, filters: Filters) -> frozenset[int]:
@@ -372,7 +371,7 @@ class StartableTasks:
         for number, group in sorted(self._groups.items()):
             hold = self._capacity.hold(group)
             held = None
-            if recipients.is_addressed(group.uses):  # a store from version 0.6 may have it open
+            if resources.is_addressed(group.uses):  # a store from version 0.6 may have it open
                 held = ""
             elif hold is not None:
                 self._capacity.usages["", hold.resource].recheck_at(hold.until)
@@ -473,7 +472,7 @@ class StartableTasks:
             ungrouped = tx.all("next_ready", queue=queue, limit=depth)
         else:
             ungrouped = tx.all("next_ready_in_lanes", lanes=lanes, limit=depth)
-        if addressed := recipients.ready_for_recipients(tx, queue, lanes, filters.addresses, depth):
+        if addressed := resources.ready_for_recipients(tx, queue, lanes, filters.addresses, depth):
             ungrouped = sorted(ungrouped + addressed, key=reservations.rank)[:depth]
         groups = self._free_groups(lanes, depth)
         floors = [found[-1].priority for found in (ungrouped, groups) if len(found) >= depth]

@@ -21,7 +21,7 @@ from typing import Protocol
 from msgspec import Struct
 
 from tessera.core.limits import GROUPS_RECHECKED
-from tessera.queue.limits import recipients, reservations, resources, shared_usage
+from tessera.queue.limits import reservations, resources, shared_usage
 from tessera.queue.limits.resources import ALONE, INSIDE, TOGETHER, USED_INSIDE
 from tessera.queue.limits.rows import LimitStateRow
 from tessera.queue.rows import QueueRow
@@ -94,7 +94,7 @@ def unlimited(tx: Transaction, new: Iterable[reservations.Requesting]) -> list[t
             continue
         if resources.has_lock(task.uses):
             needed[task.queue] = reservations.LOCKING
-        elif not recipients.has_only_recipient(task.uses):
+        elif not resources.has_only_recipient(task.uses):
             needed.setdefault(task.queue, 1)
     if not needed:
         return []
@@ -138,7 +138,7 @@ def ready(tx: Transaction, tasks: Sequence[ReadyTask]) -> None:
     grouped = []
     opened: dict[tuple[object, ...], OpenGroup] = {}
     for task in tasks:
-        if task.uses is not None and not recipients.is_addressed(task.uses):
+        if task.uses is not None and not resources.is_addressed(task.uses):
             grouped.append(task)
             group = task.queue, task.kind, task.effect, task.priority, task.uses
             opened.setdefault(group, OpenGroup(*group, task.created_at))

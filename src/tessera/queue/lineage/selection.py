@@ -21,9 +21,8 @@ from tessera.core.states import CANCELLED, DEAD, DONE, ENDED, FAILED, LEASED, RE
 from tessera.queue.creating import unique_tasks
 from tessera.queue.finishing.endings import PARENT_ENDED
 from tessera.queue.leasing import handover
-from tessera.queue.lineage.discards import Plan, plans_of, predates_plans
 from tessera.queue.lineage.links import Links, Prerequisite, takes_successor, waiters_of
-from tessera.queue.lineage.step_history import Cleanups
+from tessera.queue.lineage.step_history import Cleanups, Plan, plans_of, predates_plans
 from tessera.queue.parking import blocked_tasks
 from tessera.queue.rows import TaskRow
 from tessera.queue.state import briefs, new_tasks, tasks, titles

@@ -10,7 +10,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes
 from tessera.queue.leasing import handover, leases
 from tessera.queue.models import Park, TaskView
-from tessera.queue.parking import schema_text, stored_questions
+from tessera.queue.parking import input_schema, stored_questions
 from tessera.queue.rows import TaskRow
 from tessera.queue.state import stored_jobs, tasks, transitions
 from tessera.storage.port import Transaction
@@ -61,7 +61,7 @@ def _open_question(tx: Transaction, caller: Caller, task: TaskRow, request: Park
     for row in handover.question_rows(tx, [number.value for number in newest]):
         if (
             (row.text, row.key_id, row.park, row.answered_at) == (request.reason, caller.key_id, None, None)
-            and schema_text.are_equal(row.answer_schema or "{}", schema)
+            and input_schema.are_equal(row.answer_schema or "{}", schema)
             and meaning_of(row.purpose, row.subject) == meaning
         ):
             return row.question_id

@@ -13,7 +13,7 @@ from tessera.queue.models import Resume, TaskView
 from tessera.queue.parking import input_schema, stored_questions
 from tessera.queue.rows import TaskRow
 from tessera.queue.state import tasks
-from tessera.queue.waits import questions, reasons, suspensions
+from tessera.queue.waits import questions, suspensions
 from tessera.queue.waits.rows import KeyedQuestion
 from tessera.storage.port import Transaction
 
@@ -82,7 +82,7 @@ def require_parked(tx: Transaction, task: TaskRow) -> None:
     """
     if task.state == WAITING and task.wait_reason == INPUT and not suspensions.suspended(tx, [task.serial]):
         return
-    reason = reasons.wait_reasons(tx, [task]).get(task.serial)
+    reason = suspensions.wait_reasons(tx, [task]).get(task.serial)
     budget = budgets.of_task(tx, task) if reason == "children" else None
     if reason == "budget" or (budget and budget.to_model().question_id):
         raise InvalidState(

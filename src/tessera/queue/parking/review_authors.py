@@ -18,7 +18,7 @@ from tessera.core.locations.worktree_owner import is_agents_process
 from tessera.core.names import EVENT_TYPES
 from tessera.core.states import DONE
 from tessera.queue.rows import EventRow, TaskRow
-from tessera.queue.state import event_search, tasks
+from tessera.queue.state import event_log, tasks
 from tessera.storage.port import Transaction
 
 EVENTS_SCANNED_MAX: Final = 10_000  # from the time at which a task was submitted
@@ -79,7 +79,7 @@ def _authors(
     for task in tasks.tasks_by_id(tx, task_ids).values():
         if task.state != DONE:
             continue
-        first = event_search.first_event_at(tx, task.updated_at, last)
+        first = event_log.first_event_at(tx, task.updated_at, last)
         until = first + EVENTS_SCANNED_MAX
         events: list[EventRow] = tx.all(
             "events_of_task", first=first, until=until, task_id=task.task_id, limit=EVENTS_SCANNED_MAX

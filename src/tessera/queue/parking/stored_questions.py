@@ -13,7 +13,7 @@ from tessera.core.purposes import Purpose, Subject, meaning_of
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes
 from tessera.queue.leasing import overdue
-from tessera.queue.parking import input_schema, review_authors, schema_text
+from tessera.queue.parking import input_schema, review_authors
 from tessera.queue.rows import ParkQuestion, TaskRow
 from tessera.queue.state import tasks, transitions
 from tessera.storage.port import Overdue, Transaction
@@ -37,7 +37,7 @@ class Resumption(Struct, frozen=True):
 def checked_schema(document: Raw, where: str, subject: Subject) -> str | None:
     """Validate a question's answer schema and subject, and return the schema's text to store."""
     text_sizes.check_text_size(json_text(subject), "subject", SUBJECT_BYTES_MAX)
-    schema = schema_text.stored_text(document, where)
+    schema = input_schema.stored_text(document, where)
     if schema is not None:
         input_schema.validate_schema(schema, where)
     return schema

@@ -17,7 +17,7 @@ from tessera.queue.models import ChildResult, ChildResults, ListChildResults
 from tessera.queue.rows import ChildRow, ChildText, ListedTask, TaskRow
 from tessera.queue.state import stored_results, tasks
 from tessera.queue.state.lineages import Lineages
-from tessera.queue.waits.reasons import reasons_of_delayed
+from tessera.queue.waits.suspensions import reasons_of_delayed
 from tessera.storage.port import Transaction
 
 

@@ -28,7 +28,7 @@ from tessera.queue.reading import queries
 from tessera.queue.rows import EventRow, InputRow, ParkedRow, TaskRow
 from tessera.queue.state import stored_results
 from tessera.queue.state import tasks as task_rows
-from tessera.queue.state.event_search import first_event_at, next_event_seq
+from tessera.queue.state.event_log import first_event_at, next_event_seq
 from tessera.storage.port import Transaction
 
 RESULTS_SHOWN_MAX: Final = 20  # the latest results on a task's page, and as many inputs

@@ -21,7 +21,7 @@ from tessera.core.text import label_text
 from tessera.core.times.timestamps import rfc3339
 from tessera.queue.define_queue import shown
 from tessera.queue.leasing import leases
-from tessera.queue.limits import recipients, stalled, waiting
+from tessera.queue.limits import resources, waiting
 from tessera.queue.models import (
     AskBacklog,
     AskCounts,
@@ -54,10 +54,10 @@ from tessera.queue.rows import (
     StoredResultRow,
     TaskRow,
 )
-from tessera.queue.state import briefs, duplicates, label_index, lineages, removed_endings, stored_results
+from tessera.queue.state import briefs, label_index, lineages, removed_tasks, stored_results
 from tessera.queue.state import tasks as task_rows
 from tessera.queue.state.removed_tasks import reject_not_found, was_removed
-from tessera.queue.waits.reasons import wait_reasons
+from tessera.queue.waits.suspensions import wait_reasons
 from tessera.storage.port import Transaction
 
 PARKED_COUNTED_MAX: Final = 1_000  # a queue's backlog counts at most this many parked tasks
@@ -87,13 +87,13 @@ def task(tx: Transaction, runtime: Runtime, caller: Caller, request: AskTask) ->
         if (
             request.follow
             and was_removed(error)
-            and (ending := removed_endings.ending_of(tx, caller, request.task_id))
+            and (ending := removed_tasks.ending_of(tx, caller, request.task_id))
         ):
-            error.extra[removed_endings.ENDING_FIELD] = to_builtins(ending)
+            error.extra[removed_tasks.ENDING_FIELD] = to_builtins(ending)
         raise
     if request.follow:
         row = lineages.current(tx, task_rows.readable_survivor(tx, caller, row))
-        if survivor_id := duplicates.survivor_id(row.cancel_reason):
+        if survivor_id := lineages.survivor_id(row.cancel_reason):
             reject_not_found(tx, caller, survivor_id)
         require_queue_access(caller, task_rows.queue_of(tx, row).name)
     reasons = wait_reasons(tx, [row])
@@ -207,7 +207,7 @@ def backlog(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBackl
     if request.by_recipient:
         only_addressed = tx.one("any_unaddressed", queue=queue.queue) is None
         counts = replace(
-            counts, recipients=recipients.ready_counts_by_recipient(tx, queue), only_addressed=only_addressed
+            counts, recipients=resources.ready_counts_by_recipient(tx, queue), only_addressed=only_addressed
         )
     if request.obstacles:
         counts = replace(
@@ -249,7 +249,7 @@ def health(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) 
     reaped = tx.one("reaper_last_run")
     visible = task_rows.visible_queues(tx, caller)
     rows: dict[str, HealthRow] = {row.name: row for row in tx.all("health", now=tx.now)}
-    stalled_names = stalled.stalled_queues(tx, visible, rows)
+    stalled_names = waiting.stalled_queues(tx, visible, rows)
     return Health(
         db_ok=tx.writable,
         version=VERSION,

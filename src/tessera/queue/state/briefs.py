@@ -2,6 +2,9 @@
 
 When a claim finds a task with a corrupt brief, the task is dead-lettered, so that it cannot block its queue
 forever. This does not count as a failed attempt.
+
+A workspace is one tenant's private set of queues. The input of its tasks is a JSON object, with one field for
+each of the three parts.
 """
 
 from __future__ import annotations
@@ -9,12 +12,14 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Sequence
 
+import msgspec
 from msgspec import Raw, Struct
 
 from tessera.core.canonical_json import canonical, json_text
 from tessera.core.errors import InvalidRequest
-from tessera.core.limits import BRIEF_BYTES_MAX
+from tessera.core.limits import BRIEF_BYTES_MAX, DETAIL_CHARS_MAX
 from tessera.core.runtime import Runtime
+from tessera.queue.models import Details
 from tessera.queue.rows import BriefRow, ReadyRow, TaskRow
 from tessera.storage.port import Transaction
 
@@ -98,3 +103,28 @@ def trace_of(tx: Transaction, _runtime: Runtime, task_id: str) -> str | None:
     """
     found = tx.one("traceparent_of", task_id=task_id)
     return None if found is None else found.value
+
+
+def parse_details(brief: str, place: str) -> Details:
+    """Parse the JSON text `brief` into a task's title, description and structured data.
+
+    An example: `{"title": "Letter", "brief": "Write a letter", "input": {"to": "Ann"}}`. The `input` field is
+    optional.
+
+    Raises:
+        InvalidRequest: The JSON has another form. The message starts with `place`, the task's location in
+            the request, and never quotes the JSON.
+    """
+    try:
+        return msgspec.json.decode(brief, type=Details)
+    except msgspec.MsgspecError as error:
+        detail = f"{place}.brief: a workspace task accepts only title (string), brief (string) and input"
+        raise InvalidRequest(detail[:DETAIL_CHARS_MAX]) from error
+
+
+def stored_details(brief: str) -> Details:
+    """Parse a task's stored input into a title, a description and structured data.
+
+    A corrupt input is loaded from the database as the text `null`. All three parts are then empty.
+    """
+    return Details(title="", brief="") if brief == "null" else msgspec.json.decode(brief, type=Details)

@@ -1,7 +1,11 @@
-"""Find a task's lineage, its chain of requeues: the original task, its replacement, and so on.
+"""Find the task that runs in place of another, because that one was requeued or is a duplicate.
 
 The only stored link is `tasks.requeued_from`. A requeue always continues from the lineage's current task, so
 a lineage does not branch. Stores written by earlier releases can contain branches, however.
+
+A call in an application's transaction gets its id before its uniqueness is decided. If the key is then taken,
+that id belongs to a cancelled task whose reason names the survivor. Version 0.6 writes the same reason, so
+its wording must not change.
 
 Why: docs/decisions/leases-and-claims.md#a-successor-takes-the-failed-tasks-place
 """
@@ -9,13 +13,15 @@ Why: docs/decisions/leases-and-claims.md#a-successor-takes-the-failed-tasks-plac
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from tessera.core.canonical_json import json_text
 from tessera.core.states import CANCELLED, DONE, ENDED, FAILED
 from tessera.queue.rows import ListedTask, Member, NamedTask, OutcomeRow, TaskRow
-from tessera.queue.state import duplicates
 from tessera.storage.port import Transaction
+
+_DUPLICATE_PREFIX: Final = "a duplicate of task "
+_DUPLICATE_SUFFIX: Final = ", which has the same unique key"
 
 
 class Lineages:
@@ -132,7 +138,7 @@ def successors(tx: Transaction, rows: Iterable[TaskRow | NamedTask]) -> dict[int
 
 def surviving(tx: Transaction, task: TaskRow) -> TaskRow:
     """Return the task that runs in place of a duplicate, unless that was requeued. Else return `task`."""
-    survivor = duplicates.survivors(tx, [task]).get(task.serial)
+    survivor = survivors(tx, [task]).get(task.serial)
     return task if survivor is None or successors(tx, [task]) else survivor
 
 
@@ -153,3 +159,38 @@ def history(tx: Transaction, task: TaskRow) -> list[int]:
     if task.requeued_from is None:
         return [task.serial]
     return [serial for serial in Lineages(tx, [task.serial]).serials(task.serial) if serial <= task.serial]
+
+
+def duplicate_reason(task_id: str) -> str:
+    """Return the reason with which a duplicate of the task `task_id` is cancelled."""
+    return f"{_DUPLICATE_PREFIX}{task_id}{_DUPLICATE_SUFFIX}"
+
+
+def survivor_id(cancel_reason: str | None) -> str | None:
+    """Return the id that a duplicate's reason names, or None for any other reason."""
+    if (
+        cancel_reason
+        and cancel_reason.startswith(_DUPLICATE_PREFIX)
+        and cancel_reason.endswith(_DUPLICATE_SUFFIX)
+    ):
+        return cancel_reason.removeprefix(_DUPLICATE_PREFIX).removesuffix(_DUPLICATE_SUFFIX)
+    return None
+
+
+def survivors(tx: Transaction, rows: Iterable[TaskRow]) -> dict[int, TaskRow]:
+    """Return the stored survivor of each duplicate among `rows`, by the duplicate's serial."""
+    wanted = [(row, task_id) for row in rows if (task_id := survivor_id(row.cancel_reason))]
+    if not wanted:
+        return {}
+    task_ids = json_text(sorted({task_id for _, task_id in wanted}))
+    stored = {task.task_id: task for task in tx.all("each_task_named", task_ids=task_ids)}
+    return {
+        row.serial: survivor
+        for row, task_id in wanted
+        if (survivor := stored.get(task_id)) and _may_replace(survivor, row)
+    }
+
+
+def _may_replace(survivor: TaskRow, task: TaskRow) -> bool:
+    """Return False if no delivery can have written this link. Any caller can cancel with such a reason."""
+    return survivor.kind == task.kind and not task.attempts and survivor_id(survivor.cancel_reason) is None

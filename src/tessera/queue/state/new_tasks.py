@@ -6,9 +6,9 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from tessera.queue.limits import turns
+from tessera.queue.limits import resources
 from tessera.queue.rows import QueueRow, TaskRow
-from tessera.queue.state import briefs, task_facts, tasks, titles
+from tessera.queue.state import briefs, tasks, titles
 from tessera.queue.state.transitions import NewTask
 from tessera.storage.port import Transaction
 
@@ -28,7 +28,7 @@ def build(
     """Build a task that has no links, timers or budget yet. `facts` comes from `task_facts.stored`."""
     sha256 = briefs.digest(brief)
     title = titles.of_task(title, brief)
-    uses = turns.uses_in_queue(tx, queue, uses, labels)
+    uses = resources.uses_in_queue(tx, queue, uses, labels)
     # Keyword arguments would slow down a batch of enqueues by several percent.
     return NewTask(*[*facts, task_id, queue.queue, kind, effect, brief, sha256, title, tx.now, uses, labels])
 
@@ -37,7 +37,7 @@ def copy_of(
     tx: Transaction, source: TaskRow, task_id: str, brief: briefs.Brief, title: str | None
 ) -> NewTask:
     """Build a task with the input and the settings of `source`, but without its links and timers."""
-    facts = task_facts.fact_values(source)
+    facts = tasks.fact_values(source)
     queue = tasks.queue_of(tx, source)
     task = build(
         tx, facts, task_id, queue, source.kind, source.effect, brief.text, title, source.uses, source.labels

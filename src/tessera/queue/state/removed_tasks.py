@@ -1,4 +1,4 @@
-"""Look up the ids, idempotency keys and receipts that remain after retention removes a task.
+"""Look up what remains after retention removes a task: its id, idempotency keys, receipts and ending.
 
 Why: docs/decisions/retention.md#what-remains-of-a-task
 """
@@ -8,10 +8,13 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Iterable, Sequence
-from typing import Final
+from typing import Any, Final
 
-from tessera.access.grants import Caller, require_task_access, sees_workspace
+from msgspec import Struct
+
+from tessera.access.grants import Caller, require_task_access, sees_queue, sees_workspace
 from tessera.core.canonical_json import json_text
+from tessera.core.documents import lenient
 from tessera.core.errors import IdempotencyConflict, NotFound, StaleLease, TesseraError
 from tessera.core.limits import DAY_SECONDS, SECOND_US
 from tessera.core.states import DONE, STATES
@@ -24,6 +27,9 @@ DAY_US: Final = DAY_SECONDS * SECOND_US
 KEY_BYTES: Final = 16  # length of the stored prefix of a key's SHA-256
 # A generated task id: a UUIDv7 in hex. Its first byte is lower than any ASCII letter or digit.
 _GENERATED_ID = re.compile(r"t_([0-2][0-9a-f]{31})")
+ENDING_FIELD: Final = "ending"  # of a `NotFound` error
+RETRY_FACT: Final = "retry "
+OUTCOME_FACT: Final = "outcome "
 
 
 def packed(task_id: str) -> bytes:
@@ -203,3 +209,43 @@ def day_number(text: str) -> int:
 def _has_removals(tx: Transaction) -> bool:
     """Return True if retention has ever removed anything from this store."""
     return bool(tx.one("removal_has_begun").value)
+
+
+class Ending(Struct, frozen=True):
+    """The last known replacement of a removed task, or else that task itself.
+
+    Attributes:
+        state: Its final state, or None if it is still stored.
+        outcome: What remains of its output. None if that was not recorded, as by earlier releases, which
+            recorded no replacements either.
+    """
+
+    task_id: str
+    state: str | None = None
+    outcome: dict[str, Any] | None = None
+
+
+def ending_of(tx: Transaction, caller: Caller, task_id: str) -> Ending | None:
+    """Return the ending of a removed task, or None if the caller may not read its queue."""
+    ending = None
+    ended_at = 0
+    seen = set[str]()
+    while task_id and task_id not in seen:
+        seen.add(task_id)
+        rows = visible(tx, caller, task_id)
+        if not rows:
+            return Ending(task_id) if ending else None
+        last = rows[-1]
+        if not sees_queue(caller, last.queue_name):
+            return None
+        if last.at < ended_at:  # the last replacement links back to an earlier one
+            break
+        facts = [row.value for row in tx.all("facts_of_removed", task_id=task_id)]
+        ending = Ending(task_id, STATES[last.state], lenient.decode(_fact(facts, OUTCOME_FACT), dict))
+        ended_at = last.at
+        task_id = "" if last.state == DONE else _fact(facts, RETRY_FACT)
+    return ending
+
+
+def _fact(facts: list[str], prefix: str) -> str:
+    return next((fact.removeprefix(prefix) for fact in facts if fact.startswith(prefix)), "")

@@ -1,4 +1,4 @@
-"""Ask a task's model jobs (the LLM calls that its worker registered) to stop when its lease ends.
+"""Count and stop the stored model jobs (LLM calls) of tasks, and add up their tokens.
 
 This takes two calls, because a transaction must finish all reads before its first write. Call `running` in
 the read phase, and pass its result to `request_stop` in the write phase.
@@ -9,11 +9,22 @@ Why: docs/decisions/leases-and-claims.md#model-jobs
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Final
+
+import msgspec
 
 from tessera.core.canonical_json import json_text
 from tessera.core.states import JOB_RUNNING
 from tessera.queue.rows import Descendant, JobRow, TaskRow
 from tessera.storage.port import Transaction
+
+# Usage fields that do not overlap, so that their sum is the total number of tokens.
+TOKENS: Final = (
+    "input_tokens",
+    "output_tokens",
+    "cache_creation_input_tokens",
+    "cache_read_input_tokens",
+)
 
 
 def running(tx: Transaction, serials: list[int]) -> dict[int, int]:
@@ -52,3 +63,14 @@ def request_stop(
         token = task.fencing_token or None
         data = json_text({"jobs": number})
         tx.event("jobs_cancel_requested", task.queue, task.task_id, task.worker, token, key_id, data)
+
+
+def tokens_in(usage: str) -> int:
+    """Return the number of tokens in an LLM call's usage JSON.
+
+    Uses the `total_tokens` field if it is present. Otherwise adds up the fields listed in `TOKENS`.
+    """
+    fields = msgspec.json.decode(usage)
+    total = fields.get("total_tokens")
+    numbers = [total] if isinstance(total, int) else [fields.get(name) for name in TOKENS]
+    return sum(number for number in numbers if isinstance(number, int))

@@ -8,6 +8,7 @@ Why: docs/decisions/leases-and-claims.md#leases-have-a-separate-table
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, Final
 
 from msgspec import UNSET, Raw
 
@@ -19,7 +20,7 @@ from tessera.access.grants import (
     sees_workspace,
 )
 from tessera.core.canonical_json import json_text
-from tessera.core.errors import NotFound
+from tessera.core.errors import Forbidden, NotFound
 from tessera.core.models import NULL
 from tessera.core.names import EFFECT_CLASSES
 from tessera.core.states import (
@@ -36,21 +37,14 @@ from tessera.core.states import (
 )
 from tessera.core.text import label_text
 from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
-from tessera.queue.limits import recipients, reservations, task_groups
+from tessera.queue.limits import reservations, resources, task_groups
 from tessera.queue.models import TaskView
-from tessera.queue.rows import JobRow, ListedTask, NamedTask, QueueRow, TaskRow
-from tessera.queue.state import (
-    briefs,
-    duplicates,
-    event_log,
-    label_index,
-    lineages,
-    removed_tasks,
-    sent_lists,
-    task_facts,
-)
+from tessera.queue.rows import JobRow, ListedTask, NamedTask, QueueRow, TaskFacts, TaskRow
+from tessera.queue.state import briefs, event_log, label_index, lineages, removed_tasks
 from tessera.queue.state.transitions import NewTask
 from tessera.storage.port import Transaction
+
+FACT_NAMES: Final = TaskFacts.__struct_fields__
 
 
 def get_task(
@@ -132,7 +126,7 @@ def replacements(tx: Transaction, dependencies: Iterable[NamedTask]) -> dict[str
     old = {task.serial: task for task in dependencies}
     later = lineages.successors(tx, old.values())
     cancelled = numbered(tx, (serial for serial in old.keys() - later if old[serial].state == CANCELLED))
-    for serial, survivor in duplicates.survivors(tx, cancelled.values()).items():
+    for serial, survivor in lineages.survivors(tx, cancelled.values()).items():
         later[serial] = lineages.current(tx, survivor).task_id
     rows = named(tx, later.values())
     return {old[serial].task_id: rows[task_id] for serial, task_id in later.items()}
@@ -276,7 +270,7 @@ def edit(tx: Transaction, before: TaskRow, after: TaskRow) -> None:
         reservations.withdraw(tx, [before])
     if after.queue != before.queue:
         label_index.save(tx, [after])
-        if recipients.is_addressed(after.uses):
+        if resources.is_addressed(after.uses):
             task_groups.added(tx, [after])
         tx.count(before.queue, None, before.state, -1)
         tx.count(after.queue, None, after.state)
@@ -352,7 +346,7 @@ def add_all(
         tx.event(event, task.queue, task.task_id, None, None, key_id, data.get(task.task_id))
     if labelled:
         label_index.save(tx, labelled)
-        sent_lists.list_for_senders(tx, labelled)
+        label_index.list_for_senders(tx, labelled)
     if unique:
         tx.save_all("hold_unique_key", sorted(unique, key=lambda task: (task.queue, task.unique_key)))
         tx.save_all("remember_key", unique)
@@ -419,7 +413,7 @@ def view_with(tx: Transaction, task: TaskRow, brief: briefs.Brief | None) -> Tas
         requeued_from=id_of(tx, task.requeued_from),
         cancel_at=UNSET if task.cancel_at is None else rfc3339(task.cancel_at),
         labels=label_text.decode(task.labels) if task.labels else UNSET,
-        **task_facts.facts_by_name(task),
+        **facts_by_name(task),
     )
 
 
@@ -445,3 +439,32 @@ def _ids(tx: Transaction, name: str, task: TaskRow) -> list[str]:
 def id_of(tx: Transaction, serial: int | None) -> str | None:
     """Return the public id of the task with this serial (row number), or None if `serial` is None."""
     return None if serial is None else tx.one("id_of", serial=serial).value
+
+
+def facts_by_name(row: TaskFacts) -> dict[str, Any]:
+    """Return the facts that are not null, as keyword arguments for a model."""
+    return {name: value for name in FACT_NAMES if (value := getattr(row, name)) is not None}
+
+
+def fact_values(source: object, parent: TaskFacts | None = None) -> list[Any]:
+    """Return a model's or a row's facts, in the order of `FACT_NAMES`. `parent` fills any gaps."""
+    values = []
+    for name in FACT_NAMES:
+        value = getattr(source, name, None)
+        values.append(getattr(parent, name, None) if value is None or value is UNSET else value)
+    return values
+
+
+def task_with_readable_steps(tx: Transaction, caller: Caller, task_id: str) -> TaskRow:
+    """Return a task whose steps the caller may read.
+
+    Steps can reveal the task's input, so a caller who may not see the input gets `Forbidden`. Silently hiding
+    the steps instead would make a worker think that none had run, and run them again.
+    """
+    task = readable_task(tx, caller, task_id)
+    if not shows_brief(caller, task):
+        raise Forbidden(
+            "an API key that belongs to a workspace can read a task's steps only while it holds the task's "
+            "lease"
+        )
+    return task

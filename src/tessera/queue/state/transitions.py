@@ -5,12 +5,13 @@
 
 from __future__ import annotations
 
+import math
+
 from msgspec.structs import replace
 
 from tessera.core.limits import SECOND_US
 from tessera.core.states import CANCELLED, CHILDREN, DEAD, DEPENDENCIES, DONE, INPUT, LEASED, READY, WAITING
 from tessera.queue.rows import QueueRow, TaskFacts, TaskRow
-from tessera.queue.state import lease_deadlines, retry_delay
 
 
 class NewTask(TaskFacts, frozen=True):
@@ -79,7 +80,7 @@ def leased(
     task: TaskRow, queue: QueueRow, now: int, worker: str, key_id: str | None, claim_key: str | None
 ) -> TaskRow:
     """Lease a ready task to a worker, incrementing its attempt count and fencing token."""
-    expires_at, hard_expires_at = lease_deadlines.lease_deadlines(queue, now, task.cancel_at)
+    expires_at, hard_expires_at = lease_deadlines(queue, now, task.cancel_at)
     return replace(
         task,
         revision=task.revision + 1,
@@ -105,7 +106,7 @@ def extended(task: TaskRow, queue: QueueRow, now: int) -> TaskRow:
     """
     assert task.expires_at is not None
     assert task.hard_expires_at is not None
-    expires_at = lease_deadlines.expiry_after_heartbeat(queue, now, task.hard_expires_at)
+    expires_at = expiry_after_heartbeat(queue, now, task.hard_expires_at)
     return replace(
         task, expires_at=expires_at if task.requirement is None else max(expires_at, task.expires_at)
     )
@@ -116,7 +117,7 @@ def renewed(task: TaskRow, queue: QueueRow, now: int) -> TaskRow:
 
     The renewal does not count as a new attempt.
     """
-    expires_at, hard_expires_at = lease_deadlines.lease_deadlines(queue, now, task.cancel_at)
+    expires_at, hard_expires_at = lease_deadlines(queue, now, task.cancel_at)
     return replace(
         task,
         revision=task.revision + 1,
@@ -176,7 +177,7 @@ def failed(
     failures = task.failures + 1
     if failures >= queue.max_attempts or not retry:
         return replace(_with_state(task, now, DEAD), failures=failures, last_error=error)
-    start = _if_future(now + retry_delay.backoff_us(queue, failures, u), now)
+    start = _if_future(now + backoff_us(queue, failures, u), now)
     return replace(
         _with_state(task, now, READY), failures=failures, last_error=error, due=start, not_before=start
     )
@@ -373,3 +374,37 @@ def _wait_reason(task: TaskRow | NewTask) -> int | None:
 def _if_future(instant: int, now: int) -> int | None:
     """Return `instant` if it is in the future, otherwise None."""
     return instant if instant > now else None
+
+
+def lease_deadlines(queue: QueueRow, now: int, cancel_at: int | None = None) -> tuple[int, int]:
+    """Return `(expires_at, hard_expires_at)` for a new lease.
+
+    Heartbeats can extend `expires_at`, but never past `hard_expires_at`. Neither is later than `cancel_at`.
+    """
+    hard = now + queue.lease_seconds * SECOND_US
+    if cancel_at is not None:
+        hard = min(hard, cancel_at)
+    return expiry_after_heartbeat(queue, now, hard), hard
+
+
+def expiry_after_heartbeat(queue: QueueRow, now: int, hard_expires_at: int) -> int:
+    """Return a lease's expiry time after a heartbeat, capped at its hard deadline."""
+    return min(now + queue.heartbeat_seconds * queue.miss_limit * SECOND_US, hard_expires_at)
+
+
+def backoff_seconds(base: float, cap: float, failures: int, u: float) -> float:
+    """Return the backoff in seconds: `min(cap, base * 2 ** (failures - 1)) * u`, with `u` in [0.5, 1.0].
+
+    The calculation does not overflow for any input.
+    """
+    try:
+        ceiling = math.ldexp(base, failures - 1)
+    except OverflowError:
+        ceiling = cap
+    return min(cap, ceiling) * u
+
+
+def backoff_us(queue: QueueRow, failures: int, u: float) -> int:
+    """Return the backoff in microseconds for a queue's settings."""
+    seconds = backoff_seconds(queue.backoff_base_seconds, queue.backoff_cap_seconds, failures, u)
+    return int(seconds * SECOND_US)

@@ -13,11 +13,11 @@ from tessera.access.grants import Caller
 from tessera.access.guard import Guarded
 from tessera.core.errors import NotFound
 from tessera.core.runtime import Runtime
-from tessera.data.files import blobs, stored_blobs, uploads
+from tessera.data.files import blobs, uploads
 from tessera.data.files.models import Blob, Content
 from tessera.data.files.rows import BlobRow, UploadRow
 from tessera.queue.leasing import leases
-from tessera.queue.steps import access
+from tessera.queue.state import tasks
 from tessera.queue.steps.models import PutStepBlob, ReadStepBlob
 from tessera.queue.steps.rows import StepBlobRow
 from tessera.storage.operations import Operation, VerbStep
@@ -33,7 +33,7 @@ class _NewChunk(Struct, frozen=True):
 class _NewBlob(Struct, frozen=True):
     task_id: str
     fencing_token: int
-    staged: stored_blobs.Staged
+    staged: blobs.Staged
 
 
 def put_step_blob(request: PutStepBlob, sha256: str | None = None) -> Operation[Blob]:
@@ -57,10 +57,10 @@ def step_blob(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadSt
 
     The blob is verified against its hash first.
     """
-    blob = find(tx, access.task_with_readable_steps(tx, caller, request.task_id).serial, request.sha256)
+    blob = find(tx, tasks.task_with_readable_steps(tx, caller, request.task_id).serial, request.sha256)
     if blob is None:
         raise NotFound("the task has no step output blob with the requested `sha256`")
-    return stored_blobs.content_of(tx, as_blob(blob), request.range)
+    return blobs.content_of(tx, as_blob(blob), request.range)
 
 
 def find(tx: Transaction, serial: int, sha256: str) -> StepBlobRow | None:
@@ -72,7 +72,7 @@ def find(tx: Transaction, serial: int, sha256: str) -> StepBlobRow | None:
     if blob is None or blob.is_used or blob.upload is None:
         return blob
     upload: UploadRow | None = tx.one("upload_named", upload=blob.upload)
-    return blob if upload is not None and upload.chunks == stored_blobs.chunks_in(blob.size) else None
+    return blob if upload is not None and upload.chunks == blobs.chunks_in(blob.size) else None
 
 
 def keep(tx: Transaction, blob: StepBlobRow) -> None:
@@ -105,7 +105,7 @@ def publish_step_blob(tx: Transaction, runtime: Runtime, caller: Caller, request
     """
     task, _ = leases.held(tx, caller, request.task_id, request.fencing_token)
     staged = request.staged
-    stored_blobs.require_complete(tx, staged)
+    blobs.require_complete(tx, staged)
     known: StepBlobRow | None = tx.one("step_blob_named", serial=task.serial, sha256=staged.sha256)
     runtime.reach("publish_step_blob.read")
 

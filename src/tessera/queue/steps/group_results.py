@@ -10,7 +10,8 @@ from tessera.core.canonical_json import json_text
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes
 from tessera.queue.reading import child_results
-from tessera.queue.steps import access, stored_steps
+from tessera.queue.state import tasks
+from tessera.queue.steps import recorded_steps
 from tessera.queue.steps.models import GroupResult, GroupResults, ListGroupResults
 from tessera.queue.steps.rows import GroupedChild
 from tessera.storage.port import Transaction
@@ -24,7 +25,7 @@ def group_results(
     If a child was requeued, the task that replaced it is listed instead. A page may have fewer than `limit`
     children if their outputs are large.
     """
-    parent = access.task_with_readable_steps(tx, caller, request.task_id)
+    parent = tasks.task_with_readable_steps(tx, caller, request.task_id)
     names = json_text(sorted(set(request.groups)))
     members: list[GroupedChild] = tx.all(
         "grouped_children", serial=parent.serial, names=names, after=request.after, limit=request.limit + 1
@@ -37,7 +38,7 @@ def group_results(
     page = page[: len(results)]
     serials = [row.child for row in page if row.step_size is not None]
     rows = tx.all("last_steps", serials=json_text(serials)) if serials else []
-    exact = {row.serial: stored_steps.to_model(row) for row in rows}
+    exact = {row.serial: recorded_steps.to_model(row) for row in rows}
     children = [
         GroupResult(**structs.asdict(result), exact=exact.get(row.child))
         for row, result in zip(page, results, strict=True)

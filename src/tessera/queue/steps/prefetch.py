@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from tessera.core.canonical_json import json_text
-from tessera.queue.limits import lines, step_limits, turns
+from tessera.queue.limits import lines, permits, resources
 from tessera.queue.limits.rules import shared_rule
 from tessera.queue.rows import TaskRow
 from tessera.queue.steps.metering import costs_of, job_ids
@@ -39,9 +39,9 @@ def _record_reads(planner: Planner, requests: Sequence[RecordSteps | RecordCosts
 
 def _limit_reads(planner: Planner, requests: Sequence[StartStep]) -> Iterator[Read]:
     rules = planner.recall("shared_rules")
-    for name, wanted in step_limits.demand(request.uses for request in requests).items():
+    for name, wanted in permits.demand(request.uses for request in requests).items():
         if rules and (rule := shared_rule(rules.value, name)):
-            yield planner.read("contended_usage", **step_limits.usage_params(name, rule, wanted, 0))
+            yield planner.read("contended_usage", **permits.usage_params(name, rule, wanted, 0))
         # In this order, a step that starts meanwhile does not count as both waiting and running.
         yield planner.read("line_front", **lines.front_params(name, 0))
 
@@ -56,7 +56,9 @@ def _start_reads(planner: Planner, request: StartStep) -> Iterator[Read]:
     if task is None:
         return
     for name in request.uses:
-        yield planner.read("last_turn_of_tenant", resource=name, tenant=turns.tenant_of(task, request.uses))
+        yield planner.read(
+            "last_turn_of_tenant", resource=name, tenant=resources.tenant_of(task, request.uses)
+        )
 
 
 POSTGRES = Hints(prefetch=(_reads,))

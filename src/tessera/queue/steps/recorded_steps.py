@@ -1,4 +1,4 @@
-"""The operations that record a task's steps and read them."""
+"""Record a task's steps, read them back, and detect those that were damaged on disk."""
 
 from __future__ import annotations
 
@@ -6,26 +6,28 @@ import sys
 from collections.abc import Sequence
 from contextlib import suppress
 from types import SimpleNamespace
-from typing import Literal
+from typing import Any, Literal
 
 import msgspec
+from msgspec import Raw, structs
 from msgspec.structs import replace
 
 from tessera.access.grants import Caller
 from tessera.core import limits
-from tessera.core.canonical_json import json_text
-from tessera.core.errors import InvalidRequest, TesseraError
+from tessera.core.canonical_json import LEVELS_MAX, call_on_fresh_stack, json_text, step_hash
+from tessera.core.errors import InvalidRequest, TesseraError, Unavailable
 from tessera.core.models import After, Name
 from tessera.core.operations.batch_outcomes import only, result_or_error
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes
+from tessera.core.times.timestamps import rfc3339
 from tessera.queue.leasing import leases
 from tessera.queue.rows import TaskRow
 from tessera.queue.state import tasks, transitions
-from tessera.queue.steps import access, blobs, stored_steps
+from tessera.queue.steps import blobs
 from tessera.queue.steps.metering import Charges
-from tessera.queue.steps.models import NewStep, ReadSteps, RecordSteps, Steps, StepsRecorded
-from tessera.queue.steps.rows import StepBlobRow
+from tessera.queue.steps.models import NewStep, ReadSteps, RecordSteps, Step, Steps, StepsRecorded
+from tessera.queue.steps.rows import StepBlobRow, StepRow
 from tessera.queue.transcripts.appender import Appender
 from tessera.queue.transcripts.entries import Mark
 from tessera.queue.waits import mailboxes
@@ -90,9 +92,7 @@ class _NewSteps(msgspec.Struct):
 
     def add(self, tx: Transaction, caller: Caller, request: RecordSteps) -> StepsRecorded:
         """Accept all of a request's new steps, or raise an error and accept none."""
-        columns = [
-            stored_steps.columns_of(step, f"steps[{index}].") for index, step in enumerate(request.steps)
-        ]
+        columns = [columns_of(step, f"steps[{index}].") for index, step in enumerate(request.steps)]
         task, queue = leases.held(tx, caller, request.task_id, request.fencing_token)
         keys = json_text([step.key for step in request.steps])
         known = {row.value for row in tx.all("steps_keyed", task_id=task.task_id, keys=keys)}
@@ -148,7 +148,7 @@ def steps(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadSteps)
 
     A page ends after about 2 MiB. A caller whose API key is limited to one tenant must hold the task's lease.
     """
-    serial = access.task_with_readable_steps(tx, caller, request.task_id).serial
+    serial = tasks.task_with_readable_steps(tx, caller, request.task_id).serial
     after = request.after
     prefix = request.from_last
     if prefix is not None:
@@ -162,6 +162,96 @@ def steps(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadSteps)
     rows = tx.all("steps_between", serial=serial, after=after, last=last) if count else []
     found = tx.all("step_inputs_between", serial=serial, after=after, last=last) if request.inputs else []
     inputs = {row.number: row.input for row in found}
-    return Steps(
-        [stored_steps.to_model(row, inputs.get(row.number)) for row in rows], last, count < len(sizes)
+    return Steps([to_model(row, inputs.get(row.number)) for row in rows], last, count < len(sizes))
+
+
+def columns_of(step: NewStep, where: str) -> dict[str, Any]:
+    """Validate a step, and return its column values. The caller adds the task, attempt and time.
+
+    `where` is the prefix for field names in error messages, which says which step of the request is invalid.
+    """
+    output = _verbatim(step.output, f"{where}output", limits.STEP_OUTPUT_BYTES_MAX)
+    detail = _verbatim(step.detail, f"{where}detail", limits.STEP_DETAIL_BYTES_MAX)
+    text_sizes.check_text_size(step.error, f"{where}error", limits.ERROR_BYTES_MAX)
+    if step.blobs and output != b"null":
+        raise InvalidRequest(f"{where}output: a step can have `output` or `blobs`, but not both")
+    blobs = json_text(step.blobs).encode()
+    return structs.asdict(step) | {
+        "size": len(blobs)
+        + len(detail)
+        + len(output)
+        + len((step.error or "").encode())
+        + limits.STEP_OVERHEAD_BYTES,
+        "sha256": step_hash(step.key, blobs, detail, output),
+        "blobs": blobs.decode(),
+        "detail": detail.decode(),
+        "output": output.decode(),
+    }
+
+
+def is_intact(row: StepRow) -> bool:
+    """Return True if a step's key, blob list, detail and output still match its stored hash."""
+    return step_hash(row.key, row.blobs, row.detail, row.output) == row.sha256
+
+
+def to_model(row: StepRow, input: str | None = None) -> Step:
+    """Convert a row to the API model. Raises `Unavailable` if the row is damaged."""
+    if not is_intact(row):
+        raise Unavailable(
+            f"step {row.number} of the task is damaged on disk: restore a backup, or rerun the whole task "
+            "with `tessera retry TASK --from-scratch`",
+            definite=True,
+        )
+    return Step(
+        key=row.key,
+        name=row.name,
+        kind=row.kind,
+        output=Raw(row.output),
+        blobs=msgspec.json.decode(row.blobs),
+        detail=Raw(row.detail),
+        error=row.error,
+        duration_seconds=row.duration_seconds,
+        model=row.model,
+        input_tokens=row.input_tokens,
+        output_tokens=row.output_tokens,
+        cost_usd=row.cost_usd,
+        attempt=row.attempt,
+        recorded_at=rfc3339(row.recorded_at),
+        inherited=bool(row.is_inherited),
+        input=input,
     )
+
+
+def _verbatim(document: Raw, where: str, bytes_max: int) -> bytes:
+    """Validate a JSON document's size, syntax and depth, and return its text without reformatting.
+
+    The reserved character U+FDD0 is rewritten as a JSON escape, which has the same meaning.
+    """
+    # Tessera strips a literal U+FDD0 from requests, so it would be lost when an export is imported.
+    text = bytes(document).replace("\ufdd0".encode(), rb"\ufdd0")
+    if len(text) > bytes_max:
+        raise InvalidRequest(f"{where}: larger than {bytes_max:,} bytes")
+    try:
+        try:
+            value = msgspec.json.decode(text)
+        except RecursionError:
+            value = call_on_fresh_stack(msgspec.json.decode, text)
+        is_too_deep = text.count(b"[") + text.count(b"{") > LEVELS_MAX and _levels(value) > LEVELS_MAX
+    except RecursionError:
+        is_too_deep = True
+    except (msgspec.MsgspecError, UnicodeDecodeError) as error:
+        raise InvalidRequest(
+            f"{where}: not valid JSON in UTF-8, or contains a number that is out of range"
+        ) from error
+    if is_too_deep:
+        raise InvalidRequest(f"{where}: nested too deeply: more than {LEVELS_MAX} levels")
+    return text
+
+
+def _levels(value: object) -> int:
+    levels = 0
+    items = [value]
+    while containers := [item for item in items if isinstance(item, list | dict)]:
+        levels += 1
+        items = [item for each in containers for item in (each.values() if isinstance(each, dict) else each)]
+    return levels

@@ -22,11 +22,10 @@ from tessera.queue.leasing import handover
 from tessera.queue.limits import budgets, resources
 from tessera.queue.models import Enqueued, TaskSpec
 from tessera.queue.rows import TaskRow
-from tessera.queue.state import briefs, task_facts, tasks
-from tessera.queue.steps import stored_steps
+from tessera.queue.state import briefs, lineages, tasks
+from tessera.queue.steps import recorded_steps
 from tessera.queue.steps.models import NewStep, Rerun
 from tessera.queue.steps.rows import StepRow
-from tessera.queue.transcripts.reuse import _reused_stream
 from tessera.storage.port import Transaction
 
 
@@ -98,14 +97,23 @@ def _spec(tx: Transaction, task: TaskRow, new_id: str | None) -> TaskSpec:
         labels=label_text.decode(task.labels),
         sender=label_text.value_of(task.labels, SENDER),
         recipient=label_text.value_of(task.labels, RECIPIENT),
-        **task_facts.facts_by_name(task),
+        **tasks.facts_by_name(task),
     )
 
 
 def _marker(origin: str, step: StepRow, scope: str) -> dict[str, object]:
     """Return the columns of the entry that marks where the copied history ends."""
     detail = Raw(json_text({"type": "forked", "scope": scope, "origin": origin}).encode())
-    output = stored_steps.to_model(step).detail
-    return stored_steps.columns_of(
+    output = recorded_steps.to_model(step).detail
+    return recorded_steps.columns_of(
         NewStep(f"forked:{scope}", "forked", "internal", output, detail=detail), ""
     )
+
+
+def _reused_stream(tx: Transaction, task: TaskRow, before: int) -> dict[str, str]:
+    """Return the parameters of `copy_stream` for the steps and children that ended before a step's number."""
+    serials = json_text(lineages.history(tx, task))
+    steps = tx.all("reused_steps", serials=serials, serial=task.serial, before=before)
+    children = [row.value for row in tx.all("reused_children", serial=task.serial, before=before)]
+    task_ids = {row.task_id for row in tx.all("streamed_steps", serials=json_text(children))}
+    return {"serials": serials, "subjects": json_text([*(row.value for row in steps), *sorted(task_ids)])}

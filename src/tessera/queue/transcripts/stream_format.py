@@ -1,4 +1,4 @@
-"""The cursors of a stream, which are also the ids of its events."""
+"""The format in which clients receive a stream: server-sent events, whose ids are cursors."""
 
 from __future__ import annotations
 
@@ -6,13 +6,20 @@ import re
 from typing import Final, NamedTuple
 
 from tessera.core.errors import InvalidRequest
+from tessera.queue.transcripts.models import StreamPage
 
 LATEST: Final = "latest"
 END_PREFIX: Final = "end."  # before the cursor of a reader that has been sent the end of the stream
 _NUMBER: Final = "([0-9]{1,16})"
 _CURSOR: Final = re.compile(rf"{_NUMBER}\.{_NUMBER}(?:-{_NUMBER}-{_NUMBER}-{_NUMBER})?\.(.+)")
-
 Place = tuple[int, int]  # an offset in a transcript, and a number of chunks of the entry that starts there
+HEADERS: Final = {
+    "content-type": "text/event-stream",
+    "cache-control": "no-store",
+    "x-accel-buffering": "no",  # or else nginx holds events back until its buffer is full
+    "x-content-type-options": "nosniff",
+}
+KEEPALIVE: Final = b": still here\n\n"
 
 
 class Cursor(NamedTuple):
@@ -44,3 +51,15 @@ class Cursor(NamedTuple):
             if not 0 < page_end <= offset:
                 return cls(found[6], (offset, chunks), page_end, (seen_offset, seen_chunks))
         raise InvalidRequest("after: this is not the id of an event or the cursor of a page")
+
+
+def encode_page(page: StreamPage) -> bytes:
+    """Encode a page's events, or the `end` event if the stream has ended."""
+    if not page.ended:
+        return b"".join(event.server_sent() for event in page.events)
+    return f'event: end\ndata: {{"state":"{page.ended}"}}\nid: {END_PREFIX}{page.cursor}\n\n'.encode()
+
+
+def is_exhausted(after: str | None, first: StreamPage) -> bool:
+    """Return True if the client has received the `end` event. Only status 204 stops its reconnections."""
+    return first.ended is not None and after == END_PREFIX + first.cursor

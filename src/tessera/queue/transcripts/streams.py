@@ -1,13 +1,16 @@
-"""The operations that read streams: the chunks that the steps of a task and of its descendants emit.
+"""Append to and read streams: the chunks that the steps of a task and of its descendants emit.
 
 Why: docs/decisions/applications.md#streams
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Final, NamedTuple
 
 import msgspec
+from msgspec import Raw
 
 from tessera.access.grants import Caller, require_queue_access, sees_queue
 from tessera.core import limits
@@ -16,22 +19,82 @@ from tessera.core.errors import Forbidden, InvalidRequest
 from tessera.core.models import NULL
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED, FAILED, STATES
+from tessera.core.text import text_sizes
+from tessera.queue.leasing import leases
 from tessera.queue.rows import Member, TaskRow
 from tessera.queue.state import tasks
 from tessera.queue.state.lineages import Lineages
-from tessera.queue.transcripts.entries import RESET, Link
-from tessera.queue.transcripts.events import GAP, Targets, events_of
+from tessera.queue.transcripts.appender import Appender
+from tessera.queue.transcripts.entries import CHUNK, RESET, Label, Link, Mark, Text
 from tessera.queue.transcripts.models import (
+    AppendStreams,
     ReadStream,
     ReadStreams,
     StreamCursor,
     StreamEvent,
     StreamPage,
     StreamPages,
+    StreamPart,
+    StreamsAppended,
 )
 from tessera.queue.transcripts.rows import StreamRow
-from tessera.queue.transcripts.stream_format import LATEST, Cursor
+from tessera.queue.transcripts.stream_format import LATEST, Cursor, Place
 from tessera.storage.port import Transaction
+
+_NUMBERED_KEY: Final = re.compile(r"(.+)\.seq\.([0-9]+)")
+GAP = "gap"
+STEP_END = "step_end"
+_STATES: Final = {Mark.DONE: Raw(b'"done"'), Mark.STOPPED: Raw(b'"stopped"')}
+_CHUNKS: Final = msgspec.json.Decoder(list[Raw])
+# By a link's label, the id of the task that it leads to and the entry. The entry is None if it was removed.
+Targets = Mapping[str, tuple[str | None, StreamRow | None]]
+
+
+def append_streams(
+    tx: Transaction, runtime: Runtime, caller: Caller, request: AppendStreams
+) -> StreamsAppended:
+    """Append chunks and resets to the streams of leased tasks, atomically.
+
+    An append with the same `key` as the task's previous one is ignored, so a repeated request adds nothing.
+    A key of the form `WRITER.seq.NUMBER` is also ignored after the same writer's key with a higher number.
+    """
+    if len({append.task_id for append in request.appends}) < len(request.appends):
+        raise InvalidRequest("appends: two appends are for the same task")
+    rows = tasks.tasks_by_id(tx, [append.task_id for append in request.appends])
+    held = [
+        leases.held(tx, caller, append.task_id, append.fencing_token, rows.get(append.task_id))[0]
+        for append in request.appends
+    ]
+    appender = Appender(tx, held)
+    stored = 0
+    for task, append in zip(held, request.appends, strict=True):
+        if not _is_repeat(append.key, appender.last_key(task.serial)):
+            appender.add(task, [_entry(append.key, part) for part in append.parts])
+            stored += len(append.parts)
+    runtime.reach("append_streams.read")
+
+    appender.write()
+    runtime.reach("append_streams.written")
+    return StreamsAppended(stored)
+
+
+def _is_repeat(key: str, last_key: str) -> bool:
+    """Return True if an append is stored already. A request that timed out can arrive after later ones."""
+    new = _NUMBERED_KEY.fullmatch(key)
+    last = _NUMBERED_KEY.fullmatch(last_key)
+    return new[1] == last[1] and int(new[2]) <= int(last[2]) if new and last else key == last_key
+
+
+def _entry(key: str, part: StreamPart) -> Text:
+    label = " ".join((key, part.step, part.name))
+    if part.chunks is None:
+        return Text(RESET, "", label, None, part.omitted_bytes)
+    text_sizes.check_text_size(part.chunks, "chunks", limits.TRANSCRIPT_ENTRY_BYTES_MAX)
+    try:
+        msgspec.json.decode(part.chunks, type=list)
+    except (msgspec.MsgspecError, RecursionError):
+        raise InvalidRequest("chunks: must be the text of a JSON array") from None
+    return Text(CHUNK, part.chunks, label, None, part.omitted_bytes)
 
 
 def stream(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadStream) -> StreamPage:
@@ -176,3 +239,88 @@ def _restart(wanted: StreamCursor, task_id: str, event_type: str | None) -> Stre
     start = str(Cursor(task_id))
     events = [StreamEvent(start, event_type, None, None, NULL, wanted.task_id)] if event_type else []
     return StreamPage(events, start, None)
+
+
+class _Event(NamedTuple):
+    """The fields of a `StreamEvent`, with the place just behind it instead of its id."""
+
+    place: Place
+    type: str
+    step: str | None = None
+    name: str | None = None
+    data: Raw = NULL
+    task_id: str | None = None
+
+
+def events_of(
+    wanted: StreamCursor, cursor: Cursor, rows: Sequence[StreamRow], targets: Targets
+) -> list[StreamEvent]:
+    """Return the events that follow `cursor` in `rows`. Links that are not in `targets` are skipped."""
+    events = [
+        event
+        for event in _stored_events(wanted, cursor.offset, rows, targets)
+        if event.place > cursor.place and (wanted.compact or event.type != STEP_END)
+    ]
+    if not (wanted.compact or cursor.page_end):
+        return [StreamEvent(str(Cursor(cursor.task_id, event.place)), *event[1:]) for event in events]
+    page = cursor.task_id, cursor.place, rows[-1].position
+    unseen = (event for event in _joined(events) if event.place > cursor.seen)
+    return [StreamEvent(str(Cursor(*page, event.place)), *event[1:]) for event in unseen]
+
+
+def _stored_events(
+    wanted: StreamCursor, offset: int, rows: Sequence[StreamRow], targets: Targets
+) -> Iterator[_Event]:
+    missing: set[str | None] = set()  # the tasks whose latest event is a gap
+    for row in rows:
+        is_link = row.is_link
+        start = row.position - row.size
+        if start > offset and (wanted.children or not is_link):
+            yield _Event((start, 0), GAP, task_id=wanted.task_id)
+        offset = row.position
+        if not is_link:
+            yield from _events_of_entry(row, row, wanted.task_id)
+        elif wanted.children and row.label in targets:
+            task_id, target = targets[row.label]
+            if target is not None:
+                missing.discard(task_id)
+                yield from _events_of_entry(row, target, task_id)
+            elif task_id not in missing:
+                missing.add(task_id)
+                yield _Event((offset, 0), GAP, task_id=task_id)
+
+
+def _events_of_entry(row: StreamRow, entry: StreamRow, task_id: str | None) -> Iterator[_Event]:
+    """Yield an entry's events at the place of `row`, which is the entry itself or a link to it."""
+    end = (row.position, 0)
+    (_, step, name) = Label.parse(entry.label)
+    if entry.kind == RESET or row.mark == Mark.WITHDRAWAL:
+        yield _Event(end, RESET, step, name, NULL, task_id)
+    elif entry.mark in _STATES:
+        yield _Event(end, STEP_END, step, name.partition(" ")[2], _STATES[entry.mark], task_id)
+    elif entry.kind == CHUNK:
+        chunks = _CHUNKS.decode(entry.text)
+        for count, chunk in enumerate(chunks, 1):
+            place = end if count == len(chunks) else (row.position - row.size, count)
+            yield _Event(place, CHUNK, step, name, chunk, task_id)
+
+
+def _joined(events: Iterable[_Event]) -> Iterator[_Event]:
+    """Join the consecutive strings of each step, at the place of the first."""
+    runs: list[list[_Event]] = []
+    open_runs: dict[str | None, dict[str | None, list[_Event]]] = {}  # by task and step
+    for event in events:
+        of_task = open_runs.setdefault(event.task_id, {})
+        run = of_task.pop(event.step, [])
+        is_text = event.type == CHUNK and bytes(event.data).startswith(b'"')
+        if not (run and is_text):
+            run = []
+            runs.append(run)
+        run.append(event)
+        if is_text:
+            of_task[event.step] = run
+        elif event.type == GAP:
+            of_task.clear()
+    for run in runs:
+        text = b"".join(bytes(event.data)[1:-1] for event in run)
+        yield run[0]._replace(data=Raw(b'"%s"' % text)) if len(run) > 1 else run[0]

@@ -18,10 +18,10 @@ from tessera.core.names import STOP_MAILBOX
 from tessera.core.runtime import Runtime
 from tessera.core.states import DONE, ENDED, STATE_WORDS
 from tessera.core.times.timestamps import rfc3339
-from tessera.queue.parking import input_schema, schema_text
+from tessera.queue.parking import input_schema
 from tessera.queue.rows import TaskRow
 from tessera.queue.state import lineages, tasks
-from tessera.queue.waits import suspensions, wakes
+from tessera.queue.waits import suspensions
 from tessera.queue.waits.models import (
     ListTaskMessages,
     MessageSent,
@@ -75,7 +75,7 @@ def send_message(tx: Transaction, runtime: Runtime, caller: Caller, request: Sen
     data = json_text({"mailbox": request.mailbox, "number": number})
     tx.event("message_sent", task.queue, task.task_id, key_id=caller.key_id, data=data)
     if request.mailbox in awaited:
-        wakes.wake(tx, task, caller.key_id)
+        suspensions.wake(tx, task, caller.key_id)
     runtime.reach("send_message.written")
     return MessageSent(number, rfc3339(tx.now))
 
@@ -112,7 +112,7 @@ class Mailboxes:
     """
 
     def __init__(self, tx: Transaction, task: TaskRow, listed: Sequence[WaitMailbox]) -> None:
-        schemas = {each.name: schema_text.stored_text(each.schema, "mailboxes: schema") for each in listed}
+        schemas = {each.name: input_schema.stored_text(each.schema, "mailboxes: schema") for each in listed}
         if len(schemas) < len(listed):
             raise InvalidRequest("mailboxes: two mailboxes have the same name")
         for schema in filter(None, schemas.values()):

@@ -12,7 +12,7 @@ from tessera.core.limits import DAY_SECONDS, REASON_BYTES_MAX, SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED, INPUT
 from tessera.core.text import text_sizes
-from tessera.queue.parking import input_schema, schema_text, stored_questions
+from tessera.queue.parking import input_schema, stored_questions
 from tessera.queue.rows import QuestionRow, TaskRow
 from tessera.queue.state import event_log, tasks, transitions
 from tessera.queue.waits import suspensions
@@ -128,7 +128,7 @@ def _new_question(
         key_id=task.key_id,
         asked_at=tx.now,
         text=question.text,
-        answer_schema=schema_text.stored_text(question.schema, f"{where}.schema"),
+        answer_schema=input_schema.stored_text(question.schema, f"{where}.schema"),
         expires_at=None
         if seconds is None or seconds > QUESTION_SECONDS_MAX
         else tx.now + round(max(seconds, 0) * SECOND_US),

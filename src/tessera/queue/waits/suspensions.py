@@ -1,13 +1,23 @@
-"""Find the tasks that use `update_waits`, and those among them that are suspended."""
+"""Find suspended tasks, report what they wait for, and wake them early.
+
+A task that waits only for a timer, a message, a limit or its budget is stored as ready, with a delay. The SQL
+view `suspended_tasks` identifies these tasks for every count, filter and row.
+
+Why: docs/decisions/applications.md#suspended-tasks
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
+from tessera.core.states import READY, WAIT_REASONS, WAITING
+from tessera.queue.rows import TaskRow
+from tessera.queue.state import tasks, transitions
 from tessera.queue.waits.rows import WaitsRow
 from tessera.storage.port import Transaction
 
@@ -40,3 +50,35 @@ def awaited_column(mailboxes: dict[str, str | None], limit: str | None) -> str |
 def limit_of(row: WaitsRow) -> str | None:
     """Return the resource whose limit a suspended task waits for, or None."""
     return mailboxes_of(row).get("")
+
+
+def wait_reasons(tx: Transaction, tasks: Sequence[TaskRow]) -> dict[int, str]:
+    """Return what each of the given tasks waits for, if anything, keyed by serial."""
+    stored = {task.serial: WAIT_REASONS[task.wait_reason] for task in tasks if task.wait_reason is not None}
+    return stored | reasons_of_delayed(
+        tx, (task.serial for task in tasks if task.state == READY and task.due)
+    )
+
+
+def reasons_of_delayed(tx: Transaction, serials: Iterable[int]) -> dict[int, str]:
+    """Return what each task waits for, if it is stored as ready but shown as waiting."""
+    wanted = sorted(serials)
+    rows = tx.all("suspended_among", serials=json_text(wanted), now=tx.now) if wanted else []
+    return {row.serial: reason_for(row.awaited) for row in rows}
+
+
+def reason_for(awaited: str | None) -> str:
+    """Return the `wait_reason` for the `awaited` column of a suspended task."""
+    if awaited is None:
+        return "timer"
+    if limit := msgspec.json.decode(awaited).get(""):
+        return f"limit:{limit}"
+    return "budget" if awaited == FOR_BUDGET else "messages"
+
+
+def wake(tx: Transaction, task: TaskRow, key_id: str | None) -> None:
+    """Let a suspended task be claimed now. One that awaits neither children nor answers is only delayed."""
+    if task.state == WAITING:
+        tasks.move(tx, task, transitions.woken(task, tx.now), "dependencies_met", key_id)
+    elif task.state == READY and task.due is not None:
+        tasks.edit(tx, task, replace(transitions.revised(task), updated_at=tx.now, due=None, not_before=None))

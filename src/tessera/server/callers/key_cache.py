@@ -10,9 +10,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from tessera.access.api_keys import caller_for
+from tessera.access.api_keys import caller_for, digest
 from tessera.access.grants import Caller
-from tessera.access.key_lookup import digest
 from tessera.core.errors import RateLimited, Unauthorized
 from tessera.core.runtime import Runtime
 from tessera.server.callers.token_buckets import Buckets

@@ -18,7 +18,7 @@ from msgspec import Struct
 from tessera.access.grants import Caller, may_claim
 from tessera.core.errors import RateLimited, Unavailable
 from tessera.core.limits import WAITERS_TICK_SECONDS
-from tessera.queue.claiming import similar_claims
+from tessera.queue.claiming import candidates
 from tessera.queue.models import Claim, Empty
 from tessera.storage.jobs import resolve
 from tessera.storage.port import CommitSummary
@@ -218,6 +218,6 @@ def _group_of(caller: Caller, params: Claim) -> Group:
         tuple(sorted(set(_queues(params)))),
         None if kinds is None else tuple(kinds),
         None if effects is None else tuple(effects),
-        similar_claims.addresses_of(params),
+        candidates.addresses_of(params),
         params.runner or None,
     )

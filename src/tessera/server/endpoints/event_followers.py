@@ -8,7 +8,7 @@ from tessera.access.grants import Caller
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.loggers import get_logger
 from tessera.queue.transcripts.models import StreamPage
-from tessera.queue.transcripts.server_sent import is_exhausted
+from tessera.queue.transcripts.stream_format import is_exhausted
 from tessera.server.claims.notifier import LOG, Notifier
 from tessera.server.claims.waiting import until_disconnect
 from tessera.server.endpoints.event_stream import Followed, Stream, apply_last_event_id

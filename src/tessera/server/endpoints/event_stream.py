@@ -13,7 +13,7 @@ from msgspec import structs
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import INTEGER_MAX, STREAM_KEEPALIVE_SECONDS
 from tessera.models import Event, Events, ListEvents, ReadStream, StreamPage
-from tessera.queue.transcripts import server_sent
+from tessera.queue.transcripts import stream_format
 from tessera.server.claims.notifier import until_changed
 from tessera.server.http.exchange import Pairs
 from tessera.server.http.request import Request
@@ -21,7 +21,7 @@ from tessera.server.http.request_parsing import Headers
 
 STREAM_PAGE: Final = 500  # events read per poll of a stream
 STREAM_POLL_SECONDS: Final = 0.05  # between polls, so that bursts of events are sent in batches
-_HEADERS: Final = [(name.encode(), value.encode()) for name, value in server_sent.HEADERS.items()]
+_HEADERS: Final = [(name.encode(), value.encode()) for name, value in stream_format.HEADERS.items()]
 _SEQ: Final = re.compile(rb"[0-9]{1,16}")
 
 _IDLE_POLL_SECONDS: Final = 0.25  # of a task's stream, whose chunks cause no notification
@@ -63,7 +63,7 @@ class Stream:
         error status.
         """
         self._exchange.start(200, [*_HEADERS, *extra_headers])
-        await self._exchange.write(server_sent.KEEPALIVE)
+        await self._exchange.write(stream_format.KEEPALIVE)
         await self._send_page(first)
 
     async def follow(self, changed: asyncio.Event) -> None:
@@ -88,12 +88,12 @@ class Stream:
                 idle_seconds += 1.0
             if idle_seconds >= STREAM_KEEPALIVE_SECONDS:
                 idle_seconds = 0.0
-                await self._exchange.write(server_sent.KEEPALIVE)
+                await self._exchange.write(stream_format.KEEPALIVE)
 
     async def _send_page(self, page: Events | StreamPage) -> None:
         if isinstance(page, StreamPage):
             if page.events or page.ended:
-                await self._exchange.write(server_sent.encode_page(page))
+                await self._exchange.write(stream_format.encode_page(page))
             self._params = structs.replace(self._params, after=page.cursor)
             self._has_ended = bool(page.ended)
         elif page.events:

@@ -10,9 +10,9 @@ from http import HTTPStatus
 from typing import Any, Final
 from urllib.parse import parse_qsl
 
+from tessera.access.api_keys import digest
 from tessera.access.grants import Caller
 from tessera.access.guard import Guarded
-from tessera.access.key_lookup import digest
 from tessera.access.rows import KeyRow
 from tessera.api.operations import SURFACE
 from tessera.changes.git_history.reader import Reader

@@ -10,9 +10,9 @@ from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.purposes import Subject
 from tessera.landing.lifecycle import tasks
 from tessera.library import Tessera
-from tessera.queue.jobs.token_counts import tokens_in
 from tessera.queue.limits.models import Budget, counted_usd, is_reached
 from tessera.queue.models import TaskView
+from tessera.queue.state.stored_jobs import tokens_in
 from tessera.repository import config
 from tessera.repository.config import Agents
 from tessera.repository.permissions.rules import Request

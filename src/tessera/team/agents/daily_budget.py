@@ -34,8 +34,8 @@ from tessera.core.system.atomic_write import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.core.times.timestamps import rfc3339
 from tessera.library import Tessera
-from tessera.queue.jobs.token_counts import tokens_in
 from tessera.queue.limits.models import CEILING_TOKENS_PER_USD, Budget, counted_usd, is_reached
+from tessera.queue.state.stored_jobs import tokens_in
 from tessera.repository import config
 from tessera.repository.config import DEFAULT_DAY_TOKENS, DEFAULT_DAY_USD
 from tessera.repository.permissions.rules import Request

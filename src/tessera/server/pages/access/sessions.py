@@ -18,9 +18,9 @@ from typing import Final
 
 from msgspec import Struct
 
-from tessera.access import grants, ui_sessions
+from tessera.access import grants, sign_in
+from tessera.access.api_keys import VIEW_SUFFIX, digest, grant_of
 from tessera.access.grants import Caller
-from tessera.access.key_lookup import VIEW_SUFFIX, digest, grant_of
 from tessera.access.rows import UiSessionRow
 from tessera.core.errors import Unavailable
 from tessera.core.limits import SECOND_US, SESSION_SECONDS
@@ -59,11 +59,11 @@ class Sessions:
     async def start(self, caller: Caller, prefix: str) -> str:
         """Start a session and return its secret, which is not stored."""
         secret = self._runtime.token()
-        hashes = ui_sessions.SessionHashes(digest(secret), _prefix_hash(secret, prefix))
+        hashes = sign_in.SessionHashes(digest(secret), _prefix_hash(secret, prefix))
         try:
-            await self._engine.submit(ui_sessions.start_session, caller, hashes)
+            await self._engine.submit(sign_in.start_session, caller, hashes)
         except Unavailable:
-            row = await self._engine.read(ui_sessions.describe_session, caller, hashes)
+            row = await self._engine.read(sign_in.describe_session, caller, hashes)
             self._remember(hashes.cookie_sha256, row)
         return secret
 
@@ -76,7 +76,7 @@ class Sessions:
         self._unstored = {key: entry for key, entry in self._unstored.items() if entry[0] > now}
         rows = [row for key, (_, row) in self._unstored.items() if row and key in by_hash]
         stored = [key for key in by_hash if key not in self._unstored]
-        rows += await self._engine.read(ui_sessions.find_sessions, stored)
+        rows += await self._engine.read(sign_in.find_sessions, stored)
         return [_session_of(row, by_hash[row.cookie_sha256]) for row in rows]
 
     async def end(self, *secrets: str | None) -> None:
@@ -87,7 +87,7 @@ class Sessions:
         for cookie_sha256 in hashes:
             self._remember(cookie_sha256, None)
         with suppress(Unavailable):
-            await self._engine.submit(ui_sessions.end_sessions, hashes)
+            await self._engine.submit(sign_in.end_sessions, hashes)
             for cookie_sha256 in hashes:
                 self._unstored.pop(cookie_sha256, None)
 

@@ -20,7 +20,7 @@ from typing import Any, Final
 
 from tessera.agent_programs.record import table
 from tessera.core.failures.account_errors import code_of
-from tessera.queue.jobs.token_counts import TOKENS
+from tessera.queue.state.stored_jobs import TOKENS
 from tessera.queue.transcripts.models import EntryKind
 from tessera.repository.transcript.tool_calls import text_of
 from tessera.team.agents.live.activity import Activity, ActivityReader, Events, JsonLinesTail, Screen
