@@ -11,7 +11,7 @@ import tessera
 from tessera.core.runtime import runtime_of
 from tessera.mcp import late_calls
 from tessera.mcp.tool_catalog import Tool
-from tessera.team.joined.holder import Holder
+from tessera.team.joined.conversation import Holder
 from tessera.team.joined.leases.agent_session import AgentSession
 from tessera.team.joined.leases.lease_files import LeaseTokens
 from tessera.team.joined.tools import tool_sets

@@ -25,8 +25,7 @@ from tessera.core.system.process_errors import PROCESS_ERRORS
 from tessera.library import Tessera
 from tessera.messages import Mail
 from tessera.team.joined import membership
-from tessera.team.joined.conversation import Conversation, Host
-from tessera.team.joined.holder import Holder
+from tessera.team.joined.conversation import Conversation, Holder, Host
 from tessera.team.joined.joined_session import JoinedSession, Team
 from tessera.team.joined.launch import Launch
 from tessera.team.joined.programs.agent import SINGLE_RUN, Agent

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.mcp.declarations import Result
-from tessera.team.joined.holder import Holder
+from tessera.team.joined.conversation import Holder
 from tessera.team.joined.programs.agent import Activity
 
 IN_TURN: Final[frozenset[Activity]] = frozenset({"busy", "blocked"})

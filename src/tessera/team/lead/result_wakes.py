@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from tessera.core.credentials.redaction import redact
 from tessera.models import SentTask
-from tessera.team.joined.holder import Holder
+from tessera.team.joined.conversation import Holder
 from tessera.team.joined.notices import Notice
 from tessera.wake.limits import BODY_BYTES_MAX
 from tessera.wake.message_text import sanitise

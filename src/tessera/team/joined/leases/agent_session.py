@@ -20,7 +20,7 @@ from tessera.mcp.tool_catalog import Execute, Tool, WillBeWoken, internal
 from tessera.mcp.tool_server import Form
 from tessera.queue.models import Empty, Lease, TaskView
 from tessera.team.joined import program_pauses
-from tessera.team.joined.holder import Holder
+from tessera.team.joined.conversation import Holder
 from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.joined.leases import declines
 from tessera.team.joined.leases.heartbeats import Heartbeats, News, is_passing

@@ -32,7 +32,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.times.timestamps import instant_us
 from tessera.mcp.tool_catalog import Execute, internal
 from tessera.queue.models import Handover, Lease, Note, Question
-from tessera.team.joined.holder import Holder
+from tessera.team.joined.conversation import Holder
 from tessera.team.joined.leases import declines, lease_policy
 from tessera.team.joined.leases.held_lease import HeldLease
 from tessera.team.joined.notices import BETWEEN_TURNS, Announcer, Notice

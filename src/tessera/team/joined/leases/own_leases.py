@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import Final
 
 from tessera.core.errors import TesseraError
-from tessera.team.joined.holder import Holder
+from tessera.team.joined.conversation import Holder
 from tessera.team.joined.leases import agent_session
 from tessera.team.joined.leases.agent_session import AgentSession
 from tessera.team.joined.leases.heartbeats import Heartbeats
