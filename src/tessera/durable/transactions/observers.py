@@ -14,12 +14,12 @@ from tessera.durable.inputs.snapshot import Snapshot
 # By the package and name of a class or one of its bases.
 _OBSERVERS: Final = {
     "aiosqlite.Connection": "sqlite.Sqlite",
-    "asyncpg.Connection": "drivers.Asyncpg",
-    "asyncpg.PoolConnectionProxy": "drivers.Asyncpg",
+    "asyncpg.Connection": "postgres.Asyncpg",
+    "asyncpg.PoolConnectionProxy": "postgres.Asyncpg",
     "django.BaseDatabaseWrapper": "django.DjangoConnection",
-    "psycopg.AsyncConnection": "drivers.Psycopg",
-    "psycopg.Connection": "drivers.Psycopg",
-    "psycopg2.connection": "drivers.Psycopg2",
+    "psycopg.AsyncConnection": "postgres.Psycopg",
+    "psycopg.Connection": "postgres.Psycopg",
+    "psycopg2.connection": "postgres.Psycopg2",
     "sqlalchemy.AsyncSession": "sqlalchemy.OrmSession",
     "sqlalchemy.Connection": "sqlalchemy.CoreConnection",
     "sqlalchemy.Session": "sqlalchemy.OrmSession",
