@@ -12,7 +12,7 @@ import pytest
 import tessera
 from tessera.core.credentials import named_secrets, redaction
 from tessera.durable.costs import responses
-from tessera.durable.declaring import signatures
+from tessera.durable.deploying import signatures
 from tessera.durable.history.replay import Replay
 from tessera.durable.running.execution import Execution
 from tessera.storage.sqlite.writer import Writer

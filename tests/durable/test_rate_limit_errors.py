@@ -4,7 +4,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from tessera.durable import is_rate_limit
-from tessera.durable.costs.pauses import BACKOFF_SECONDS_MAX, PAUSES_PER_TASK_MAX, retry_after
+from tessera.durable.costs.rate_limits import BACKOFF_SECONDS_MAX, PAUSES_PER_TASK_MAX, retry_after
 
 pytestmark = pytest.mark.external
 

@@ -14,7 +14,7 @@ import pydantic
 import pytest
 
 from tessera.durable import App, is_rate_limit
-from tessera.durable.costs.pauses import release_for
+from tessera.durable.costs.rate_limits import release_for
 from tessera.durable.stored.exception_parts import NotRecorded
 from tessera.durable.stored.exceptions import rebuild_error
 from tests.durable.round_trips import replayed

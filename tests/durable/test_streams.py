@@ -7,7 +7,7 @@ import pytest
 
 import tessera.worker
 from tessera.durable import emit
-from tessera.durable.streams import writer
+from tessera.durable.history import stream_writer
 from tessera.errors import InvalidRequest
 from tests.support.streams import events_of, shown
 from tests.support.waiting import until
@@ -210,7 +210,7 @@ def test_a_full_buffer_leaves_a_gap(pipeline, monkeypatch):
         await context.step("flood", flood)
         await context.step("next", context.emit, "end")
 
-    monkeypatch.setattr(writer, "BUFFER_BYTES_MAX", 1_000)
+    monkeypatch.setattr(stream_writer, "BUFFER_BYTES_MAX", 1_000)
     pipeline.start(flow)
 
     assert kinds(pipeline) == ["chunk"] * 10 + ["gap", "chunk"]

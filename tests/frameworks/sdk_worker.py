@@ -13,7 +13,7 @@ from functools import cache
 from pydantic import BaseModel
 
 import tessera
-from tessera.durable.costs.pauses import release_for, retry_after
+from tessera.durable.costs.rate_limits import release_for, retry_after
 
 KEY = "sk-not-to-be-stored"
 QUESTION = {"role": "user", "content": "Who?"}

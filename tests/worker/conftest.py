@@ -60,7 +60,7 @@ def outage(store: Tessera) -> Outage:
 def _no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
     """Remove the delay between retries."""
     monkeypatch.setattr("tessera.worker.held_lease.RETRY_SECONDS", 0.001)
-    monkeypatch.setattr("tessera.worker.slots.RETRY_SECONDS", 0.001)
+    monkeypatch.setattr("tessera.worker.claim_loop.RETRY_SECONDS", 0.001)
 
 
 class Backend:

@@ -27,7 +27,7 @@ def _no_periodic_requests(monkeypatch: pytest.MonkeyPatch) -> None:
     async def announce(_run: object) -> float:
         return 3_600
 
-    monkeypatch.setattr("tessera.worker.slots.WorkerRun._announce", announce)
+    monkeypatch.setattr("tessera.worker.claim_loop.WorkerRun._announce", announce)
     monkeypatch.setattr("tessera.worker.watchdog.TICK_SECONDS", 3_600)
 
 

@@ -9,7 +9,7 @@ import pytest
 
 import tessera
 from tessera.queue.models import Empty
-from tessera.worker import Worker, idle, slots
+from tessera.worker import Worker, claim_loop, idle
 from tessera.worker.store_access import LoopTransport
 
 HOUR = 3_600
@@ -82,7 +82,7 @@ def running(dsn, monkeypatch):
             return fleet.lines[-1]
 
         monkeypatch.setattr(LoopTransport, "call", counted)
-        monkeypatch.setattr(slots, "IdleLine", new_line)
+        monkeypatch.setattr(claim_loop, "IdleLine", new_line)
         monkeypatch.setattr(idle, "ALONE_SECONDS", 0)
         monkeypatch.setattr("tessera.storage.postgres.listener.LISTEN_SECONDS", HOUR)
         monkeypatch.setattr("tessera.storage.postgres.engine.STALL_SECONDS", HOUR)  # drops no notice

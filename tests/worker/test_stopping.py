@@ -16,7 +16,7 @@ import pytest
 
 import tessera
 from tessera.client import Client
-from tessera.worker.slots import WorkerRun
+from tessera.worker.claim_loop import WorkerRun
 from tests.support.waiting import until
 
 PROGRAM = Path(__file__).with_name("program.py")

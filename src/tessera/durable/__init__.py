@@ -18,7 +18,7 @@ from tessera.core.errors import TaskFailed
 from tessera.durable.app import App, Task
 from tessera.durable.coding_agents import Check, CodingAgent, Work
 from tessera.durable.context import SyncTaskContext, TaskContext, current_context, emit, record_cost
-from tessera.durable.costs.pauses import Limit, is_rate_limit
+from tessera.durable.costs.rate_limits import Limit, is_rate_limit
 from tessera.durable.costs.usage import idempotency_key
 from tessera.durable.errors import (
     ApprovalTimeout,

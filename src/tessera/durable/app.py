@@ -21,7 +21,7 @@ from tessera.durable import options
 from tessera.durable.base_app import BackgroundWorker, BaseApp
 from tessera.durable.base_task import BaseTask
 from tessera.durable.context import SyncTaskContext, TaskContext
-from tessera.durable.costs.pauses import ExceptionClasses, Limit, exception_classes
+from tessera.durable.costs.rate_limits import ExceptionClasses, Limit, exception_classes
 from tessera.durable.declaration import Declaration
 from tessera.durable.deploying.connection import Connection
 from tessera.durable.deploying.notices import NoticeLog

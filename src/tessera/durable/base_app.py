@@ -17,16 +17,16 @@ from tessera.core.limits import SECOND_US
 from tessera.core.locations.store_urls import Where
 from tessera.core.loggers import get_logger
 from tessera.core.times.timestamps import instant_us
-from tessera.durable.costs.pauses import Limit
+from tessera.durable.costs.rate_limits import Limit
 from tessera.durable.declaration import Declaration
-from tessera.durable.declaring.signatures import Signature
 from tessera.durable.deploying.connection import Connection
 from tessera.durable.deploying.notices import Notices
+from tessera.durable.deploying.signatures import Signature
 from tessera.durable.deploying.store_setup import SettingName, Settings, StoreSetup
 from tessera.durable.stream_reader import Poller
 from tessera.durable.validation.hints import module_name
 from tessera.library import Tessera
-from tessera.worker import Worker, slots
+from tessera.worker import Worker, claim_loop
 from tessera.worker.attempt import SHUTDOWN_SECONDS
 
 log = get_logger("tessera")
@@ -46,7 +46,7 @@ class BaseApp:
         self._budgets: dict[SettingName, Settings] = {}
         self._background: list[BackgroundWorker] = []
         self._signatures: dict[Declaration, Signature] = {}
-        self._serving: dict[int, slots.Settings] = {}  # the workers of `serve`, by thread
+        self._serving: dict[int, claim_loop.Settings] = {}  # the workers of `serve`, by thread
         self._has_warned = False
         self._notices = Notices(connection, self._declarations)
 

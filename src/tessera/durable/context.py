@@ -20,22 +20,22 @@ from tessera.core.limits import DETAIL_CHARS_MAX, RESOURCES_PER_TASK_MAX
 from tessera.core.names import DEFAULT_MAILBOX, NAME_PATTERN, RESOURCE_PATTERN
 from tessera.durable.base_task import BaseTask, OneArgumentTask
 from tessera.durable.costs import usage
-from tessera.durable.costs.pauses import ExceptionClasses, exception_classes
+from tessera.durable.costs.rate_limits import ExceptionClasses, exception_classes
 from tessera.durable.errors import ApprovalTimeout, ContinueAsNew, InvalidMessage, MessageTimeout
 from tessera.durable.handle import Handle
 from tessera.durable.history import entries as events
 from tessera.durable.history.entries import Entry
+from tessera.durable.history.stream_writer import PART_BYTES_MAX
 from tessera.durable.inputs import Inputs
 from tessera.durable.options import Duration, Resources, StepOptions, resource_names
 from tessera.durable.running.await_guard import GuardedCall, tracked
 from tessera.durable.running.dispatch import Dispatcher
 from tessera.durable.running.steps import StepCall
-from tessera.durable.streams.writer import PART_BYTES_MAX
+from tessera.durable.running.waits import REJECTED, Children, Question, Receive, Sleep, Wait
 from tessera.durable.validation import values
-from tessera.durable.waits.kinds import REJECTED, Children, Question, Receive, Sleep, Wait
 from tessera.library import Tessera
+from tessera.worker.claim_loop import active_runs
 from tessera.worker.outcomes import Failed
-from tessera.worker.slots import active_runs
 
 P = ParamSpec("P")
 T = TypeVar("T")

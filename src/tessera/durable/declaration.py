@@ -15,7 +15,7 @@ from tessera import models
 from tessera.core.documents.plain_json import InvalidValue
 from tessera.core.errors import InvalidRequest
 from tessera.durable import options
-from tessera.durable.costs.pauses import exception_classes
+from tessera.durable.costs.rate_limits import exception_classes
 from tessera.durable.history.replay import OnChange
 from tessera.durable.options import RETRIES_MAX, TaskOptions
 from tessera.durable.validation import values

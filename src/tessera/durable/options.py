@@ -20,7 +20,7 @@ from tessera.core.names import NAME_PATTERN
 from tessera.core.runtime import Runtime
 from tessera.core.text import label_text
 from tessera.core.text.text_sizes import fitting
-from tessera.durable.costs.pauses import ExceptionClasses, Limit, retry_after
+from tessera.durable.costs.rate_limits import ExceptionClasses, Limit, retry_after
 from tessera.worker.outcomes import Failed
 
 RETRIES_MAX: Final = 19

@@ -260,7 +260,7 @@ def respond(request: Any, poller: Poller, read: Callable[..., models.StreamPage]
     place["after"] = request.headers.get("last-event-id") or place["after"]
     events = EventResponse(poller, read, place)
     if not is_django:
-        from tessera.durable.streams.starlette_response import DeferredResponse
+        from tessera.durable.starlette_response import DeferredResponse
 
         return DeferredResponse(events.open, events.body_async())
     from django.http import StreamingHttpResponse

@@ -20,7 +20,7 @@ from tessera.core.operations.paging import all_items
 from tessera.core.states import ENDED_STATES
 from tessera.core.times.timestamps import instant_us
 from tessera.durable.running.interception import interceptor
-from tessera.durable.waits.kinds import REJECTED
+from tessera.durable.running.waits import REJECTED
 from tessera.library import Tessera
 from tessera.testing import django_connections
 from tessera.testing.functions import Functions

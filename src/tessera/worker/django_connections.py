@@ -25,8 +25,8 @@ from django.db.backends.signals import connection_created
 from django.db.backends.utils import CursorWrapper
 
 from tessera.worker import activity
-from tessera.worker.django_db.stateless_sql import is_stateless
 from tessera.worker.reports import log
+from tessera.worker.stateless_sql import is_stateless
 
 _local: Final = threading.local()
 # These read the driver's connection without leaving state in it. Sentry looks up the database's name.

@@ -15,7 +15,7 @@ from typing import Final
 from prometheus_client import REGISTRY, CollectorRegistry, Gauge, Histogram, MetricsHandler
 
 from tessera.core.network.proxies import LOOPBACK_NAMES
-from tessera.worker import reports, slots
+from tessera.worker import claim_loop, reports
 
 STUCK: Final = "tessera_worker_stuck"
 _ATTEMPTS: Final = Histogram(
@@ -28,7 +28,7 @@ _ATTEMPTS: Final = Histogram(
 
 def problem() -> str | None:
     """Return why a worker of this process is stuck, or None. An outage of the store does not count."""
-    return next(filter(None, (run.problem() for run in slots.active_runs.copy())), None)
+    return next(filter(None, (run.problem() for run in claim_loop.active_runs.copy())), None)
 
 
 @cache
@@ -36,9 +36,9 @@ def collect() -> None:
     """Start collecting metrics, unless that has already happened."""
     Gauge(STUCK, "1 if the worker is stuck, otherwise 0.").set_function(lambda: problem() is not None)
     Gauge("tessera_worker_running", "Tasks that are running.").set_function(
-        lambda: sum(run.running for run in slots.active_runs.copy())
+        lambda: sum(run.running for run in claim_loop.active_runs.copy())
     )
-    slots.observers.append(
+    claim_loop.observers.append(
         lambda report: _ATTEMPTS.labels(report.lease.queue, report.lease.kind, report.word).observe(
             report.seconds
         )

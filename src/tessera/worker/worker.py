@@ -24,8 +24,8 @@ from tessera.library import Tessera
 from tessera.opening import open as open_store
 from tessera.worker import monitoring, outages, store_access
 from tessera.worker.attempt import Handler
+from tessera.worker.claim_loop import ANY, MayClaim, Settings, WorkerRun, active_runs
 from tessera.worker.reports import Listener, Log, Report, log
-from tessera.worker.slots import ANY, MayClaim, Settings, WorkerRun, active_runs
 
 YOUNG_OBJECTS_PER_SLOT: Final = 80  # more than an attempt allocates
 YOUNG_OBJECTS_MAX: Final = 30_000

@@ -150,7 +150,5 @@ def test_examples_and_guides_import_only_public_names() -> None:
 
 def test_internal_imports_are_found() -> None:
     """Every form of import is recognized."""
-    text = (
-        "import tessera.core\n  from tessera import (\n App,\n app)\nfrom tessera.worker.slots import A as B"
-    )
-    assert internal_imports(text) == ["tessera.core", "tessera.opening", "tessera.worker.slots.A"]
+    text = "import tessera.core\n  from tessera import (\n App,\n app)\nfrom tessera.worker.claim_loop import A as B"
+    assert internal_imports(text) == ["tessera.core", "tessera.opening", "tessera.worker.claim_loop.A"]

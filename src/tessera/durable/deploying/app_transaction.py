@@ -21,7 +21,7 @@ from tessera.core.text import label_text
 from tessera.durable import options
 from tessera.durable.base_app import BaseApp
 from tessera.durable.declaration import Declaration
-from tessera.durable.declaring.signatures import Signature, Version, is_listed, version_of
+from tessera.durable.deploying.signatures import Signature, Version, is_listed, version_of
 from tessera.durable.deploying.store_setup import new_queue
 from tessera.opening import LocalTransport, decode_operation
 from tessera.queue.inbox import entries

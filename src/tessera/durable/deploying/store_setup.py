@@ -24,7 +24,7 @@ from tessera.core.errors import Forbidden, NotFound, ScopeDenied, VersionConflic
 from tessera.core.limits import APP_HEARTBEAT_SECONDS
 from tessera.core.loggers import get_logger
 from tessera.core.names import APP_DECLARATIONS
-from tessera.durable.costs.pauses import Limit
+from tessera.durable.costs.rate_limits import Limit
 from tessera.durable.declaration import Declaration
 from tessera.library import Tessera
 from tessera.queue import queue_settings

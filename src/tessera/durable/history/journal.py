@@ -38,7 +38,7 @@ from tessera.durable.history.entries import (
     Row,
     digest,
 )
-from tessera.durable.streams.writer import StreamWriter
+from tessera.durable.history.stream_writer import StreamWriter
 from tessera.library import Tessera
 from tessera.worker.held_lease import HeldLease, is_verdict, is_verdict_or_oversize
 from tessera.worker.outcomes import Failed

@@ -27,8 +27,8 @@ from tessera.durable.running.control_flow import Ending
 from tessera.durable.running.execution import EFFECTS, Execution
 from tessera.durable.running.pending_waits import PendingWaits
 from tessera.durable.running.step_writes import open_doubts
+from tessera.durable.running.waits import Wait
 from tessera.durable.scheduling.scheduler import Scheduler
-from tessera.durable.waits.kinds import Wait
 from tessera.worker import activity
 from tessera.worker.children import causes
 from tessera.worker.outcomes import Failed

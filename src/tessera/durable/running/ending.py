@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from tessera.core.errors import TaskFailed, TesseraError
 from tessera.core.names import CALL_KIND, SUSPECT_PREFIX
-from tessera.durable.costs.pauses import leaves
+from tessera.durable.costs.rate_limits import leaves
 from tessera.durable.errors import (
     ApprovalTimeout,
     CodeChanged,
@@ -30,8 +30,8 @@ from tessera.durable.running.dispatch import Dispatcher
 from tessera.durable.running.execution import Execution
 from tessera.durable.running.interception import interceptor
 from tessera.durable.running.retry_planner import RetryPlanner
+from tessera.durable.running.waits import Children, Wait, describe_brief
 from tessera.durable.stored.exceptions import text_of
-from tessera.durable.waits.kinds import Children, Wait, describe_brief
 from tessera.queue.lineage.retry_plan import PLAN_PREFIX
 from tessera.worker import reports
 from tessera.worker.activity import as_failure

@@ -14,7 +14,7 @@ from typing import Any, Final, NoReturn, Protocol, TypeVar
 from tessera.core.errors import StaleLease
 from tessera.core.limits import SECOND_US
 from tessera.core.times.timestamps import instant_us
-from tessera.durable.costs.pauses import leaves
+from tessera.durable.costs.rate_limits import leaves
 from tessera.durable.costs.responses import ChargedResponses
 from tessera.durable.costs.usage import running_step
 from tessera.durable.errors import CodeChanged, EndOfHistory, OverBudget, Rerun, Skipped, Suspended, hide
@@ -28,8 +28,8 @@ from tessera.durable.history.replay import OnChange, Replay
 from tessera.durable.inputs.changes import Sharing
 from tessera.durable.running.crashes import Crash
 from tessera.durable.running.stalls import StallGuard
+from tessera.durable.running.stop_requests import Stops
 from tessera.durable.scheduling.loop_hooks import unobserved
-from tessera.durable.streams.stops import Stops
 from tessera.durable.transactions.tracker import Transactions
 from tessera.worker import Context, Failed, Stopped
 from tessera.worker.held_lease import LeaseStatus

@@ -21,9 +21,9 @@ from tessera.core.names import CLEANUP_PREFIX
 from tessera.core.runtime import Runtime
 from tessera.durable.context import SyncTaskContext, TaskContext, current
 from tessera.durable.costs.charges import charge_unrecorded
-from tessera.durable.costs.pauses import Limit, after_repeats, leaves, release_for
+from tessera.durable.costs.rate_limits import Limit, after_repeats, leaves, release_for
 from tessera.durable.declaration import Declaration
-from tessera.durable.declaring.signatures import Signature, UnfamiliarInput
+from tessera.durable.deploying.signatures import Signature, UnfamiliarInput
 from tessera.durable.errors import ApprovalTimeout, MessageTimeout
 from tessera.durable.history.entries import RESULT
 from tessera.durable.history.journal import Journal

@@ -20,8 +20,8 @@ from tessera.durable.history import entries as events
 from tessera.durable.history.entries import CallEvent, Forked, Raised, digest
 from tessera.durable.history.legacy import Keys
 from tessera.durable.running.execution import Execution
+from tessera.durable.running.waits import Children, Question, Receive, Wait, child_outcome
 from tessera.durable.validation import values
-from tessera.durable.waits.kinds import Children, Question, Receive, Wait, child_outcome
 from tessera.worker import reports
 from tessera.worker.held_lease import is_verdict
 from tessera.worker.outcomes import Failed, Suspend

@@ -17,9 +17,9 @@ from tessera.durable.history.entries import Entry
 from tessera.durable.running import replay_checks
 from tessera.durable.running.execution import Execution
 from tessera.durable.running.pending_waits import PendingWaits
+from tessera.durable.running.waits import Wait
 from tessera.durable.scheduling.tasks import Task
 from tessera.durable.scheduling.turns import Timer, Turns
-from tessera.durable.waits.kinds import Wait
 
 RECHECK_SECONDS: Final = 0.25
 # While steps run, the store is polled for answers and children.

@@ -15,9 +15,9 @@ from tessera.durable.history.calls import Call
 from tessera.durable.history.entries import Entry
 from tessera.durable.inputs import Inputs
 from tessera.durable.running.execution import Execution
+from tessera.durable.running.waits import Wait
 from tessera.durable.scheduling.loop_hooks import clock_at, unobserved
 from tessera.durable.scheduling.tasks import Branches, StartOrder, Task
-from tessera.durable.waits.kinds import Wait
 
 # Code that spins on `asyncio.sleep(0)` never comes to rest. It gets the next entry after this many rounds.
 SPINS_MAX: Final = 2_000

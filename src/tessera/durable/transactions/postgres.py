@@ -15,7 +15,7 @@ from weakref import WeakValueDictionary
 
 from tessera.durable.transactions.observers import Observer
 from tessera.worker import activity
-from tessera.worker.django_db.stateless_sql import is_stateless
+from tessera.worker.stateless_sql import is_stateless
 
 _OPEN_STATUSES: Final = (1, 2, 3)  # of libpq: active, in a transaction, in a failed transaction
 _END: Final = re.compile(r"(commit|end|rollback|abort)\b")

@@ -25,9 +25,9 @@ from tessera.team.verification import gate as verification
 from tessera.worker import Worker
 from tessera.worker.attempt import Handler
 from tessera.worker.circuit_breaker import CircuitBreaker
+from tessera.worker.claim_loop import MayClaim
 from tessera.worker.command_handler import GRACE_SECONDS
 from tessera.worker.reports import Listener
-from tessera.worker.slots import MayClaim
 from tessera.worker.worker import survive_pauses, wake_on_arrival
 
 LONG_POLL_SECONDS: Final = 20

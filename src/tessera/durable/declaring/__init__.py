@@ -1,1 +1,0 @@
-"""What `@app.task` and `context.options` declare, and how a call is checked against it."""

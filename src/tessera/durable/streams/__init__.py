@@ -1,1 +1,0 @@
-"""Streams: the chunks that steps emit, from the worker to the store and on to any number of readers."""

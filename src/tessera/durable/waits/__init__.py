@@ -1,1 +1,0 @@
-"""Waits: the sleeps, questions and child tasks for which a task function can give up its lease."""
