@@ -2,7 +2,7 @@
 
 import asyncio
 
-from tessera.worker.free_slots import Slot, Slots
+from tessera.worker.slots import Slot, Slots
 
 
 def test_a_lender_continues_only_when_a_slot_is_free():

@@ -21,11 +21,11 @@ from tessera.queue.models import Lease, Receipt
 from tessera.worker import activity, children, django_db, failures, lease_state, reports
 from tessera.worker.batches import TRANSIENT_ERRORS
 from tessera.worker.context import Context
-from tessera.worker.free_slots import Slot
 from tessera.worker.held_lease import HeldLease, LeaseStatus
 from tessera.worker.lease_ending import LeaseEnding
 from tessera.worker.outcomes import Failed, Park, Release, Split, Stopped, Suspend, Unfit
 from tessera.worker.reports import Report
+from tessera.worker.slots import Slot
 
 Handler = Callable[[Lease, Context], Any]
 SHUTDOWN_SECONDS: Final = 2.0  # how long a worker that is shutting down waits for the store

@@ -28,7 +28,7 @@ from tessera.core.documents.model_documents import encode_with_models
 from tessera.core.limits import SUBMITS_PER_BATCH_MAX
 from tessera.core.network import trace_context
 from tessera.queue.models import Lease
-from tessera.worker.free_slots import Slot
+from tessera.worker.slots import Slot
 
 BYTES_MAX: Final = 256 << 10  # too small to exceed the service's limit on arrays and objects in a body
 IN_FLIGHT: Final = 2  # one batch for the store to work on, while the worker handles the other's response

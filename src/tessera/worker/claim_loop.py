@@ -37,12 +37,12 @@ from tessera.worker.activity import has_too_many_threads
 from tessera.worker.attempt import Attempt, Handler, is_async
 from tessera.worker.batches import TRANSIENT_ERRORS, HeartbeatBatcher, Refill, ResultBatcher
 from tessera.worker.context import Context
-from tessera.worker.free_slots import Slot, Slots
 from tessera.worker.held_lease import HeldLease, Link
 from tessera.worker.idle import BudgetNotices, IdleLine
 from tessera.worker.link import SharedTimer, StoreClock
 from tessera.worker.pauses import ClaimDelay, ReclaimingTransport
 from tessera.worker.reports import Listener, Log, Report, log
+from tessera.worker.slots import Slot, Slots
 from tessera.worker.store_access import LoopTransport, OwnLoopTransport, splits_batches, task_ready
 from tessera.worker.watchdog import Watchdog
 

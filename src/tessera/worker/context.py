@@ -13,9 +13,9 @@ from tessera import models
 from tessera.core.errors import StaleLease
 from tessera.core.purposes import Purpose, Subject
 from tessera.library import Tessera
-from tessera.worker.free_slots import Slot
 from tessera.worker.held_lease import HeldLease
 from tessera.worker.outcomes import Stopped
+from tessera.worker.slots import Slot
 
 T = TypeVar("T")
 ANSWER_POLL_SECONDS: Final = 1.0  # interval between checks for an answer

@@ -12,10 +12,10 @@ from tessera import models
 from tessera.core import errors
 from tessera.core.names import LAPSED
 from tessera.worker import lease_state
-from tessera.worker.free_slots import Slot
 from tessera.worker.held_lease import HEARTBEAT_TIMEOUT_SECONDS_MIN, QUERY_SECONDS, HeldLease, is_verdict
 from tessera.worker.outcomes import Release
 from tessera.worker.reports import log
+from tessera.worker.slots import Slot
 
 END_SECONDS_MIN: Final = 5.0  # minimum time allowed for ending a lease, even one that may have expired
 WARN_AFTER_SECONDS: Final = 1.0  # delay before warning that the store has not accepted a result
