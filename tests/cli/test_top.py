@@ -18,6 +18,7 @@ from pathlib import Path
 
 import pytest
 
+from tessera.changes.problems import Kind
 from tessera.cli.monitoring.rows import ROWS_MAX
 from tessera.library import Tessera
 from tessera.queue.models import Lease
@@ -161,7 +162,7 @@ def test_blocked_tasks_share_a_row_and_hide_no_question(cli, workers: Tessera) -
         workers.enqueue(queue="landing", kind="k", brief={}, task_id=f"t{number:02}")
 
     def block(lease: Lease, context: Context) -> Release:
-        kind = blockers.Kind.CHECKOUT if lease.task_id != "t00" else blockers.Kind.REMOTE
+        kind = Kind.CHECKOUT if lease.task_id != "t00" else Kind.REMOTE
         return blockers.report(context, blockers.Blocked(kind, f"fix the {kind}", 600), "cannot land", str)
 
     worker = Worker("landing", workers, name="lander")

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tessera.changes.problems import Kind, kind_of
 from tessera.core.canonical_json import strict_json
 from tessera.landing.lifecycle import tasks
 from tessera.repository import blockers
@@ -103,7 +104,7 @@ def test_a_branch_that_changes_the_targets_failure_gets_one_more_try(
     cli.run(*PLAIN, "touch", "b.txt")
     cli.run(*land)
     (question,) = project.store.questions(open=True).questions
-    assert (question.task_id, blockers.kind_of(question)) == ("land:again1:a", blockers.Kind.TARGET_FAILS)
+    assert (question.task_id, kind_of(question)) == ("land:again1:a", Kind.TARGET_FAILS)
 
 
 def test_questions_and_failed_pushes_of_an_earlier_release_are_closed(

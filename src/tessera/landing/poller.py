@@ -21,6 +21,7 @@ import msgspec
 
 from tessera.changes import problems
 from tessera.changes.names import POLLING_QUEUE_SUFFIX
+from tessera.changes.problems import Kind
 from tessera.core.errors import Forbidden, RateLimited, ScopeDenied, TesseraError, Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.core.purposes import Purpose, Subject
@@ -221,9 +222,7 @@ class _Poller:
         self._runtime = runtime
         self._mirror = Mirror(forge, context.store, spec, say, runtime)
         self._withdrawal = _Question(context, "closed_issues", {}, {"enum": [CANCEL]}, say)
-        self._problem = _Question(
-            context, "problem", {"kind": blockers.Kind.REMOTE.value}, None, lambda _: None
-        )
+        self._problem = _Question(context, "problem", {"kind": Kind.REMOTE.value}, None, lambda _: None)
         self._failures = 0
 
     def run(self) -> None:

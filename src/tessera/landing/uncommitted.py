@@ -18,11 +18,12 @@ from pathlib import Path
 from typing import Final
 
 from tessera.changes.calls import Call, Snapshot
+from tessera.changes.problems import Kind
 from tessera.core.credentials.redaction import Redactor
 from tessera.landing.gates import unwanted_files
 from tessera.landing.gates.findings import Change
 from tessera.landing.gates.inspection import Inspection
-from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.blockers import Blocked
 from tessera.repository.config import FILE
 from tessera.repository.git import checkout_recovery
 from tessera.repository.git.checkout import HEADS, Checkout

@@ -11,6 +11,7 @@ import pytest
 
 import tessera
 from tessera.changes import acceptance
+from tessera.changes.problems import Kind, kind_of
 from tessera.core.errors import Forbidden
 from tessera.core.needs import ANSWER_SCHEMA
 from tessera.core.runtime import real_runtime
@@ -470,7 +471,7 @@ def test_the_poller_asks_before_it_cancels_many_tasks_and_reports_a_rejected_tok
             team.rename_label("ai/agents", LABEL)
             asked("")
             with team.server.revoked(team.tokens["bot"]):
-                assert blockers.kind_of(*asked("invalid or has expired")) is blockers.Kind.REMOTE
+                assert kind_of(*asked("invalid or has expired")) is Kind.REMOTE
                 for number in numbers:
                     team.close(number)
             (question,) = asked("Many issues")

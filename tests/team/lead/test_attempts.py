@@ -10,10 +10,11 @@ from tessera.changes.attempts import DROPPED
 from tessera.changes.calls import CALL, Call, Change
 from tessera.changes.competing_attempts import Attempts
 from tessera.changes.names import TEAM_LANDINGS
+from tessera.changes.problems import Kind
 from tessera.changes.sent_rounds import chain_of
 from tessera.landing.merging import advances
 from tessera.landing.merging.destinations import Destination
-from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.blockers import Blocked
 from tests.support.team.agent_dialogue import prompts
 from tests.support.team.landings import files, finish, land
 from tests.support.team.started_team import ASKS, SCRIPTED, question_id

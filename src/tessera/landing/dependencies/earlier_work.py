@@ -14,6 +14,7 @@ from msgspec import structs
 
 from tessera.api.briefing.sections import bullets
 from tessera.changes.calls import call_in
+from tessera.changes.problems import Kind
 from tessera.changes.rounds import UNKNOWN_COMMIT
 from tessera.changes.stored import Landed
 from tessera.core.errors import InvalidState
@@ -22,7 +23,7 @@ from tessera.landing import uncommitted
 from tessera.landing.dependencies import missing_work, own_change
 from tessera.landing.lifecycle import resolution
 from tessera.landing.lifecycle.work import Work, output_of, split_brief, work_in
-from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.blockers import Blocked
 from tessera.repository.git import markerless_conflicts, provenance
 from tessera.repository.git.checkout import HEADS
 from tessera.repository.git.command import GitError

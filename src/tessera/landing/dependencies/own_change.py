@@ -16,6 +16,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from tessera.changes.calls import call_in
+from tessera.changes.git_history.landed import fetched_ref
 from tessera.changes.stored import Landed
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.landing.lifecycle import resolution
@@ -26,7 +27,6 @@ from tessera.queue.models import TaskView
 from tessera.repository.git import provenance
 from tessera.repository.git.checkout import HEADS, TASK_BRANCHES
 from tessera.repository.git.command import Git
-from tessera.repository.git.remote import fetched_ref
 from tessera.repository.git.repository import Repository
 
 

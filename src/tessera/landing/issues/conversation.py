@@ -19,6 +19,7 @@ from typing import Any, Final
 import msgspec
 
 from tessera.changes import steering
+from tessera.changes.problems import Kind, kind_of
 from tessera.core.credentials.redaction import redact
 from tessera.core.errors import NotFound, RateLimited, TesseraError, Unavailable
 from tessera.core.limits import SECOND_US
@@ -178,14 +179,14 @@ class Topic:
 def _question_topic(store: Tessera, asked: Question) -> Topic | None:
     """Return the topic of an open question, or None if the forge should not show it."""
     schema = asked.answer_schema or {}
-    kind = blockers.kind_of(asked)
+    kind = kind_of(asked)
     topic = partial(Topic, asked.question_id, asked.task_id)
-    if kind is blockers.Kind.IDLE or asked.purpose in (
+    if kind is Kind.IDLE or asked.purpose in (
         "pull_request",
         "take_over",
     ):  # a merge task posts its own
         return None
-    if kind not in (None, blockers.Kind.DEPENDENCY):
+    if kind not in (None, Kind.DEPENDENCY):
         text = f"This task is blocked:\n\n{texts.quotation(blockers.description(asked)[1])}"
         hint = "Tessera keeps trying, and continues as soon as the problem is fixed."
         return topic(f"{text}\n\n{hint}", hint, is_problem=True)
@@ -242,7 +243,7 @@ def _is_approval(asked: Question) -> bool:
 
 
 def _choices_of(asked: Question) -> list[Any] | None:
-    if blockers.kind_of(asked):
+    if kind_of(asked):
         return [RUN]
     return asked.answer_schema.get("enum") if isinstance(asked.answer_schema, dict) else None
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from tessera.changes.names import Cause
+from tessera.changes.problems import Kind
 from tessera.core.errors import Forbidden, ScopeDenied
 from tessera.landing.issues import conversation, relay
 from tessera.landing.lifecycle import checkpoint, issue_messages, origin
@@ -19,7 +20,7 @@ from tessera.landing.pull_requests import activity, texts
 from tessera.library import Tessera
 from tessera.queue.models import Note, TaskView
 from tessera.repository import blockers, config
-from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.blockers import Blocked
 from tessera.repository.forges.model import Comment, Forge, ForgeError, ForgeNotFound, ForgeUnavailable, Issue
 
 OUTAGE_POLLS: Final = 5  # before a landing counts as blocked; the poller gives up after as many

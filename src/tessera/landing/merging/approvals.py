@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from tessera.changes.names import Cause
+from tessera.changes.problems import Kind
 from tessera.changes.stored import Accepted, Refused
 from tessera.core.purposes import Subject
 from tessera.landing.dependencies import missing_work, own_change
@@ -24,7 +25,7 @@ from tessera.landing.merging.destinations import Destination
 from tessera.landing.merging.pipeline import QUESTION_CHARS_MAX
 from tessera.plans.identity import source_in
 from tessera.repository import config
-from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.blockers import Blocked
 from tessera.repository.git import provenance, trees
 from tessera.repository.git.changelogs import is_changelog
 from tessera.repository.git.command import Git

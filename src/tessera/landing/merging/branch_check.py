@@ -17,6 +17,7 @@ from functools import cached_property
 from typing import Final
 
 from tessera.changes.names import Cause
+from tessera.changes.problems import Kind, kind_of
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
 from tessera.core.errors import TesseraError
@@ -31,7 +32,7 @@ from tessera.landing.lifecycle.work import split_brief
 from tessera.landing.merging.candidate import Candidate
 from tessera.queue.models import Question
 from tessera.repository import blockers, config
-from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.blockers import Blocked
 from tessera.repository.checks.checker import Checker, label_for
 from tessera.repository.checks.results import CheckFailure, CheckResult, Status
 from tessera.repository.git.repository import Repository
@@ -219,7 +220,7 @@ def _answers(context: Context) -> list[Question]:
     """Return the current landing's questions about a failed check that a person has answered."""
     own = (asked for asked in context.handover.questions if asked.task_id == context.lease.task_id)
     answered = (asked for asked in own if asked.answered_at is not None and not asked.withdrawn_at)
-    return [asked for asked in answered if blockers.kind_of(asked) is Kind.TARGET_FAILS]
+    return [asked for asked in answered if kind_of(asked) is Kind.TARGET_FAILS]
 
 
 def _words(asked: Question) -> str:
@@ -277,7 +278,7 @@ def flagged_if_silent(repository: Repository, group: Sequence[Candidate]) -> Ite
                     context.store.answer(flag, None, withdraw=True)
                     flag = None
                 elif not flag and seconds >= SILENT_SECONDS_MAX:
-                    subject = {"kind": blockers.Kind.IDLE.value, "seconds": f"{seconds:.0f}"}
+                    subject = {"kind": Kind.IDLE.value, "seconds": f"{seconds:.0f}"}
                     text = _silence_notice(repository, group[0], seconds)
                     flag = context.ask(text, purpose="problem", subject=subject).question_id
         if flag:

@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from tessera.changes.problems import Kind
 from tessera.landing.dependencies.earlier_work import missing, starting_point
 from tessera.landing.lifecycle.work import work_in
 from tessera.repository import blockers, config
-from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.blockers import Blocked
 from tessera.repository.checks.checker import Checker, label_for
 from tessera.repository.git.command import GitKilled
 from tessera.repository.git.repository import Repository

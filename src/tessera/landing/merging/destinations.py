@@ -8,12 +8,13 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Final
 
+from tessera.changes.problems import Kind
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.landing import uncommitted
 from tessera.landing.lifecycle.work import Work
 from tessera.landing.merging.merge_commits import History
-from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.blockers import Blocked
 from tessera.repository.checks.checker import Checker
 from tessera.repository.config import Workspace
 from tessera.repository.git import checkout_recovery

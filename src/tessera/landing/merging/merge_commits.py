@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
+from tessera.changes.git_history.presence import SOURCE_TRAILER
 from tessera.changes.names import Cause
+from tessera.changes.problems import Kind
 from tessera.landing.gates import findings
 from tessera.landing.lifecycle.commit_message import (
     INTERIM_SUBJECTS,
@@ -18,7 +20,7 @@ from tessera.landing.lifecycle.commit_message import (
 from tessera.landing.lifecycle.outcomes import NeedsChanges
 from tessera.landing.lifecycle.work import Work
 from tessera.landing.merging.candidate import Candidate
-from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.blockers import Blocked
 from tessera.repository.git import provenance, submodules
 from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
@@ -72,7 +74,7 @@ class History:
         tree = self._git.tree(work.commit) if is_ahead else worktree().git.text("write-tree")
         message = message_of(candidate)
         included = [c for c in work.includes if c not in excluded and not self._git.is_ancestor(c, start)]
-        sources = [(provenance.SOURCE_TRAILER, commit) for commit in (*included, work.commit)]
+        sources = [(SOURCE_TRAILER, commit) for commit in (*included, work.commit)]
         if strategy in (None, "merge") and not excluded and self._can_keep_commits(onto, work.commit):
             subject = "" if strategy else f"Merge {work.branch}\n\n"
             tip = self.commit(tree, [onto, work.commit], subject + message)
@@ -165,9 +167,7 @@ class History:
             added = [
                 (key, value)
                 for key, value in trailers
-                if (
-                    is_last if key in (provenance.SOURCE_TRAILER, findings.BEHAVIOR_TRAILER) else not has_task
-                )
+                if (is_last if key in (SOURCE_TRAILER, findings.BEHAVIOR_TRAILER) else not has_task)
             ]
             author = {"GIT_AUTHOR_NAME": name, "GIT_AUTHOR_EMAIL": email, "GIT_AUTHOR_DATE": date}
             tip = self.commit(

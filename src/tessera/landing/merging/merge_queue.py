@@ -19,6 +19,7 @@ from typing import Final
 import msgspec
 
 from tessera.changes.calls import call_in
+from tessera.changes.problems import Kind
 from tessera.changes.stored import Advance, Checked, Landed
 from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.limits import SECOND_US
@@ -37,7 +38,7 @@ from tessera.landing.merging.schedule import Action, Schedule
 from tessera.landing.merging.ticks import Ticks
 from tessera.landing.merging.turns import Turns
 from tessera.repository import blockers
-from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.blockers import Blocked
 from tessera.repository.checks.checker import Checker
 from tessera.repository.checks.results import CheckFailure, CheckResult
 from tessera.repository.git import provenance

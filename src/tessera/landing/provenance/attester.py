@@ -15,7 +15,9 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from tessera.changes.git_history.presence import SOURCE_TRAILER
 from tessera.changes.names import Cause
+from tessera.changes.problems import Kind
 from tessera.changes.stored import Landed
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
@@ -33,10 +35,10 @@ from tessera.landing.provenance.statement import Approval, Method, Predicate, Re
 from tessera.landing.review import approvals
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
-from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.blockers import Blocked
 from tessera.repository.config import FILE
 from tessera.repository.git.command import Git, GitError, GitKilled
-from tessera.repository.git.provenance import SOURCE_TRAILER, landed_as
+from tessera.repository.git.provenance import landed_as
 from tessera.repository.git.repository import Repository
 from tessera.repository.transcript import recording
 

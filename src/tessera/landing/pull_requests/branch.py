@@ -7,6 +7,8 @@ from dataclasses import replace
 
 import msgspec
 
+from tessera.changes.git_history.presence import SOURCE_TRAILER
+from tessera.changes.problems import Kind
 from tessera.changes.stored import Tested
 from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import visible
@@ -19,7 +21,7 @@ from tessera.landing.merging.branch_check import BranchCheck
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.merge_commits import FILES_SHOWN_MAX, History, message_of
 from tessera.landing.pull_requests import texts
-from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.blockers import Blocked
 from tessera.repository.checks.checker import Checker
 from tessera.repository.checks.results import CheckResult
 from tessera.repository.git import provenance, submodules
@@ -145,7 +147,7 @@ class Branches:
             )  # separately, so that the fix is easy to read
             if isinstance(updated, str) and self.tree(updated) == self.tree(final):
                 return head
-            source = [(provenance.SOURCE_TRAILER, work.commit)]
+            source = [(SOURCE_TRAILER, work.commit)]
             message = with_trailers(texts.without_actions(message), source)
             parents = [updated] if isinstance(updated, str) else [head, tip]
             commit = self._history.commit(self.tree(final), parents, message)

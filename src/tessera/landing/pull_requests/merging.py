@@ -6,7 +6,9 @@ import re
 import threading
 from typing import Final
 
+from tessera.changes.git_history.presence import SOURCE_TRAILER
 from tessera.changes.names import original_id
+from tessera.changes.problems import Kind
 from tessera.changes.stored import Awaited, Checked, Landed, Refused
 from tessera.core.limits import SECOND_US
 from tessera.landing.lifecycle.agent_checkpoint import ALREADY_LANDED
@@ -18,7 +20,7 @@ from tessera.landing.pull_requests import activity, texts
 from tessera.landing.pull_requests.activity import Activity
 from tessera.landing.pull_requests.reconcile import Action
 from tessera.landing.pull_requests.visit import WATCHED_SECONDS_MAX, Visit
-from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.blockers import Blocked
 from tessera.repository.config import Strategy
 from tessera.repository.forges.model import (
     ForgeError,
@@ -86,7 +88,7 @@ def _merge(visit: Visit, seen: Activity, action: Action) -> Outcome | str | None
     visit.save()
     if not advances.announce_move(visit.context, head):
         return Postponed()
-    sources = [(provenance.SOURCE_TRAILER, commit) for commit in visit.sources]
+    sources = [(SOURCE_TRAILER, commit) for commit in visit.sources]
     message = with_trailers(texts.without_actions(message_of(visit.candidate)), sources)
     try:
         if visit.forge.merge(pull_request.number, head, _strategy(visit, seen, tip), message):

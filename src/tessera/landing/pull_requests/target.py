@@ -15,6 +15,7 @@ from contextlib import suppress
 import msgspec
 from msgspec.structs import replace
 
+from tessera.changes.problems import Kind
 from tessera.changes.stored import Awaited, Landed, Refused
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
@@ -30,7 +31,7 @@ from tessera.landing.pull_requests.ci import Problem
 from tessera.landing.pull_requests.reconcile import Action, Do, Situation, next_action
 from tessera.landing.pull_requests.visit import IssueComments, Services, Visit
 from tessera.landing.review import approvals
-from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.blockers import Blocked
 from tessera.repository.checks.checker import Checker
 from tessera.repository.forges.model import (
     Comment,

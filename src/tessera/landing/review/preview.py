@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from tessera.changes.calls import call_in
 from tessera.changes.competing_attempts import Attempts
 from tessera.changes.names import Cause
+from tessera.changes.problems import Kind
 from tessera.changes.reviews import diffs, questions
 from tessera.changes.reviews.verdicts import Review, Revision, Verdict, review_in
 from tessera.core.agent_names import agent_name
@@ -30,7 +31,7 @@ from tessera.landing.merging import gating
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.merge_commits import History
 from tessera.library import Tessera
-from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.blockers import Blocked
 from tessera.repository.git import provenance, submodules
 from tessera.repository.git.command import GitError, joined
 from tessera.repository.git.repository import Repository

@@ -14,12 +14,13 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from tessera.changes.problems import Kind
 from tessera.core.documents import lenient
 from tessera.core.failures.causes import error_summary
 from tessera.core.system.atomic_write import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.core.text.safe_text import shortened
-from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.blockers import Blocked
 from tessera.repository.checks import known_failures
 from tessera.repository.checks.observation import Observation
 from tessera.repository.checks.results import CheckResult, PartResult, Status, abridged

@@ -21,8 +21,9 @@ from itertools import accumulate
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from tessera.changes.problems import Kind
 from tessera.core.system.disk_sync import sync_directory
-from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.blockers import Blocked
 from tessera.repository.git.checkout import HEADS
 from tessera.repository.git.clone import content_of
 from tessera.repository.git.command import NETWORK_SECONDS, Git, joined

@@ -15,12 +15,13 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from tessera.changes.problems import Kind
 from tessera.core.documents import lenient
 from tessera.core.locations import checkout_update
 from tessera.core.locations.checkout_update import Update
 from tessera.core.runtime import Runtime
 from tessera.core.system.file_lock import locked
-from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.blockers import Blocked
 from tessera.repository.git import checkout_locks, stale_locks
 from tessera.repository.git.checkout import CONTROL_DIRECTORY, HEADS, Checkout
 from tessera.repository.git.checkout_files import CheckoutFiles, Edited, changes_between, listed

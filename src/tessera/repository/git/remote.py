@@ -23,10 +23,11 @@ from typing import Final
 
 from tessera.changes.git_history.landed import FETCHED_REFS as FETCHED_REFS
 from tessera.changes.git_history.landed import fetched_ref as fetched_ref
+from tessera.changes.problems import Kind
 from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import Runtime
 from tessera.core.system.file_lock import locked
-from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.blockers import Blocked
 from tessera.repository.config import FILE, Forge
 from tessera.repository.forges import tokens
 from tessera.repository.forges.model import ForgeUnavailable

@@ -13,10 +13,11 @@ from msgspec.structs import replace
 from tessera.changes.calls import Change
 from tessera.changes.git_history import renames
 from tessera.changes.git_history.reader import Reader
+from tessera.changes.problems import Kind
 from tessera.changes.stored import UNCOMMITTED
 from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import Runtime
-from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.blockers import Blocked
 from tessera.repository.config import FILE, Forge, Landing, forge_of, is_judged_on_forge, uses_pull_requests
 from tessera.repository.forges import tokens
 from tessera.repository.git import remote, target_branch, worktrees

@@ -12,11 +12,12 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
+from tessera.changes.problems import Kind
 from tessera.core.errors import TesseraError
 from tessera.core.text.safe_text import last_lines
 from tessera.queue.models import Question
 from tessera.repository import blockers
-from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.blockers import Blocked
 from tessera.repository.config import FILE
 from tessera.repository.permissions import hosts
 from tessera.repository.permissions.rules import ALLOW, ANSWER_SCHEMA, REFUSE

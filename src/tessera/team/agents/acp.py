@@ -12,6 +12,7 @@ from functools import cache, partial
 from pathlib import Path
 from typing import Final
 
+from tessera.changes.problems import Kind
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.system.temporary_directories import TemporaryDirectory
@@ -167,7 +168,7 @@ class AcpHandler(TaskHandler):
                     usd_max = share.cap(None if budget.usd is None else budget.usd - budget.spent_usd)
                     is_resumed = await self._open(conversation, context, saved, usd_max, tools)
                     # The provider may still reject the login, and each new report would wake the lead.
-                    await asyncio.to_thread(blockers.resolve, context, keep=blockers.Kind.PROGRAM)
+                    await asyncio.to_thread(blockers.resolve, context, keep=Kind.PROGRAM)
                     if (saved.session or saved.continues) and not is_resumed:  # the program has lost it
                         situation = [prompts.unfinished_work(saved.worktree)]
                         first = await asyncio.to_thread(self._first_prompt, context, saved, situation)

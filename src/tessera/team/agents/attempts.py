@@ -22,6 +22,7 @@ import msgspec
 
 from tessera.changes.calls import CALL_KIND, call_in
 from tessera.changes.names import Cause
+from tessera.changes.problems import Kind
 from tessera.changes.usage import used_by
 from tessera.core.credentials.redaction import redact
 from tessera.core.errors import NotFound
@@ -35,7 +36,7 @@ from tessera.landing.lifecycle.prompt_text import quoted
 from tessera.landing.lifecycle.work import Work, split_brief
 from tessera.queue.models import Lease, TaskView
 from tessera.repository import blockers
-from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.blockers import Blocked
 from tessera.repository.checks.checker import Checker
 from tessera.repository.git import side_work
 from tessera.repository.git.checkout import HEADS

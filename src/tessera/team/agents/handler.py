@@ -16,6 +16,7 @@ import msgspec
 from tessera.agent_programs import PROGRAMS
 from tessera.changes.calls import CALL_KIND, call_in
 from tessera.changes.names import Cause
+from tessera.changes.problems import Kind
 from tessera.changes.rounds import AUTHOR
 from tessera.changes.usage import used_by
 from tessera.core.errors import InvalidRequest, NotFound, StaleLease, TesseraError
@@ -29,7 +30,7 @@ from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Report
 from tessera.landing.lifecycle.work import split_brief, title_of
 from tessera.models import Budget, Lease
 from tessera.repository import blockers
-from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.blockers import Blocked
 from tessera.repository.checks import known_failures
 from tessera.repository.config import Agents
 from tessera.repository.git.command import GitError, GitKilled

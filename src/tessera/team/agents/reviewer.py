@@ -24,6 +24,7 @@ import msgspec
 
 from tessera.changes.calls import call_in
 from tessera.changes.names import REASONS, Cause
+from tessera.changes.problems import Kind
 from tessera.changes.reviews.diffs import Diff
 from tessera.changes.reviews.display import one_line, revealed
 from tessera.changes.reviews.verdicts import REQUEST_CHANGES, Comment, Review, Verdict
@@ -39,7 +40,7 @@ from tessera.landing.review.preview import Preview
 from tessera.landing.review.reviewer import GaveUp, Limited, ReviewFailed
 from tessera.library import Tessera
 from tessera.repository import blockers, untrusted_files
-from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.blockers import Blocked
 from tessera.repository.config import Agents
 from tessera.repository.git.command import Git
 from tessera.repository.git.worktree import Worktree

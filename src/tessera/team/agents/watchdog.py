@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from tessera.changes.names import original_id
+from tessera.changes.problems import Kind, kind_of
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
@@ -75,14 +76,14 @@ class Watchdog:
         if context.store.task(lease.task_id).state == "cancelled":
             context.progress("stopping")  # its heartbeat fails, so the agent is stopped without delay
         questions = context.store.questions(task_id=lease.task_id, open=True).questions
-        kinds = {blockers.kind_of(each): each for each in questions}
+        kinds = {kind_of(each): each for each in questions}
         if volume != self._volume or None not in kinds:
             self.saved.seconds += seconds
         was_idle = self._idle_seconds >= self.block.idle_seconds
         self._idle_seconds = 0 if volume != self._volume or None in kinds else self._idle_seconds + seconds
         self._volume = volume
         if self._idle_seconds < self.block.idle_seconds:
-            if flag := kinds.get(blockers.Kind.IDLE):
+            if flag := kinds.get(Kind.IDLE):
                 context.store.answer(flag.question_id, None, withdraw=True)
         elif not was_idle:
             since_us = self.runtime.now_us() - int(self._idle_seconds * SECOND_US)
@@ -90,6 +91,6 @@ class Watchdog:
             context.ask(
                 text,
                 purpose="problem",
-                subject={"kind": blockers.Kind.IDLE.value, "seconds": f"{self._idle_seconds:.0f}"},
+                subject={"kind": Kind.IDLE.value, "seconds": f"{self._idle_seconds:.0f}"},
             )
             self.say(f"idle: {text}. To see its last steps: tessera logs {original_id(lease.task_id)}")

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from tessera.changes.calls import UNLANDED_DAYS
+from tessera.changes.git_history.landed import FETCHED_REFS
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, ScopeDenied, TesseraError
 from tessera.core.limits import PAGE_MAX
 from tessera.core.locations.store_paths import DEFAULT_STORE
@@ -29,7 +30,7 @@ from tessera.repository.config import FILE, Workspace
 from tessera.repository.git import state_directory
 from tessera.repository.git.checkout import CONTROL_DIRECTORY, HEADS, Checkout
 from tessera.repository.git.command import GitError
-from tessera.repository.git.remote import FETCHED_REFS, WORK_REFS
+from tessera.repository.git.remote import WORK_REFS
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import CHECK_WORKTREE, Worktree
 from tessera.repository.git.worktrees import name_of

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from tessera.changes.names import POLLING_QUEUE_SUFFIX
+from tessera.changes.problems import kind_of
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
@@ -280,7 +281,7 @@ class PeopleWatch:
         asked = [each for queue in self._watched for each in blockers.all_open_questions(store, queue)]
         held = {each.task_id for each in asked if each.purpose in ("budget", "problem")}
         # With a restricted key, the question about a failed dependency is asked again at intervals.
-        waits = {each.task_id if blockers.kind_of(each) else each.question_id for each in (*asked, *others)}
+        waits = {each.task_id if kind_of(each) else each.question_id for each in (*asked, *others)}
         stopped = {queue for each in others for queue in self._stopped_by(each)}
         stopped.update(() if has_free_agent else self._queues)
 

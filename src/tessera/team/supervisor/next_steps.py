@@ -10,6 +10,7 @@ from msgspec import Struct
 from tessera.changes import acceptance
 from tessera.changes.calls import CALL_KIND
 from tessera.changes.names import TEAM_QUEUES
+from tessera.changes.problems import kind_of
 from tessera.changes.reviews import questions as review_questions
 from tessera.changes.stored import Awaited
 from tessera.core.needs import RUN
@@ -111,4 +112,4 @@ class NextSteps:
     @cached_property
     def _questions(self) -> dict[str, Question]:
         found = blockers.all_open_questions(self._store, None)
-        return {asked.task_id: asked for asked in found if blockers.kind_of(asked) is None}
+        return {asked.task_id: asked for asked in found if kind_of(asked) is None}

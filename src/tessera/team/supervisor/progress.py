@@ -10,6 +10,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from tessera.changes.names import JOIN_KIND, Cause
+from tessera.changes.problems import Kind, kind_of
 from tessera.core.errors import TesseraError
 from tessera.core.text.safe_text import shortened
 from tessera.landing.lifecycle import tasks as landing_tasks
@@ -52,8 +53,8 @@ class TaskProgress:
         async def watched(lease: Lease, context: Context) -> Any:
             title = shortened(title_of(context.handover.title, lease.brief) or lease.task_id, TITLE_CHARS)
             self._titles[lease.task_id] = title = with_id(title, lease)
-            open_kinds = {blockers.kind_of(one) for one in context.handover.questions if not one.answered_at}
-            if open_kinds <= {None, blockers.Kind.DEPENDENCY}:  # a blocked task is retried every few seconds
+            open_kinds = {kind_of(one) for one in context.handover.questions if not one.answered_at}
+            if open_kinds <= {None, Kind.DEPENDENCY}:  # a blocked task is retried every few seconds
                 has_only_waited = bool(lease.dependencies) and context.handover.checkpoint is None
                 has_run = lease.attempts > 1 and (self._is_lander or not has_only_waited)
                 self._say(f"started: {title}{_occasion(lease, is_agent=is_agent, has_run=has_run)}")

@@ -16,9 +16,10 @@ from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from typing import Final
 
+from tessera.changes.problems import Kind
 from tessera.landing.lifecycle.commit_message import HINT, with_subject, wrapped
 from tessera.repository import untrusted_files
-from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.blockers import Blocked
 from tessera.repository.git import ref_files
 from tessera.repository.git.checkout import HEADS
 from tessera.repository.git.clone import content_of, files_in

@@ -16,6 +16,7 @@ from typing import Any, Final
 import msgspec
 
 from tessera.changes.calls import call_in
+from tessera.changes.problems import Kind
 from tessera.changes.stored import REMOVES_FILES, WARNINGS
 from tessera.core.limits import CHECKPOINT_BYTES_MAX
 from tessera.core.text.safe_text import visible
@@ -44,7 +45,7 @@ from tessera.landing.lifecycle.work import (
 )
 from tessera.plans.identity import source_in
 from tessera.repository import blockers
-from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.blockers import Blocked
 from tessera.repository.git import markerless_conflicts, side_work, submodules
 from tessera.repository.git.checkout import HEADS, TASK_BRANCHES
 from tessera.repository.git.checkout_files import changes_between

@@ -10,6 +10,7 @@ from tessera.agent_programs.claude import CLAUDE
 from tessera.agent_programs.codex import CODEX
 from tessera.agent_programs.record import Settings, is_on, table
 from tessera.changes.names import TEAM_QUEUE
+from tessera.changes.problems import Kind, kind_of
 from tessera.core.failures.account_errors import AccountError
 from tessera.repository import blockers
 from tessera.repository.processes import program_settings
@@ -116,5 +117,5 @@ def repair_advice(error: AccountError, program: str, queue: str, *, is_sandboxed
 def close_problem(context: Context) -> None:
     """Close the report that the task's agent program cannot work."""
     for asked in context.handover.questions:
-        if asked.answered_at is None and blockers.kind_of(asked) is blockers.Kind.PROGRAM:
+        if asked.answered_at is None and kind_of(asked) is Kind.PROGRAM:
             blockers.withdraw(context.store, asked)
