@@ -44,7 +44,7 @@ def run_lander(path, env, seed, is_updating):
     blockers.Blocked.__init__.__defaults__ = (0.05,)
     destinations.QUIET_SECONDS_MAX = 0
     checkout_locks.BUSY_SECONDS = 0.5
-    checkout_locks.LATECOMER_SECONDS = 60  # a busy machine may pause any process
+    checkout_locks.LATE_COMMAND_SECONDS = 60  # a busy machine may pause any process
     fast_forward = TargetBranch.fast_forward
 
     def announced(*arguments):

@@ -87,7 +87,7 @@ def killed_at(project, owner, name, call=1):
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(owner, name, stop)
-        patch.setattr(checkout_recovery, "settle", lambda *_: None)
+        patch.setattr(checkout_recovery, "undo_unless_finished", lambda *_: None)
         yield
     assert locks
     for lock, content in locks.items():
@@ -481,7 +481,7 @@ def test_an_interrupted_update_without_a_commit_is_undone(project, update, step)
 def test_an_update_without_a_commit_has_finished_once_it_can_be_undone(project, update):
     update.without_commit()
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(checkout_recovery, "settle", lambda *_: None)
+        patch.setattr(checkout_recovery, "undo_unless_finished", lambda *_: None)
         update.run()
 
     update.recover()

@@ -139,7 +139,7 @@ def find(settings: config.Forge, env: Mapping[str, str], runtime: Runtime) -> To
                     f"the token from {source} has a space or an invalid character: replace it"
                 )
             return Token(value, source)
-    names = [*filter(None, [settings.token_env]), *variables_for_host(settings.kind, address, env)]
+    names = [*filter(None, [settings.token_env]), *_variables_for_host(settings.kind, address, env)]
     log_in = f"gh auth login --hostname {address.host}" if address.is_github else "tea login add"
     variable = names[0] if names else "a variable and name it in `token_env` under [forge]"
     raise InvalidRequest(f"found no token for {address.host}: set {variable}, or run `{log_in}`")
@@ -156,7 +156,7 @@ def _candidates(settings: config.Forge, env: Mapping[str, str]) -> Iterator[tupl
     saved = [] if address.is_github else tea_logins(env)
     own = [login.token for login in saved if _is_root(login.url, address)]
     foreign = {login.token for login in saved}.difference(own)
-    for name in variables_for_host(settings.kind, address, env):
+    for name in _variables_for_host(settings.kind, address, env):
         if env.get(name, "").strip() not in foreign:
             yield name, env.get(name, "")
     # gh, which can also be a credential helper, would return a variable's value for any host.
@@ -193,7 +193,7 @@ def _output(argv: Sequence[str], stdin: str, env: Mapping[str, str], directory: 
         return ""
 
 
-def variables_for_host(kind: str, address: Address, env: Mapping[str, str]) -> list[str]:
+def _variables_for_host(kind: str, address: Address, env: Mapping[str, str]) -> list[str]:
     """Return the names of the environment variables that may hold a token for the host in `address`.
 
     A variable is skipped if a setting in `env`, such as `GH_HOST`, ties it to a different host.

@@ -96,7 +96,7 @@ def changes_between(git: Git, before: str, after: str) -> list[PathChange]:
     return sorted(changes, key=lambda change: bool(change.new))
 
 
-def is_file(entry: str) -> bool:
+def _is_file(entry: str) -> bool:
     """Return True if an entry is a file or a symbolic link, and not a submodule."""
     return bool(entry) and not entry.startswith(_SUBMODULE)
 
@@ -134,7 +134,7 @@ class CheckoutFiles:
     def matching(self, entries: Mapping[str, str]) -> set[str]:
         """Return the paths whose files are exactly what their entries describe, in git's judgement."""
         present = set(filter(self.stamp, entries))
-        matches = {name for name, entry in entries.items() if is_file(entry) == (name in present)}
+        matches = {name for name, entry in entries.items() if _is_file(entry) == (name in present)}
         if files := [PathChange(name, "", entries[name]) for name in matches & present]:
             with tempfile.TemporaryDirectory() as directory:
                 git = _with_index(self.git, Path(directory, "index"), *_PLAIN_INDEX)
@@ -158,7 +158,7 @@ class CheckoutFiles:
         """Yield the files that stand where `change` needs a directory, or fill one where it needs a file."""
         if parent := next(filter(self.stamp, _parents(change.name)), None):
             yield parent
-        elif is_file(change.new) and not self.stamp(change.name):
+        elif _is_file(change.new) and not self.stamp(change.name):
             for directory, subdirectories, files in os.walk(self.root / change.name):
                 paths = (os.path.relpath(f"{directory}/{name}", self.root) for name in files + subdirectories)
                 yield from filter(self.stamp, paths)
@@ -221,7 +221,7 @@ class CheckoutFiles:
     def place(self, change: PathChange, staging: Staging, expected: Stamp) -> None:
         """Give a path its staged file, or none. Raise `Edited` unless its stamp is still `expected`."""
         path = self.root / change.name
-        if not is_file(change.new) or change.name in staging.sparse:
+        if not _is_file(change.new) or change.name in staging.sparse:
             self._require_unedited(change.name, expected)
             if expected:
                 path.unlink(missing_ok=True)
@@ -344,8 +344,8 @@ def require_no_edits(
     _refuse(hidden.keys() - files.matching(hidden), _HIDDEN)
 
     # By stamp, because a disk that ignores case finds a renamed file under both names.
-    replaced = {None, *(files.stamp(change.name) for change in written if is_file(change.old))}
-    found = {change.name for change in written if change.new and not is_file(change.old)}
+    replaced = {None, *(files.stamp(change.name) for change in written if _is_file(change.old))}
+    found = {change.name for change in written if change.new and not _is_file(change.old)}
     found.update(name for change in written for name in files.in_the_way(change))
     untracked = [name for name in found if files.stamp(name) not in replaced]
     _refuse(untracked, "{}, which git does not track: move or delete that")
@@ -357,7 +357,7 @@ def require_same_files(
 ) -> Clearance:
     """Raise `Blocked` unless each file that differs in `after` is exactly as in the snapshot `before`."""
     changes = changes_between(objects, before, after)
-    if modules := [each.name for each in changes if not all(map(is_file, filter(None, each[1:])))]:
+    if modules := [each.name for each in changes if not all(map(_is_file, filter(None, each[1:])))]:
         raise Blocked(
             Kind.CHECKOUT,
             f"the submodule {listed(modules)} cannot change without a commit: cancel this task, commit your"
@@ -385,7 +385,7 @@ def _untracked_and_ignored(
     files: CheckoutFiles, objects: Git, changes: Sequence[PathChange], after: str
 ) -> set[str]:
     """Return the files that `changes` delete and that the commit `after` ignores. The user's copies stay."""
-    deleted = [change.name for change in changes if is_file(change.old) and not change.new]
+    deleted = [change.name for change in changes if _is_file(change.old) and not change.new]
     if not deleted:
         return set()
     rules = {str(parent / ".gitignore") for name in deleted for parent in Path(name).parents}

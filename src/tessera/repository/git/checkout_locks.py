@@ -24,7 +24,7 @@ from tessera.core.system.retrying import retried
 
 POLL_SECONDS: Final = 0.02
 BUSY_SECONDS: Final = 10.0
-LATECOMER_SECONDS: Final = 2.0  # for a command that started during an update to fail at a lock
+LATE_COMMAND_SECONDS: Final = 2.0  # for a command that started during an update to fail at a lock
 # `git merge` leaves these even if it fails at the index's lock. The next commit would claim the merge.
 _FAILED_MERGE: Final = ("MERGE_MSG", "MERGE_MODE", "MERGE_HEAD")
 _MARK: Final = b"Tessera is updating this checkout.\n"  # distinguishes its locks from git's
@@ -52,22 +52,22 @@ def held(worktrees: Worktrees, runtime: Runtime, other_locks: Iterable[Path] = (
     two steps, so the search for commands comes both before and after it.
     """
     pids = psutil.pids()
-    _require_quiet(worktrees, pids)
+    _require_no_writer(worktrees, pids)
     for lock in (*locks_in(worktrees), *other_locks):
         if lock.exists() and not is_own(lock):
             raise _taken(lock)
-    _require_quiet(worktrees, {*psutil.pids()} - {*pids})  # these started during the first search
+    _require_no_writer(worktrees, {*psutil.pids()} - {*pids})  # these started during the first search
     with ExitStack() as locks:
         for git_dir in worktrees:
             locks.enter_context(_locked(git_dir / "index.lock"))
-        _require_quiet(worktrees, reversed(psutil.pids()))  # the newest first, to release the lock sooner
+        _require_no_writer(worktrees, reversed(psutil.pids()))  # the newest first, to release the lock sooner
         for git_dir in worktrees:
             locks.enter_context(_locked(git_dir / "HEAD.lock"))
         not_merging = [git_dir for git_dir in worktrees if not (git_dir / "MERGE_HEAD").exists()]
         try:
             yield
         finally:
-            _outlast_latecomers(worktrees, runtime)
+            _wait_for_late_commands(worktrees, runtime)
             for git_dir in not_merging:
                 for name in _FAILED_MERGE if (git_dir / "MERGE_HEAD").exists() else ():
                     (git_dir / name).unlink(missing_ok=True)
@@ -83,7 +83,7 @@ def has_writer(worktrees: Worktrees) -> bool:
     return any(_writers(worktrees, psutil.pids()))
 
 
-def patiently(attempt: Callable[[], T], runtime: Runtime) -> T:
+def retry_while_busy(attempt: Callable[[], T], runtime: Runtime) -> T:
     """Repeat `attempt` while it raises `Busy`, so that the user hears only of a command that takes long."""
     deadline_us = cache(lambda: runtime.elapsed_us() + BUSY_SECONDS * SECOND_US)  # from the first failure
     return retried(
@@ -123,14 +123,14 @@ def _taken(lock: Path) -> Busy:
     return Busy(f"{lock} exists. If no git command is running, delete that file")
 
 
-def _outlast_latecomers(worktrees: Worktrees, runtime: Runtime) -> None:
+def _wait_for_late_commands(worktrees: Worktrees, runtime: Runtime) -> None:
     """Wait for the commands that started under the locks, and may have read the state before the update."""
-    deadline_us = runtime.elapsed_us() + LATECOMER_SECONDS * SECOND_US
+    deadline_us = runtime.elapsed_us() + LATE_COMMAND_SECONDS * SECOND_US
     while has_writer(worktrees) and runtime.elapsed_us() < deadline_us:
         runtime.sleep(POLL_SECONDS)
 
 
-def _require_quiet(worktrees: Worktrees, pids: Iterable[int]) -> None:
+def _require_no_writer(worktrees: Worktrees, pids: Iterable[int]) -> None:
     for pid, command in _writers(worktrees, pids):
         raise Busy(f"your `git {command}` is still running, as process {pid}: finish it")
 

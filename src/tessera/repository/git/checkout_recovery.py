@@ -69,7 +69,7 @@ def recover(checkout: Checkout, runtime: Runtime, answered: Collection[str] = ()
         pass
 
 
-def settle(
+def undo_unless_finished(
     checkout: Checkout, update: Update, files: CheckoutFiles | None, answered: Collection[str] = ()
 ) -> None:
     """Undo `update` unless it has finished, and delete its journal. The caller holds the locks of `files`.
@@ -116,7 +116,7 @@ def _resume(
 ) -> None:
     def attempt() -> None:
         with checkout_locks.held(guarded, runtime):
-            settle(checkout, update, files, answered)
+            undo_unless_finished(checkout, update, files, answered)
 
     guarded = {files.git_dir: files.root} if files else {}
     if not update.problem:  # a power cut can erase the mark by which Tessera knows its own locks
@@ -124,7 +124,7 @@ def _resume(
             filterfalse(checkout_locks.is_own, checkout_locks.locks_in(guarded)), checkout.directories()
         )
     try:
-        checkout_locks.patiently(attempt, runtime)
+        checkout_locks.retry_while_busy(attempt, runtime)
     except (Busy, OSError) as error:
         raise _incomplete(checkout, update, f"Tessera could not undo it yet: {error}") from None
 

@@ -50,9 +50,9 @@ _WORKFLOW_ADVICE: Final = (
 NO_LOGIN: Final = re.compile(
     r"(could not read (Username|Password)|Authentication failed|Git credentials) for"
 )
-_TOKEN_VARIABLE: Final = "TESSERA_GIT_TOKEN"
+_SECRET_HOLDER: Final = "TESSERA_GIT_TOKEN"
 _CREDENTIAL_HELPER: Final = (
-    f"""!f() {{ printf 'username=x-access-token\\npassword=%s\\n' "${_TOKEN_VARIABLE}"; }}; f"""
+    f"""!f() {{ printf 'username=x-access-token\\npassword=%s\\n' "${_SECRET_HOLDER}"; }}; f"""
 )
 
 
@@ -368,11 +368,11 @@ class Credentials:
             self._git, settings=("credential.helper=", f"credential.{origin}.helper={_CREDENTIAL_HELPER}")
         )
         try:
-            command(replace(git, env={**git.env, _TOKEN_VARIABLE: value}))
+            command(replace(git, env={**git.env, _SECRET_HOLDER: value}))
         except GitError as error:
             if not (NO_LOGIN.search(str(error)) and token.renew(value)):
                 raise GitError(token.redact(str(error))) from None
-            command(replace(git, env={**git.env, _TOKEN_VARIABLE: token.value}))
+            command(replace(git, env={**git.env, _SECRET_HOLDER: token.value}))
 
 
 def require_token_command_outside(forge: Forge, root: Path) -> None:

@@ -19,7 +19,7 @@ class Edit(Enum):
     OTHER = auto()  # such as documentation, data or the file's mode
 
 
-def lexer_for(path: str) -> Any:
+def _lexer_for(path: str) -> Any:
     """Return the Pygments lexer class for a source file, or None for prose and unknown formats."""
     from pygments.lexers import find_lexer_class_for_filename  # deferred: most commands never need it
 
@@ -31,7 +31,7 @@ def classify(path: str, before: bytes, after: bytes) -> Edit:
     """Classify the change of a file's content from `before` to `after`. A missing file is empty."""
     if before == after or b"\0" in after:
         return Edit.OTHER
-    lexer = lexer_for(path)
+    lexer = _lexer_for(path)
     if max(len(before), len(after)) <= LEXED_BYTES_MAX and _lines(before, lexer) == _lines(after, lexer):
         return Edit.COMMENTS
     return Edit.CODE if lexer else Edit.OTHER

@@ -96,11 +96,11 @@ def check_out(worktree: Worktree, commit: str, base: str) -> str | None:
             return f"it records a submodule commit that cannot be fetched:\n\n{error}"
     finally:
         for name in names:
-            _hand_over(worktree, name)
+            _give_agent_a_copy(worktree, name)
     return None
 
 
-def _hand_over(worktree: Worktree, name: str) -> None:
+def _give_agent_a_copy(worktree: Worktree, name: str) -> None:
     """Give the agent its own copy of a submodule's git directory, so it cannot alter Tessera's."""
     source = _git_dir(worktree, name)
     if source is None or not source.is_relative_to(worktree.git_dir):
@@ -111,7 +111,7 @@ def _hand_over(worktree: Worktree, name: str) -> None:
     _lend(worktree, source, place)
     untrusted_files.write(worktree.path, f"{name}/.git", b"gitdir: " + bytes(agent.path / place) + b"\n")
     for nested in paths(Git(source, worktree.path / name, worktree.git.env)):
-        _hand_over(worktree, f"{name}/{nested}")
+        _give_agent_a_copy(worktree, f"{name}/{nested}")
 
 
 def _lend(worktree: Worktree, source: Path, place: Path) -> None:
@@ -218,7 +218,7 @@ def _copy_all(
         if source := next((path for path in places if path.is_dir() and path.resolve() == path), None):
             with suppress(GitError):
                 copy = parent / "modules" / name
-                inherited = _copy(source, copy)
+                inherited = _copy_git_directory(source, copy)
                 yield copy
                 yield from _copy_all([source], work_tree / name, inherited, copy)
 
@@ -228,7 +228,7 @@ def _initialized(config: Iterable[settings.Setting]) -> list[str]:
     return [match[1] for match in matches if match and exchange.is_plain_path(match[1])]
 
 
-def _copy(source: Path, copy: Path) -> list[settings.Setting]:
+def _copy_git_directory(source: Path, copy: Path) -> list[settings.Setting]:
     """Create or update the copy of the git directory `source`, and return the settings that it inherits."""
     git = Git(source)
     config = [entry for *_, entry in git.config() if _INHERITED.fullmatch(entry[0])]

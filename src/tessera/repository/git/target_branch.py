@@ -83,7 +83,7 @@ class TargetBranch:
                     return False
                 self.clone.export_commit(after)
                 update = self._begin(before, after)
-                has_moved = checkout_locks.patiently(
+                has_moved = checkout_locks.retry_while_busy(
                     lambda: self._try(update, removed, staged, lock), self.runtime
                 )
         except Busy as busy:
@@ -123,7 +123,7 @@ class TargetBranch:
                 try:
                     self._move_branch(None, update, lock)
                 finally:
-                    checkout_recovery.settle(self.checkout, update, None)
+                    checkout_recovery.undo_unless_finished(self.checkout, update, None)
         return True
 
     def _update_worktree(
@@ -144,7 +144,9 @@ class TargetBranch:
             files.finish_directories(changes, staging.sparse)
             end()
         finally:
-            checkout_recovery.settle(self.checkout, self._journal(files, update, unplaced), files)
+            checkout_recovery.undo_unless_finished(
+                self.checkout, self._journal(files, update, unplaced), files
+            )
         if not update.is_uncommitted:
             with suppress(GitError, GitKilled, OSError):  # this saves the user's next command some reading
                 files.refresh_index()

@@ -109,7 +109,7 @@ class CommandLine:
             return False
         for directory in self._directories:
             values = _expand(words, directory)
-            files = None if values is None else files_of_command(values)
+            files = None if values is None else _files_of_command(values)
             if files is None or not self._allows_files(files.paths, files.writes):
                 return False
         return True
@@ -160,7 +160,7 @@ class Files(Struct, frozen=True):
     writes: bool = False
 
 
-def files_of_command(words: Sequence[str]) -> Files | None:
+def _files_of_command(words: Sequence[str]) -> Files | None:
     """Return the files that the command `words` reads or changes.
 
     Return None if the command or one of its options is not recognized, because it could then do anything.

@@ -49,7 +49,7 @@ def inherited(root: Path, worktree: Path, *, has_setup: bool) -> dict[str, str]:
             env |= {name: _redirected(env[name], root, worktree) for name in _CODE_PATHS if name in env}
     ceilings = filter(None, [str(worktree.parent), env.get("GIT_CEILING_DIRECTORIES")])
     env |= {"PWD": str(worktree), "GIT_CEILING_DIRECTORIES": os.pathsep.join(ceilings)}
-    return env | editable_install_overrides(root, worktree, env)
+    return env | _editable_install_overrides(root, worktree, env)
 
 
 def expand(value: str, env: Mapping[str, str]) -> str:
@@ -78,7 +78,7 @@ def _deactivate_python(env: dict[str, str], root: Path) -> None:
             continue
         prefix = Path(env[variable]).resolve()
         is_inside = prefix.is_relative_to(root)
-        has_project = bool(editable_sources(root, prefix))
+        has_project = bool(_editable_sources(root, prefix))
         if has_project and not is_inside and "PATH" in env:
             entries = env["PATH"].split(os.pathsep)
             env["PATH"] = os.pathsep.join(path for path in entries if Path(path).resolve() != prefix / "bin")
@@ -99,7 +99,7 @@ def _redirected(paths: str, root: Path, worktree: Path) -> str:
     return os.pathsep.join(map(redirect, paths.split(os.pathsep)))
 
 
-def editable_install_overrides(root: Path, worktree: Path | str, env: Mapping[str, str]) -> dict[str, str]:
+def _editable_install_overrides(root: Path, worktree: Path | str, env: Mapping[str, str]) -> dict[str, str]:
     """Return the environment variables that make Python import the project from `worktree`.
 
     This overrides a `pip install -e` of the checkout `root` by setting `PYTHONPATH`. Such an install is
@@ -109,14 +109,14 @@ def editable_install_overrides(root: Path, worktree: Path | str, env: Mapping[st
     prefixes = [root / name for name in _USUAL_ENVIRONMENTS]
     if python := shutil.which("python3", path=env.get("PATH")):
         prefixes.append(Path(python).parents[1])
-    found = (str(Path(worktree, source)) for prefix in prefixes for source in editable_sources(root, prefix))
+    found = (str(Path(worktree, source)) for prefix in prefixes for source in _editable_sources(root, prefix))
     directories = list(dict.fromkeys(found))
     if not directories:
         return {}
     return {"PYTHONPATH": os.pathsep.join(filter(None, [*directories, env.get("PYTHONPATH")]))}
 
 
-def editable_sources(root: Path, prefix: Path) -> list[Path]:
+def _editable_sources(root: Path, prefix: Path) -> list[Path]:
     """Return the directories in `root` that have editable installs in the Python environment `prefix`.
 
     The paths are relative to `root`.

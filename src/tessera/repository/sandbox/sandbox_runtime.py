@@ -131,7 +131,7 @@ def _global_installations() -> Iterator[Path]:
             yield Path(_output(Path("/"), "", "npm", "root", "--global").strip(), PACKAGE)
 
 
-def command_prefix(
+def _command_prefix(
     package: Path, system: Literal["Linux", "MacOS"], grants: Mapping[Path, Mode], **options: object
 ) -> list[str]:
     """Return the words to put before a command so that it can use only the paths in `grants`.
@@ -197,7 +197,7 @@ class LinuxRuntime(Bubblewrap):
         grants = {self._short_paths.holder(policy).resolve(): Mode.READ, **dict(policy.grants())}
         if device := next((path for path in grants if Path("/dev") in path.parents), None):
             raise OSError(f'{self.name} cannot expose {device} in /dev: set `backend = "bubblewrap"`')
-        program, *options = command_prefix(
+        program, *options = _command_prefix(
             self._package,
             "Linux",
             grants,
@@ -252,7 +252,7 @@ class MacRuntime(Backend):
             wrappers = self._wrappers(policy)
             grants[wrappers] = Mode.READ
             env = {**env, **dict.fromkeys(("PATH", PATH_COPY), f"{wrappers}:{env['PATH']}")}
-        *_, profile = command_prefix(
+        *_, profile = _command_prefix(
             self._package,
             "MacOS",
             grants,

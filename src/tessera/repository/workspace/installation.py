@@ -70,7 +70,7 @@ class Installation(msgspec.Struct):
             expected.append(f"{glob.escape(str(pattern))}-*.dist-info")
             files = PathDistribution(found).files or ()
             omitted.update(os.fsencode(os.path.normpath(found.parent / file)) for file in files)
-        places = places_of(worktree)
+        places = _places_of(worktree)
         roots = _roots(kept, places)
         inventory = Inventory.take(roots, list(map(os.fsencode, places.values())), omitted)
         return cls(key, owner, places, kept, inventory, expected, worktree.clone.runtime.now_us())
@@ -92,14 +92,14 @@ class Installation(msgspec.Struct):
 
     def fits(self, worktree: Worktree) -> bool:
         """Return True if this installation can be moved to `worktree`."""
-        places = places_of(worktree)
+        places = _places_of(worktree)
         is_free = not any(map(os.path.lexists, _roots(self.kept, places).values()))
         is_plain = all(map(_PLAIN_PATH.fullmatch, places.values())) or not self.inventory.with_paths
         return is_free and (places == self.places or (self.inventory.is_movable and is_plain))
 
     def move_in(self, shelf: Path, worktree: Worktree) -> None:
         """Move the files from the pool's directory `shelf` to `worktree`."""
-        places = places_of(worktree)
+        places = _places_of(worktree)
         if places != self.places:
             changes = {os.fsencode(self.places[name]): os.fsencode(places[name]) for name in places}
             self.inventory.replace_paths(bytes(shelf), changes)
@@ -139,7 +139,7 @@ def key_in(worktree: Worktree) -> str | None:
     return found.key if found else None
 
 
-def places_of(worktree: Worktree) -> dict[str, str]:
+def _places_of(worktree: Worktree) -> dict[str, str]:
     """Return the directories in which `install` can create files that belong to `worktree`."""
     return {_FILES: str(worktree.path), _HOME: str(worktree.private / "home")}
 

@@ -65,7 +65,9 @@ class Checkouts:
         """Record that the agent has sent or claimed a task."""
         others = [each for each in self._noted(task_id, role) if each.directory != self._root]
         with suppress(OSError):
-            lease_files.write(self._file(task_id, role), [*others, Checkout(name, self._machine, self._root)])
+            lease_files.write_and_prune(
+                self._file(task_id, role), [*others, Checkout(name, self._machine, self._root)]
+            )
 
     def for_claim(self, store: Tessera, task: TaskView, earlier: list[str]) -> str:
         """Describe where a task's sender, its earlier attempts and the `earlier` tasks were, if elsewhere."""

@@ -332,9 +332,9 @@ class JoinedSession(Conversation):
             return None
         troubles = self._task_wakes.troubles(self._endpoint["endpoint_id"])
         return (
-            usage_limit_problem(turn, self._host.runtime.now_us())
+            _usage_limit_problem(turn, self._host.runtime.now_us())
             or self._task_wakes.obstacle()
-            or unresponsive_problem(activity, troubles, self._holds_wake)
+            or _unresponsive_problem(activity, troubles, self._holds_wake)
         )
 
     def _is_limited(self, turn: Turn) -> bool:
@@ -348,7 +348,7 @@ def _cannot_be_woken(reason: str) -> Problem:
     return Problem(f"cannot be woken: {reason}", "tessera wake doctor")
 
 
-def usage_limit_problem(turn: Turn, now_us: int) -> Problem | None:
+def _usage_limit_problem(turn: Turn, now_us: int) -> Problem | None:
     """Describe the usage limit that has ended an agent's last turn, unless it has reset."""
     if turn.resets_us > now_us:
         until = moment(rfc3339(turn.resets_us))
@@ -358,7 +358,7 @@ def usage_limit_problem(turn: Turn, now_us: int) -> Problem | None:
     return None
 
 
-def unresponsive_problem(
+def _unresponsive_problem(
     activity: str, troubles: list[str], holds_wake: Callable[[], bool]
 ) -> Problem | None:
     """Describe an agent that waits at a dialog, or that has the `troubles` of being woken in vain."""

@@ -56,7 +56,7 @@ class Membership:
             # The stored setting is newer, unless the entry has been overwritten.
             is_mail_only = self.member.is_mail_only and not self.has_name
             changed = replace(self.member, is_mail_only=is_mail_only, **changes)
-            self.member = assign_name(self._presence, changed, self._stem, earlier, avoided)
+            self.member = _assign_name(self._presence, changed, self._stem, earlier, avoided)
             self.has_name = True
 
     def report(self, **changes: object) -> None:
@@ -69,13 +69,13 @@ class Membership:
                 return
             with presence.lock():
                 stored = presence.member(before.name)
-                is_own = stored is None or is_same_session(stored, before)
+                is_own = stored is None or _is_same_session(stored, before)
                 if stored is not None:
                     self._read(stored, is_own=is_own)
                 if is_own:
                     presence.save(self.member)
                 if is_own and self.member.stake != before.stake:
-                    remember_identity(presence, self.member)
+                    _remember_identity(presence, self.member)
 
     def _read(self, stored: Member, *, is_own: bool) -> None:
         # A session with two Tessera servers has one entry, which the later server writes.
@@ -91,7 +91,7 @@ def name_stem(host: str, repository: str, program: str) -> str:
     return f"{_name_part(host.partition('.')[0], 'host')}.{_name_part(repository, 'repo')}-{program}-"
 
 
-def assign_name(
+def _assign_name(
     presence: Presence, member: Member, stem: str, earlier: Sequence[str] = (), avoided: Collection[str] = ()
 ) -> Member:
     """Name a member and save it. Any other name that it or its terminal had becomes free.
@@ -124,11 +124,11 @@ def assign_name(
             if each.name != named.name:
                 presence.save(replace(each, terminal=None, process=NO_PROCESS))
         presence.save(named)
-        remember_identity(presence, named)
+        _remember_identity(presence, named)
         return named
 
 
-def is_same_session(one: Member, other: Member) -> bool:
+def _is_same_session(one: Member, other: Member) -> bool:
     """Return True if two entries were written for the same thread of the same MCP server."""
     return (one.process, one.thread) == (other.process, other.thread)
 
@@ -136,7 +136,7 @@ def is_same_session(one: Member, other: Member) -> bool:
 def _resumed(presence: Presence, conversations: Sequence[str | None]) -> list[Identity]:
     """Return the identity of the first of these conversations that has one, as a list."""
     for conversation in conversations:
-        if identity := recall_identity(presence, conversation):
+        if identity := _recall_identity(presence, conversation):
             return [_established(identity)]
     return []
 
@@ -156,10 +156,10 @@ def _wins(identity: Identity, holder: Member | None) -> bool:
 
 def _is_continued(presence: Presence, before: Member, member: Member, earlier: Sequence[str]) -> bool:
     """Return True if `member` takes the place of the entry `before`."""
-    if is_same_session(before, member):
+    if _is_same_session(before, member):
         return True
     if before.conversation in earlier:  # after the move, the old id may have been resumed separately
-        return recall_identity(presence, member.conversation) is None
+        return _recall_identity(presence, member.conversation) is None
     is_same_conversation = bool(member.conversation) and before.conversation == member.conversation
     if member.terminal is not None and before.terminal == member.terminal:
         # Codex may start another MCP server when a terminal's conversation is cleared.
@@ -198,12 +198,12 @@ def _identity_of(member: Member) -> Identity:
     return Identity(member.name, member.stake, member.is_mail_only)
 
 
-def recall_identity(presence: Presence, conversation: str | None) -> Identity | None:
+def _recall_identity(presence: Presence, conversation: str | None) -> Identity | None:
     """Return the identity that a conversation had last, or None."""
     return lenient.read(_identity_path(presence, conversation), Identity) if conversation else None
 
 
-def remember_identity(presence: Presence, member: Member) -> None:
+def _remember_identity(presence: Presence, member: Member) -> None:
     """Record a member's identity under its conversation, if that is known."""
     if not member.conversation:
         return
@@ -249,7 +249,7 @@ def _set_mail_only(name: str, endpoint: dict[str, Any] | None, *, is_mail_only: 
             activity = "detached" if is_mail_only else "unknown"
             changed = replace(member, is_mail_only=is_mail_only, activity=activity)
             presence.save(changed)
-            remember_identity(presence, changed)
+            _remember_identity(presence, changed)
     return True
 
 

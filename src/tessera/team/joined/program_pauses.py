@@ -25,15 +25,17 @@ class Pause(NamedTuple):
     other_kinds: list[str]
 
 
-def resource_for(store: Tessera, queue: str, program: str) -> str | None:
+def resource_to_pause(store: Tessera, queue: str, program: str) -> str | None:
     """Return the resource to pause for a task in words, or None if the task may have resources of its own."""
-    has_resources = any(each.resource and each.leased for each in _used(store, queue, limit=1_000))
+    has_resources = any(
+        each.resource and each.leased for each in _resources_in_use(store, queue, limit=1_000)
+    )
     return None if has_resources else _PREFIX + program
 
 
-def of_program(store: Tessera, queue: str, program: str) -> Pause | None:
+def current_pause(store: Tessera, queue: str, program: str) -> Pause | None:
     """Return a program's pause, or None if it is not paused."""
-    used = _used(store, queue, after=_PREFIX, limit=_PROGRAMS_MAX)
+    used = _resources_in_use(store, queue, after=_PREFIX, limit=_PROGRAMS_MAX)
     until = next((each.paused_until for each in used if each.resource == _PREFIX + program), None)
     if until is None:
         return None
@@ -42,7 +44,7 @@ def of_program(store: Tessera, queue: str, program: str) -> Pause | None:
     return Pause(until, sorted({*unaddressed, *(each.kind for each in newest)} - {DEFAULT_KIND}))
 
 
-def _used(store: Tessera, queue: str, *, after: str | None = None, limit: int) -> list[InUse]:
+def _resources_in_use(store: Tessera, queue: str, *, after: str | None = None, limit: int) -> list[InUse]:
     try:
         return store.limits(queue, after=after, limit=limit).used
     except TesseraError:  # the claim or release that follows reports it

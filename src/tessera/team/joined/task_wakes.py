@@ -179,7 +179,9 @@ class TaskChoice:
         self.problem = None
         considered = max(limit, TASKS_CONSIDERED_MAX) if situation.is_selective else limit
         found = find(considered, None)
-        if found and (pause := program_pauses.of_program(self._store, found[0].queue, situation.own.program)):
+        if found and (
+            pause := program_pauses.current_pause(self._store, found[0].queue, situation.own.program)
+        ):
             self.problem = Problem(
                 f"is paused until {moment(pause.until)}, as its program has reached a limit"
             )

@@ -144,7 +144,7 @@ class SentList:
     def _save(self, conversation: str, task_ids: list[str]) -> None:
         self._awaited = task_ids
         with suppress(OSError):
-            lease_files.write(self._file(conversation), task_ids)
+            lease_files.write_and_prune(self._file(conversation), task_ids)
 
     def _file(self, conversation: str) -> Path:
         return self._directory / f"{origin_of(conversation)}.sent"

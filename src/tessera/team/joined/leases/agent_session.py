@@ -23,9 +23,9 @@ from tessera.team.joined import program_pauses
 from tessera.team.joined.conversation import Holder
 from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.joined.leases import declines
-from tessera.team.joined.leases.heartbeats import Heartbeats, News, is_passing
+from tessera.team.joined.leases.heartbeats import Heartbeats, News, is_transient
 from tessera.team.joined.leases.held_lease import HeldLease
-from tessera.team.joined.leases.lease_files import Chain, LeaseTokens
+from tessera.team.joined.leases.lease_files import LeaseTokens, TokenChain
 
 _PROGRESS: Final = ("progress", "fraction", "checkpoint")
 REASON_CHARS_MAX: Final = 500
@@ -67,7 +67,7 @@ class AgentSession:
         try:
             lease = await self._execute(internal("reclaim"), request)
         except TesseraError as error:
-            if is_passing(error):
+            if is_transient(error):
                 raise
             return False
         kept = await self._keep(lease, chain, claimed_at)
@@ -111,7 +111,7 @@ class AgentSession:
         token = response.fencing_token
         kept = self.leases.get(response.task_id)
         if kept is None or kept.held.lease.attempts != response.attempts:  # else a repeated idempotency key
-            await self._keep(response, Chain(token, token, token))
+            await self._keep(response, TokenChain(token, token, token))
         return response
 
     async def _under_lease(self, tool: Tool, arguments: dict[str, Any], task_id: str, token: int) -> Any:
@@ -127,7 +127,7 @@ class AgentSession:
                 await declines.note_release(self._execute, task_id, None, arguments.get("reason"))
             if not isinstance(response, Lease):
                 return response
-            renewed = Chain(response.fencing_token, response.fencing_token, response.fencing_token)
+            renewed = TokenChain(response.fencing_token, response.fencing_token, response.fencing_token)
             kept = await self._keep(response, renewed if arguments.get("renew") else chain)
             kept.renew_early()
         if kept.held.has_ended:
@@ -161,7 +161,7 @@ class AgentSession:
         reason = str(arguments.get("reason") or "it gave no reason.")
         return await declines.decline(self._execute, held, reason, arguments.get("delay_seconds") or 0)
 
-    async def _keep(self, lease: Lease, chain: Chain, claimed_at: str | None = None) -> Heartbeats:
+    async def _keep(self, lease: Lease, chain: TokenChain, claimed_at: str | None = None) -> Heartbeats:
         await self.stop(lease.task_id)
         held = HeldLease(self._execute, self._tokens, lease, chain)
         news = News(lease, self._own_notes, claimed_at) if self._shows_news else None
@@ -183,7 +183,7 @@ def _with_own_pause(session: JoinedSession, lease: Lease, arguments: dict[str, A
         or not text_tasks.is_text(lease.labels)
     ):
         return arguments
-    resource = program_pauses.resource_for(session.store(), lease.queue, session.member.program)
+    resource = program_pauses.resource_to_pause(session.store(), lease.queue, session.member.program)
     return {**arguments, "resource": resource}
 
 

@@ -114,7 +114,7 @@ class Heartbeats:
                     if self.held.has_ended or not await self._step():
                         return
                 except TesseraError as error:
-                    if not is_passing(error):
+                    if not is_transient(error):
                         return  # the agent's next call gets the same error
                     seconds = min(self._interval, RETRY_SECONDS_MAX)
                 except Exception:  # the lease matters more than whatever failed
@@ -180,7 +180,7 @@ class Heartbeats:
         try:
             handover: Handover = await self._execute(internal("handover"), {"task_id": self._task_id})
         except TesseraError as error:
-            if is_passing(error):
+            if is_transient(error):
                 raise
             return None  # the task is gone, or the key may not read it
         self._question = self.news.open_question(handover)
@@ -243,7 +243,7 @@ class Heartbeats:
         return self._runtime.now_us() / SECOND_US
 
 
-def is_passing(error: TesseraError) -> bool:
+def is_transient(error: TesseraError) -> bool:
     """Return True if the same request may succeed later."""
     return not error.definite or isinstance(error, Unavailable | RateLimited)
 

@@ -12,7 +12,7 @@ from tessera.core.errors import StaleLease
 from tessera.mcp import late_calls
 from tessera.mcp.tool_catalog import Execute, Tool, internal
 from tessera.queue.models import Lease
-from tessera.team.joined.leases.lease_files import Chain, LeaseTokens
+from tessera.team.joined.leases.lease_files import LeaseTokens, TokenChain
 
 
 class HeldLease:
@@ -24,7 +24,7 @@ class HeldLease:
         has_ended: True once a call has ended the lease.
     """
 
-    def __init__(self, execute: Execute, tokens: LeaseTokens, lease: Lease, chain: Chain) -> None:
+    def __init__(self, execute: Execute, tokens: LeaseTokens, lease: Lease, chain: TokenChain) -> None:
         self._execute = execute
         self._tokens = tokens
         self._in_order = asyncio.Lock()  # or a renewal could invalidate the token of a call in flight
@@ -39,7 +39,7 @@ class HeldLease:
         async with self._in_order:
             response = await self._run(tool, arguments)
             if arguments.get("renew"):  # the agent gets this token, so its earlier ones are stale
-                self._set(Chain(response.fencing_token, response.fencing_token, response.fencing_token))
+                self._set(TokenChain(response.fencing_token, response.fencing_token, response.fencing_token))
             return response
 
     async def extend(self, *, renew: bool) -> None:
@@ -94,7 +94,7 @@ class HeldLease:
     def _with_token(self, arguments: dict[str, Any]) -> dict[str, Any]:
         return {**arguments, "task_id": self.lease.task_id, "fencing_token": self.chain.current}
 
-    def _set(self, chain: Chain) -> None:
+    def _set(self, chain: TokenChain) -> None:
         if chain != self.chain:
             self.chain = chain
             self._tokens.save(self.lease.task_id, chain)

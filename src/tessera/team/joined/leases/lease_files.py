@@ -20,7 +20,7 @@ from tessera.core.system.atomic_write import write_atomically
 KEPT_SECONDS: Final = 7 * 86_400
 
 
-class Chain(msgspec.Struct, frozen=True):
+class TokenChain(msgspec.Struct, frozen=True):
     """The consecutive tokens of one agent's work on a task, and the one to send for any of them.
 
     `current` is from the last claim or renewal. A reclaimed lease has a later token, but only this one can
@@ -37,14 +37,14 @@ class LeaseTokens:
 
     def __init__(self, directory: Path | None = None) -> None:
         self._directory = directory
-        self._chains: dict[str, Chain] = {}
+        self._chains: dict[str, TokenChain] = {}
 
-    def chain(self, task_id: str, token: int) -> Chain:
+    def chain(self, task_id: str, token: int) -> TokenChain:
         """Return the chain that contains `token`, which may be just that token."""
         chain = self._chains.get(task_id) or self._read(task_id)
-        return chain if chain and chain.first <= token <= chain.last else Chain(token, token, token)
+        return chain if chain and chain.first <= token <= chain.last else TokenChain(token, token, token)
 
-    def save(self, task_id: str, chain: Chain) -> None:
+    def save(self, task_id: str, chain: TokenChain) -> None:
         """Replace a task's chain."""
         file = self._file(task_id)
         with suppress(OSError):
@@ -55,18 +55,18 @@ class LeaseTokens:
                 return
             self._chains[task_id] = chain
             if file is not None:
-                write(file, chain)
+                write_and_prune(file, chain)
 
-    def _read(self, task_id: str) -> Chain | None:
+    def _read(self, task_id: str) -> TokenChain | None:
         file = self._file(task_id)
-        return lenient.read(file, Chain) if file else None
+        return lenient.read(file, TokenChain) if file else None
 
     def _file(self, task_id: str) -> Path | None:
         name = hashlib.sha256(task_id.encode(errors="replace")).hexdigest()[:32]
         return self._directory and self._directory / name
 
 
-def write(file: Path, value: object) -> None:
+def write_and_prune(file: Path, value: object) -> None:
     """Save a JSON file, and remove the old ones beside it."""
     file.parent.mkdir(parents=True, exist_ok=True)
     write_atomically(file, msgspec.json.encode(value))
@@ -109,7 +109,7 @@ class LeaseRecords:
     def save(self, record: Record) -> None:
         """Write a record."""
         with suppress(OSError):
-            write(self._file(record), record)
+            write_and_prune(self._file(record), record)
 
     def remove(self, record: Record) -> None:
         """Delete a record."""

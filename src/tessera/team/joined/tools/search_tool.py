@@ -62,7 +62,7 @@ def _search(store: Tessera, query: str) -> str:
 
 def _line(hit: SearchHit) -> str:
     offset = {"first": hit.first} if hit.first else {}
-    fields = {hit.kind: hit.title, "text": hit.summary, "ref": ref_of(hit), **offset}
+    fields = {hit.kind: hit.title, "text": hit.summary, "ref": _ref_of(hit), **offset}
     return msgspec.json.encode(fields).decode()
 
 
@@ -89,7 +89,7 @@ class Part(NamedTuple):
     next: int | None
 
 
-def ref_of(hit: SearchHit) -> str:
+def _ref_of(hit: SearchHit) -> str:
     """Return the name by which `read_hit` finds a hit."""
     return hit.ref if hit.kind in _RECORD_KINDS else f"{hit.kind}:{hit.ref}"
 

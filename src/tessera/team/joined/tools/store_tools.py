@@ -132,7 +132,7 @@ def _unpaused_claims(session: JoinedSession, arguments: dict[str, Any]) -> list[
     """Return the claims that leave out what the agent's program is paused for. Usually that is nothing."""
     queues = arguments.get("queues") or [arguments["queue"]]
     pauses = {
-        each: program_pauses.of_program(session.store(), each, session.member.program) for each in queues
+        each: program_pauses.current_pause(session.store(), each, session.member.program) for each in queues
     }
     if not any(pauses.values()):
         return [arguments]

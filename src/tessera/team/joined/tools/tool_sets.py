@@ -63,7 +63,7 @@ def own_tools(form: tool_server.Form) -> dict[str, Declaration]:
 
 
 def _store_tools(form: tool_server.Form) -> dict[str, Tool]:
-    return joined_catalog(form.endswith("all")) if form.startswith("joined") else tool_server.tools(form)
+    return _joined_catalog(form.endswith("all")) if form.startswith("joined") else tool_server.tools(form)
 
 
 class JoinedClaim(Struct, frozen=True, omit_defaults=True):
@@ -149,6 +149,6 @@ _JOINED: Final = by_name(
 
 
 @cache
-def joined_catalog(wide: bool) -> dict[str, Tool]:
+def _joined_catalog(wide: bool) -> dict[str, Tool]:
     """Return a joined agent's tools on the store, keyed by name. With `wide`, add all other tools."""
     return short_catalog(wide) | _JOINED if wide else _JOINED
