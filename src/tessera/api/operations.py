@@ -213,20 +213,20 @@ _ROWS: tuple[Row, ...] = (
         many="queue.claiming.claim.claims",
     ),
     Row(
-        "queue.leasing.heartbeat.heartbeat", "Heartbeat", "Lease", "/v1/tasks/heartbeat", _HOLDER,
+        "queue.lifecycle.heartbeat.heartbeat", "Heartbeat", "Lease", "/v1/tasks/heartbeat", _HOLDER,
         "heartbeat", urgent=True, tool="core", idempotent=True,
     ),
     Row(
-        "queue.leasing.heartbeat.heartbeat_batch", "HeartbeatBatch", "Extended", "/v1/leases/heartbeat-batch",
-        _HOLDER, "heartbeat-batch", urgent=True, idempotent=True,
+        "queue.lifecycle.heartbeat.heartbeat_batch", "HeartbeatBatch", "Extended",
+        "/v1/leases/heartbeat-batch", _HOLDER, "heartbeat-batch", urgent=True, idempotent=True,
     ),
     Row(
-        "queue.leasing.reclaim.reclaim", "Reclaim", "Lease", "/v1/leases/reclaim",
+        "queue.lifecycle.reclaim.reclaim", "Reclaim", "Lease", "/v1/leases/reclaim",
         "the key that claimed; if that is revoked or expired, the permissions of `claim`", "work",
         urgent=True, idempotent=True,
     ),
     Row(
-        "queue.leasing.leases.read_lease", "ReadLease", "LeaseText", "/v1/tasks/{task_id}/lease/{part}",
+        "queue.lifecycle.leases.read_lease", "ReadLease", "LeaseText", "/v1/tasks/{task_id}/lease/{part}",
         _HOLDER, "read-lease", "GET",
     ),
     Row(
@@ -273,7 +273,7 @@ _ROWS: tuple[Row, ...] = (
         "parked the task (unless it is an admin key)", "resume", tool="core",
     ),
     Row(
-        "queue.leasing.release.release", "Release", "TaskView", "/v1/tasks/release", _HOLDER, "release",
+        "queue.lifecycle.release.release", "Release", "TaskView", "/v1/tasks/release", _HOLDER, "release",
         tool="wide",
     ),
     Row(

@@ -20,7 +20,7 @@ from tessera.core.errors import NotFound
 from tessera.core.runtime import Runtime
 from tessera.core.states import DONE, ENDED, FAILED
 from tessera.core.task_addresses import ORIGIN
-from tessera.queue.leasing import handover
+from tessera.queue.lifecycle import handover
 from tessera.queue.rows import ProgressRow
 from tessera.storage.port import Transaction
 

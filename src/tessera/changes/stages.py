@@ -17,7 +17,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
 from tessera.core.documents import lenient
 from tessera.core.states import CHILDREN, ENDED, INPUT
-from tessera.queue.leasing import handover
+from tessera.queue.lifecycle import handover
 from tessera.queue.rows import ProgressRow, QuestionRow
 from tessera.queue.state import tasks
 

@@ -3,8 +3,8 @@
 The claim is stored as `reserved`, but the task is not locked, so other agents may choose it too. Later steps
 decide which agent gets the task.
 
-Each response is stored for a limited time. During that time, a request with the same key gets the stored
-response instead of claiming another task.
+Each response is stored for a limited time. During that time, a request with the same idempotency key gets the
+stored response instead of claiming another task.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED, READY
 from tessera.core.times.timestamps import rfc3339
 from tessera.queue.claiming.candidates import retry_after_in_queue
-from tessera.queue.leasing import overdue
+from tessera.queue.lifecycle import overdue
 from tessera.queue.rows import QueueRow, RequirementRow, TaskRow
 from tessera.queue.state import briefs, tasks
 from tessera.storage.port import Overdue, Transaction
@@ -100,6 +100,23 @@ class Reserved(Struct, frozen=True):
     accounts: list[str]
 
 
+class ClaimTarget(Struct, frozen=True):
+    """What an agent asked to claim: any task in a queue, or one specific task."""
+
+    queue: QueueRow
+    workspace_id: str
+    task: TaskRow | None
+
+    @property
+    def scope(self) -> str:
+        """The namespace of the agent's idempotency key: `queue:NAME` or `task:ID`."""
+        return f"queue:{self.queue.name}" if self.task is None else f"task:{self.task.task_id}"
+
+
+class Pending(Struct, frozen=True):
+    """A marker that a claim with the same idempotency key is in progress, so the caller should poll."""
+
+
 def reserve_claim(
     tx: Transaction, runtime: Runtime, caller: Caller, reserve: Reserve
 ) -> Reserved | Unchecked | Pending | ClaimAnswer:
@@ -134,7 +151,7 @@ def reserve_claim(
 def _resolve_target(tx: Transaction, caller: Caller, request: ClaimRequest) -> ClaimTarget | Rejected:
     """Resolve the requested queue or task. Anything that the caller may not see is treated as missing."""
     if RUNTIME not in caller.scopes:
-        return Rejected("unauthorized_scope", retryable=False, detail=_advice(tx, caller, request))
+        return Rejected("unauthorized_scope", retryable=False, detail=_not_lite_advice(tx, caller, request))
     task: TaskRow | None = None
     queue: QueueRow | None
     if isinstance(request, ClaimTask):
@@ -156,7 +173,7 @@ def _resolve_target(tx: Transaction, caller: Caller, request: ClaimRequest) -> C
     return ClaimTarget(queue, queue.workspace_id, task)
 
 
-def _advice(tx: Transaction, caller: Caller, request: ClaimRequest) -> str | UnsetType:
+def _not_lite_advice(tx: Transaction, caller: Caller, request: ClaimRequest) -> str | UnsetType:
     """Return what to do if the request names an ordinary task or queue that the caller can see."""
     if isinstance(request, ClaimTask):
         task = tx.one("task_named", task_id=request.task_id)
@@ -316,23 +333,6 @@ def _build_claim(
         proof_status=None,
     )
     return Reserved(claim, commitments.of("task", task.task_id), decode_names(role.accounts))
-
-
-class ClaimTarget(msgspec.Struct, frozen=True):
-    """What an agent asked to claim: any task in a queue, or one specific task."""
-
-    queue: QueueRow
-    workspace_id: str
-    task: TaskRow | None
-
-    @property
-    def scope(self) -> str:
-        """The namespace of the agent's idempotency key: `queue:NAME` or `task:ID`."""
-        return f"queue:{self.queue.name}" if self.task is None else f"task:{self.task.task_id}"
-
-
-class Pending(msgspec.Struct, frozen=True):
-    """A marker that a claim with the same idempotency key is in progress, so the caller should poll."""
 
 
 def _key_hash(request: ClaimRequest) -> str:

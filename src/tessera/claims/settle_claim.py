@@ -1,9 +1,6 @@
 """The last step of a claim: grant the lease, or record that the agent did not get the task.
 
 Competing agents have each written a claim to a shared log. The agent with the earliest entry gets the task.
-
-Only the agent that holds the lease may see the task's content. Never build this response before the lease is
-granted.
 """
 
 from __future__ import annotations
@@ -24,7 +21,7 @@ from tessera.core.limits import CLAIM_REPLAY_SECONDS, SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.states import READY
 from tessera.core.times.timestamps import rfc3339
-from tessera.queue.leasing import leases, overdue
+from tessera.queue.lifecycle import leases, overdue
 from tessera.queue.rows import QueueRow, TaskRow
 from tessera.queue.state import briefs, tasks, transitions
 from tessera.queue.state.briefs import Brief
@@ -80,7 +77,12 @@ def settle_claim(tx: Transaction, runtime: Runtime, caller: Caller, settle: Sett
     # that went missing could likewise turn up first. In both cases, the fencing token is incremented below.
     # Claims name the token that they compete for, so this cancels them all and starts a new contest.
     voids = is_open and (settle.proof is None or why not in (None, "lost"))
-    state = CLAIMED if why is None else MISSED if why == "lost" and settle.proof is not None else VOID
+    if why is None:
+        state = CLAIMED
+    elif why == "lost" and settle.proof is not None:
+        state = MISSED
+    else:
+        state = VOID
     after = _settled(claim, state, tx.now, settle.proof, runtime)
     won = transitions.won(task, tx.now, claim.agent_id, claim.key_id, claim.lease_seconds)
     answer = None if brief is None else claimed_response(tx, won, after, brief)
@@ -155,7 +157,8 @@ def _settled(claim: ClaimRow, state: int, now: int, proof: Proof | None, runtime
 def claimed_response(tx: Transaction, task: TaskRow, claim: ClaimRow, brief: Brief) -> Claimed:
     """Build the response to a successful claim, with the lease and the task's content.
 
-    If the task's stored input is corrupt, the fields `title`, `brief` and `input` are left empty.
+    Only the agent that holds the lease may see the task's content, so never build this response before the
+    lease is granted. If the task's stored input is corrupt, `title`, `brief` and `input` are left empty.
     """
     details = briefs.stored_details(brief.text)
     contents = leases.contents(tx, task, brief)

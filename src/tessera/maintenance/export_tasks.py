@@ -33,7 +33,7 @@ from tessera.maintenance.entries import (
     Tombstone,
 )
 from tessera.maintenance.rows import ExportedLeaf, ExportedLink, ExportedNote, ExportedResult, TaskDetails
-from tessera.queue.leasing import handover
+from tessera.queue.lifecycle import handover
 from tessera.queue.limits import resources
 from tessera.queue.rows import TaskRow
 from tessera.queue.state import briefs, removed_tasks, stored_results, tasks, titles

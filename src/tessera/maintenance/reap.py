@@ -9,7 +9,7 @@ from tessera.core.models import Nothing
 from tessera.core.runtime import Runtime
 from tessera.data.files import blobs
 from tessera.data.recall import backfill
-from tessera.queue.leasing import overdue
+from tessera.queue.lifecycle import overdue
 from tessera.queue.models import Reaped
 from tessera.queue.schedules import schedules, slot_clock
 from tessera.retention import removal

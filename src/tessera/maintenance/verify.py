@@ -24,7 +24,7 @@ from tessera.maintenance import budget_audit
 from tessera.maintenance.event_audit import Audit
 from tessera.maintenance.models import Check, Finding, Verified
 from tessera.maintenance.rows import BlobSizes, BriefToCheck, ProblemRow, RestoredAt, ResultToCheck, Sizes
-from tessera.queue.leasing.leases import result_id
+from tessera.queue.lifecycle.leases import result_id
 from tessera.queue.rows import RemovedTask
 from tessera.queue.state import removed_tasks, stored_results
 from tessera.queue.steps import blobs, recorded_steps

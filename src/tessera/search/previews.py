@@ -11,14 +11,13 @@ from tessera.core.text.safe_text import shortened
 from tessera.data.recall import plain_text, summaries
 from tessera.data.recall.summaries import fitted
 from tessera.data.recall.terms import Term
-from tessera.queue.leasing import handover
+from tessera.queue.lifecycle import handover
 from tessera.queue.state import titles
 from tessera.storage.port import Transaction
 
 _BESIDE_NOTE_CHARS: Final = 150  # of an output, if a note has the match
-_TEXT_BYTES_MAX: Final = (
-    4 << 20
-)  # text can be longer than its JSON, because each item repeats its array's name
+# Text can be longer than its JSON, because each item repeats its array's name.
+_TEXT_BYTES_MAX: Final = 4 << 20
 
 
 class TaskContext(NamedTuple):

@@ -15,7 +15,7 @@ from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX, QUESTIONS_WITH_LEASE_MAX
 from tessera.core.operations.paging import all_items
 from tessera.library import Tessera
-from tessera.queue.leasing.handover import NOTES_WITH_LEASE_MAX
+from tessera.queue.lifecycle.handover import NOTES_WITH_LEASE_MAX
 from tessera.queue.models import Instructions, Lease, Note, Outcome, Question
 from tessera.worker.context import Context
 

@@ -53,7 +53,7 @@ def accept_stale_tokens(patch):
         if task.state != LEASED:
             raise StaleLease
 
-    patch.setattr("tessera.queue.leasing.leases.require_live", require_live)
+    patch.setattr("tessera.queue.lifecycle.leases.require_live", require_live)
 
 
 def forget_the_last_step(patch):

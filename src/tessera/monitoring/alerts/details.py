@@ -1,6 +1,7 @@
-"""The details that each type of alert stores, including the text that it quotes from a task.
+"""The details that each type of alert stores, and its subject: a string that identifies what it is about.
 
-This module also builds an alert's subject: a string that identifies what the alert is about.
+An alert quotes its task's title, error or question. The quotes are redacted, and are taken out when the task
+is removed.
 """
 
 from __future__ import annotations
@@ -20,8 +21,8 @@ from tessera.core.limits import ALERT_CHARS_MAX, ALERT_TASKS_NAMED
 from tessera.core.purposes import meaning_of
 from tessera.monitoring.alerts.rows import AlertRow, TaskDied, UnalertedQuestion
 from tessera.monitoring.alerts.rules_file import KEY
-from tessera.queue.leasing import handover
-from tessera.queue.leasing.handover import titles_of
+from tessera.queue.lifecycle import handover
+from tessera.queue.lifecycle.handover import titles_of
 from tessera.queue.parking.input_schema import template
 from tessera.queue.state import tasks, titles
 from tessera.storage.port import Transaction
@@ -237,8 +238,11 @@ def remove_quotes(tx: Transaction, alerts: Sequence[AlertRow]) -> None:
 
 
 def redact_older_alerts(tx: Transaction, alerts: Sequence[AlertRow]) -> list[AlertRow]:
-    """Return the alerts without the credentials in the inputs of their first tasks."""
-    task_ids = [next(iter(details_of(alert).task_ids), None) for alert in alerts]
+    """Return the alerts without the credentials in the inputs of their first tasks.
+
+    An alert that version 0.5 opened may quote such a credential without its name.
+    """
+    task_ids = [quoted_task(details_of(alert)) for alert in alerts]
     ids_by_serial = {task.serial: task_id for task_id, task in tasks.named(tx, task_ids).items()}
     if not ids_by_serial:
         return list(alerts)

@@ -42,7 +42,7 @@ from tessera.monitoring.alerts.rows import (
 )
 from tessera.monitoring.alerts.rules_file import DEAD, KEY, QUESTION, STALLED, Rule, Rules
 from tessera.monitoring.triage.causes import causes_of
-from tessera.queue.leasing.handover import titled_inputs
+from tessera.queue.lifecycle.handover import titled_inputs
 from tessera.queue.limits import waiting
 from tessera.queue.rows import HealthRow
 from tessera.queue.state.event_log import first_event_at
@@ -113,7 +113,7 @@ def detect(
     saved_place = tx.one("alerts_place")
     before = known.place
     if before is None:
-        before = tx.one("last_seq").value or 0 if saved_place is None else saved_place.value
+        before = (tx.one("last_seq").value or 0) if saved_place is None else saved_place.value
         since = tx.now
         last_activity = _recent_activity(tx, rules, before)
     else:
@@ -333,7 +333,9 @@ def _check_stalled(
             continue
         stalled_since = max(idle_since, last_activity.get(row.name, 0))
         after = min((rule.after_us for rule in rules.rules if rule.covers(STALLED, row.name)), default=None)
-        if after is None or tx.now - stalled_since < after or tx.now - since < min(after, _GRACE_US):
+        if after is None or tx.now - stalled_since < after:
+            continue
+        if tx.now - since < min(after, _GRACE_US):  # the service has only just started
             continue
         last = tx.one("alert_last_opened", subject=stalled_subject(row.name)).value
         if last is None or last < stalled_since:  # otherwise this stall's alert was already dismissed

@@ -14,7 +14,7 @@ from tessera.core.names import ERROR_CAUSE
 from tessera.core.runtime import Runtime
 from tessera.monitoring.triage.models import FailureGroup
 from tessera.monitoring.triage.rows import FailedInput
-from tessera.queue.leasing import handover
+from tessera.queue.lifecycle import handover
 from tessera.queue.state import tasks
 from tessera.storage.port import Transaction
 

@@ -24,7 +24,7 @@ from tessera.monitoring.triage.bulk_changes import each_allowed, new_id
 from tessera.monitoring.triage.models import Edited, EditTasks
 from tessera.monitoring.triage.rows import EditRow
 from tessera.queue.creating import unique_tasks
-from tessera.queue.leasing import handover
+from tessera.queue.lifecycle import handover
 from tessera.queue.limits import resources, task_groups
 from tessera.queue.rows import QueueRow, TaskRow
 from tessera.queue.state import briefs, event_log, tasks, titles, transitions
@@ -57,7 +57,9 @@ def edit_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: EditT
     """
     require_admin(caller)
     brief = None if bytes(request.brief) == bytes(NULL) else briefs.accepted(request.brief, "brief")
-    given = [name for name in FIELDS if getattr(request, name) is not None] + ["brief"] * (brief is not None)
+    given = [name for name in FIELDS if getattr(request, name) is not None]
+    if brief is not None:
+        given.append("brief")
     if bool(given) == (request.undo is not None):
         raise InvalidRequest(
             f"specify either the fields to edit ({', '.join(FIELDS)}, brief) or a change id in `undo`, "
@@ -249,7 +251,8 @@ def _move_statements(tx: Transaction, edit: Edit) -> tuple[str, ...]:
     if edit.after.queue == edit.before.queue:
         return ()
     has = tx.one("has_handover", serial=edit.before.serial)
-    return ("move_notes",) * bool(has.notes) + ("move_questions",) * bool(has.questions)
+    needed = {"move_notes": has.notes, "move_questions": has.questions}
+    return tuple(statement for statement, is_needed in needed.items() if is_needed)
 
 
 def _write(tx: Transaction, edit: Edit, change_id: str, key_id: str | None, moves: tuple[str, ...]) -> None:

@@ -32,7 +32,7 @@ from tessera.monitoring.triage.models import (
 )
 from tessera.monitoring.triage.rows import DeadTask
 from tessera.queue.handover.rows import OverviewRow
-from tessera.queue.leasing import handover
+from tessera.queue.lifecycle import handover
 from tessera.queue.rows import TaskRow
 from tessera.queue.state import tasks
 from tessera.queue.state.lineages import Lineages, successors

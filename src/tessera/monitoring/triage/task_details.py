@@ -15,7 +15,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import FAILED
 from tessera.monitoring.triage.rows import RunCost, TaskExtras
 from tessera.monitoring.triage.search import titles
-from tessera.queue.leasing import handover
+from tessera.queue.lifecycle import handover
 from tessera.queue.lineage.links import has_dead_waiter
 from tessera.queue.models import Progress, TaskRef
 from tessera.queue.state import tasks

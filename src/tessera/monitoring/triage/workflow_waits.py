@@ -14,7 +14,7 @@ from tessera.core.states import DEPENDENCIES, LEASED, READY
 from tessera.core.times.timestamps import rfc3339
 from tessera.monitoring.triage.models import ListWorkflowWaits, WorkflowWait, WorkflowWaits
 from tessera.monitoring.triage.rows import WorkflowMember
-from tessera.queue.leasing import handover
+from tessera.queue.lifecycle import handover
 from tessera.queue.limits import budgets, lines
 from tessera.queue.models import Question
 from tessera.queue.rows import TIMED_OUT, TaskRow

@@ -24,7 +24,7 @@ from tessera.core.times.timestamps import instant_us
 from tessera.monitoring.workflows.jobs import Job
 from tessera.monitoring.workflows.members import Workflow
 from tessera.monitoring.workflows.models import TeamJob
-from tessera.queue.leasing import handover
+from tessera.queue.lifecycle import handover
 from tessera.queue.models import Question
 from tessera.storage.port import Transaction
 

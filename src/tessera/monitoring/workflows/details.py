@@ -15,7 +15,7 @@ from tessera.core.runtime import Runtime
 from tessera.monitoring.workflows.members import Member, state_of
 from tessera.monitoring.workflows.phases import Phase, phases
 from tessera.monitoring.workflows.rows import LeaseCostRow, StepOutline
-from tessera.queue.leasing import handover
+from tessera.queue.lifecycle import handover
 from tessera.queue.state import tasks
 from tessera.queue.state.event_log import first_event_at
 from tessera.storage.port import Transaction

@@ -28,7 +28,7 @@ from tessera.core.text.label_text import value_of
 from tessera.core.times.timestamps import rfc3339
 from tessera.monitoring.workflows.members import Member, Workflow
 from tessera.monitoring.workflows.models import TeamJob, TeamTask
-from tessera.queue.leasing import handover
+from tessera.queue.lifecycle import handover
 from tessera.queue.state import tasks
 from tessera.storage.port import Transaction
 

@@ -20,7 +20,7 @@ from tessera.core.network.trace_context import well_formed
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED
 from tessera.core.text import label_text
-from tessera.queue.leasing import leases
+from tessera.queue.lifecycle import leases
 from tessera.queue.limits import resources, task_groups
 from tessera.queue.models import Child, Children, FanOut, Split
 from tessera.queue.rows import QueueRow, RequirementRow, TaskRow

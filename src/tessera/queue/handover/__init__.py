@@ -1,6 +1,6 @@
 """Operations on the notes, instructions and questions that a worker receives with a task.
 
-`tessera.queue.leasing.handover` collects them when the task is claimed.
+`tessera.queue.lifecycle.handover` collects them when the task is claimed.
 
 Why: docs/decisions/leases-and-claims.md#handover-belongs-to-the-task
 """

@@ -19,7 +19,7 @@ from tessera.queue.handover.models import (
     QueueInstructions,
     SetInstructions,
 )
-from tessera.queue.leasing import handover
+from tessera.queue.lifecycle import handover
 from tessera.queue.models import Instructions, Note
 from tessera.queue.rows import InstructionsRow, NoteRow
 from tessera.queue.state import tasks

@@ -32,7 +32,7 @@ from tessera.queue.handover.models import (
     TaskLine,
 )
 from tessera.queue.handover.rows import FamilyQuestion, OverviewRow
-from tessera.queue.leasing import handover as task_handover
+from tessera.queue.lifecycle import handover as task_handover
 from tessera.queue.models import Handover, Progress, TaskRef
 from tessera.queue.reading import queries
 from tessera.queue.rows import TaskRow

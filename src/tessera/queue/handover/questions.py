@@ -20,7 +20,7 @@ from tessera.core.states import INPUT, WAITING
 from tessera.core.text import text_sizes
 from tessera.core.times.timestamps import rfc3339
 from tessera.queue.handover.models import AnswerQuestion, AskQuestion, ListQuestions, QuestionRef, Questions
-from tessera.queue.leasing import handover, leases
+from tessera.queue.lifecycle import handover, leases
 from tessera.queue.limits import budgets
 from tessera.queue.models import Question
 from tessera.queue.parking import input_schema, stored_questions

@@ -20,7 +20,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import CANCELLED, DEAD, DONE, ENDED, FAILED, LEASED, READY, STATE_WORDS
 from tessera.queue.creating import unique_tasks
 from tessera.queue.finishing.endings import PARENT_ENDED
-from tessera.queue.leasing import handover
+from tessera.queue.lifecycle import handover
 from tessera.queue.lineage.links import Links, Prerequisite, takes_successor, waiters_of
 from tessera.queue.lineage.step_history import Cleanups, Plan, plans_of, predates_plans
 from tessera.queue.parking import blocked_tasks

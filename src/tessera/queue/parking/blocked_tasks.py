@@ -21,7 +21,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.purposes import FOR_SENDER, Subject
 from tessera.core.states import DEAD, DEPENDENCIES, INPUT, LEASED
 from tessera.core.text import label_text
-from tessera.queue.leasing import handover
+from tessera.queue.lifecycle import handover
 from tessera.queue.rows import DependencyQuestion, FailedLink, TaskRow
 from tessera.queue.state import lineages, tasks, transitions
 from tessera.storage.port import Transaction

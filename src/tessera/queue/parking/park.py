@@ -8,7 +8,7 @@ from tessera.core.limits import QUESTIONS_WITH_LEASE_MAX, REASON_BYTES_MAX
 from tessera.core.purposes import meaning_of
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes
-from tessera.queue.leasing import handover, leases
+from tessera.queue.lifecycle import handover, leases
 from tessera.queue.models import Park, TaskView
 from tessera.queue.parking import input_schema, stored_questions
 from tessera.queue.rows import TaskRow

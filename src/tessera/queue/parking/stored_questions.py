@@ -12,7 +12,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.purposes import Purpose, Subject, meaning_of
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes
-from tessera.queue.leasing import overdue
+from tessera.queue.lifecycle import overdue
 from tessera.queue.parking import input_schema, review_authors
 from tessera.queue.rows import ParkQuestion, TaskRow
 from tessera.queue.state import tasks, transitions

@@ -21,7 +21,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.text import label_text
 from tessera.core.times.timestamps import rfc3339_or_none
 from tessera.queue.define_queue import shown
-from tessera.queue.leasing import handover
+from tessera.queue.lifecycle import handover
 from tessera.queue.models import AskTask, Event, QueueConfig, Result, TaskRef, TaskView
 from tessera.queue.parking.resume import resumable_task
 from tessera.queue.reading import queries

@@ -20,7 +20,7 @@ from tessera.core.states import STATE_NUMBER, STATES
 from tessera.core.text import label_text
 from tessera.core.times.timestamps import rfc3339
 from tessera.queue.define_queue import shown
-from tessera.queue.leasing import leases
+from tessera.queue.lifecycle import leases
 from tessera.queue.limits import resources, waiting
 from tessera.queue.models import (
     AskBacklog,

@@ -16,7 +16,7 @@ from tessera.core.runtime import Runtime
 from tessera.data.files import blobs, uploads
 from tessera.data.files.models import Blob, Content
 from tessera.data.files.rows import BlobRow, UploadRow
-from tessera.queue.leasing import leases
+from tessera.queue.lifecycle import leases
 from tessera.queue.state import tasks
 from tessera.queue.steps.models import PutStepBlob, ReadStepBlob
 from tessera.queue.steps.rows import StepBlobRow

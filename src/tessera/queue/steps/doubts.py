@@ -24,7 +24,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import STATES
 from tessera.core.times.request_times import parse_time
 from tessera.core.times.timestamps import rfc3339
-from tessera.queue.leasing import handover
+from tessera.queue.lifecycle import handover
 from tessera.queue.state import tasks
 from tessera.queue.steps.models import (
     DismissDoubts,

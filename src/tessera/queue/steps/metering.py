@@ -18,7 +18,7 @@ from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.core.operations.batch_outcomes import only, result_or_error
 from tessera.core.runtime import Runtime
-from tessera.queue.leasing import leases
+from tessera.queue.lifecycle import leases
 from tessera.queue.limits import budgets, lines
 from tessera.queue.limits.permits import Permits, StepLimits
 from tessera.queue.rows import JobRow, TaskRow

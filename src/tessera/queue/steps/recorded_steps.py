@@ -21,7 +21,7 @@ from tessera.core.operations.batch_outcomes import only, result_or_error
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes
 from tessera.core.times.timestamps import rfc3339
-from tessera.queue.leasing import leases
+from tessera.queue.lifecycle import leases
 from tessera.queue.rows import TaskRow
 from tessera.queue.state import tasks, transitions
 from tessera.queue.steps import blobs

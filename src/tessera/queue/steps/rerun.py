@@ -18,7 +18,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.task_addresses import RECIPIENT, SENDER
 from tessera.core.text import label_text
 from tessera.queue.creating import enqueue
-from tessera.queue.leasing import handover
+from tessera.queue.lifecycle import handover
 from tessera.queue.limits import budgets, resources
 from tessera.queue.models import Enqueued, TaskSpec
 from tessera.queue.rows import TaskRow

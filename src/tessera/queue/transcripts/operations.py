@@ -16,7 +16,7 @@ from tessera.core.names import CALL_KIND, LANDING_KIND
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes
 from tessera.core.times.timestamps import rfc3339
-from tessera.queue.leasing import handover, leases
+from tessera.queue.lifecycle import handover, leases
 from tessera.queue.rows import TaskRow
 from tessera.queue.state import lineages, tasks
 from tessera.queue.transcripts.appender import Appender

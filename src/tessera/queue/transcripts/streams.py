@@ -20,7 +20,7 @@ from tessera.core.models import NULL
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED, FAILED, STATES
 from tessera.core.text import text_sizes
-from tessera.queue.leasing import leases
+from tessera.queue.lifecycle import leases
 from tessera.queue.rows import Member, TaskRow
 from tessera.queue.state import tasks
 from tessera.queue.state.lineages import Lineages

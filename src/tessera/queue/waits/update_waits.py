@@ -18,7 +18,7 @@ from tessera.core.states import CANCELLED, DONE, ENDED
 from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
 from tessera.queue.creating import split
 from tessera.queue.finishing.endings import plan_cancellation, write_cancellation
-from tessera.queue.leasing import leases
+from tessera.queue.lifecycle import leases
 from tessera.queue.limits import budgets, lines
 from tessera.queue.rows import TaskRow
 from tessera.queue.state import event_log, stored_jobs, tasks, transitions

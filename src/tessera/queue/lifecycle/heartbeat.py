@@ -19,7 +19,7 @@ from tessera.core.operations.batch_outcomes import with_problems
 from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED
 from tessera.core.text import text_sizes
-from tessera.queue.leasing import handover, leases
+from tessera.queue.lifecycle import handover, leases
 from tessera.queue.models import Extended, Heartbeat, HeartbeatBatch, Lease
 from tessera.queue.rows import ProgressRow, QueueRow, TaskRow
 from tessera.queue.state import briefs, event_log, stored_jobs, tasks, transitions

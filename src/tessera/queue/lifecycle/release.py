@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tessera.access.grants import Caller
 from tessera.core.runtime import Runtime
-from tessera.queue.leasing import leases
+from tessera.queue.lifecycle import leases
 from tessera.queue.limits import held_locks, queue_limits
 from tessera.queue.models import Release, TaskView
 from tessera.queue.state import stored_jobs, tasks, transitions

@@ -18,7 +18,7 @@ from tessera.core.errors import StaleLease, Unavailable
 from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED, READY
 from tessera.queue.claiming.candidates import LimitCapacity
-from tessera.queue.leasing import heartbeat, leases, overdue
+from tessera.queue.lifecycle import heartbeat, leases, overdue
 from tessera.queue.models import Heartbeat, Lease, Reclaim
 from tessera.queue.state import event_log, removed_tasks, tasks, transitions
 from tessera.storage.port import Overdue, Transaction
