@@ -1,10 +1,10 @@
 """Audit the log of task claims (`tessera lite verify`), or export it for an outside auditor.
 
-Each topic (message stream) is read from the start. Its hash chain is checked, and its messages are compared
+An audit reads each topic (message stream) from the start, checks its hash chain, and compares its messages
 with the claims in the store.
 
-The log shows agent ids and task ids only as keyed hashes. To match them to the real ids, the auditor also
-needs the secret key.
+The log shows agent ids and task ids only as keyed hashes. To match them to the real ids, an outside auditor
+also needs the workspace's secret.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ def verify_topics(
     `log` is the client for reading topics that are kept outside the store. `progress` is called after each
     batch of entries. Raises `NotFound` if `topic_id` is unknown.
     """
-    topics: list[LocatedTopic] = yield ReadStep(_TOPICS, topic_id)
+    topics: list[LocatedTopic] = yield ReadStep(Guarded(topics_to_verify), topic_id)
     if topic_id is not None and not topics:
         raise NotFound("this store has no topic (audit log) with that id: omit the id to verify all topics")
     found = []
@@ -104,30 +104,31 @@ def _verify_topic(topic: RoleTopic, log: OrderedLog, progress: ProgressCallback)
     compared = 0
     unseen = 0
     finding = None
-    last: int = yield ReadStep(_LAST, topic.topic_id)
+    last: int = yield ReadStep(Guarded(last_place), topic.topic_id)
     while finding is None:
         after = check.chain.sequence_number
         page = yield from log.read(topic.topic_id, after, PAGE_MAX)
         if not page:
             beyond: list[PlacedClaim] = yield ReadStep(
-                _PLACED, SequenceRange(topic.topic_id, after, INTEGER_MAX)
+                Guarded(claims_placed), SequenceRange(topic.topic_id, after, INTEGER_MAX)
             )
-            head: TopicRow = yield ReadStep(_HEAD, topic.topic_id)
+            head: TopicRow = yield ReadStep(Guarded(topic_head), topic.topic_id)
             if (yield from log.read(topic.topic_id, after, 1)):
                 continue  # the topic grew in the meantime
             unseen, finding = _check_beyond_end(beyond)
-            finding = finding or (
-                check.end(head.sequence_number or 0, head.running_hash) if log.is_local else None
-            )
+            if finding is None and log.is_local:
+                finding = check.end(head.sequence_number or 0, head.running_hash)
             break
         finding = yield Work(partial(check.rows, page))
         if finding is None:
             through = check.chain.sequence_number
-            claims: list[PlacedClaim] = yield ReadStep(_PLACED, SequenceRange(topic.topic_id, after, through))
+            claims: list[PlacedClaim] = yield ReadStep(
+                Guarded(claims_placed), SequenceRange(topic.topic_id, after, through)
+            )
             finding = yield Work(partial(check.claims, claims))
             compared += len(claims)
         if finding is None:
-            known: set[str] = yield ReadStep(_KNOWN, check.contested)
+            known: set[str] = yield ReadStep(Guarded(claims_known), check.contested)
             finding = check.unknown(known)
             progress(f"topic {topic.topic_id}", through, max(through, last))
     return TopicVerified(
@@ -207,13 +208,6 @@ def claims_known(tx: Transaction, runtime: Runtime, caller: Caller, request: lis
     return {row.value for row in tx.all("claims_known", claim_ids=json_text(request))}
 
 
-_TOPICS = Guarded(topics_to_verify)
-_LAST = Guarded(last_place)
-_HEAD = Guarded(topic_head)
-_PLACED = Guarded(claims_placed)
-_KNOWN = Guarded(claims_known)
-
-
 def topic_messages(request: TopicRows, log: OrderedLog = LOCAL) -> Operation[TopicMessages]:
     """Return one page of the log of agents' attempts to claim tasks.
 
@@ -223,7 +217,7 @@ def topic_messages(request: TopicRows, log: OrderedLog = LOCAL) -> Operation[Top
     Messages have the same format as on the public Hedera ledger. If the log is kept there but the service is
     not configured for Hedera, the request fails with `unavailable`.
     """
-    topic, is_local = yield ReadStep(_TOPIC_OF_ROLE, request)
+    topic, is_local = yield ReadStep(Guarded(topic_of_role), request)
     rows = yield from require_log(log, is_local).read(topic.topic_id, request.after, request.limit)
     return TopicMessages(
         topic_id=topic.topic_id, messages=rows, next=rows[-1].sequence_number if rows else request.after
@@ -263,6 +257,3 @@ def workspace_secret(
     require_owner(caller)
     workspace = workspaces.require_workspace(tx, caller, request.workspace_id)
     return WorkspaceSecret(workspace_id=workspace.workspace_id, secret=workspace.secret)
-
-
-_TOPIC_OF_ROLE = Guarded(topic_of_role)

@@ -1,9 +1,7 @@
 """Open the ordered log that records which agent claimed a task first.
 
 The log is kept in the store's own tables, or on Hedera, a public ledger that outsiders can audit.
-`TESSERA_LITE_LOG` selects which.
-
-Network connections are opened on first use.
+`TESSERA_LITE_LOG` selects which. Network connections are opened on first use.
 """
 
 from __future__ import annotations
@@ -35,7 +33,6 @@ def open_log(runtime: Runtime) -> OrderedLog:
     settings = _settings()
     if settings.lite_log == "local":
         return open_local_log()
-
     return _open_hedera_log(settings, runtime)
 
 

@@ -1,6 +1,9 @@
 """A client for a mirror node, the REST API for reading the public Hedera ledger.
 
 This API provides both a message's content and the account that sent it.
+
+After a failure, requests back off exponentially. The backoff is kept in the store and shared by all of its
+processes, because each command that claims a task is a new process.
 """
 
 from __future__ import annotations

@@ -1,8 +1,4 @@
-"""Access to a Hedera network through its SDK, which is optional.
-
-A raw key has 32 bytes for both Ed25519 and ECDSA, so its text does not reveal the algorithm. The public key
-that the ledger holds for the account or topic does.
-"""
+"""Access to a Hedera network through its SDK, which is optional."""
 
 from __future__ import annotations
 
@@ -311,7 +307,11 @@ def rejection(subject: str, status: str) -> Unavailable:
 
 
 class SigningKey:
-    """A private key in hex: DER, or raw with an optional `ecdsa:` or `ed25519:`. A `0x` is ignored."""
+    """A private key in hex: DER, or raw with an optional `ecdsa:` or `ed25519:`. A `0x` is ignored.
+
+    A raw key has 32 bytes for both Ed25519 and ECDSA, so its text does not reveal the algorithm. The public
+    key that the ledger holds for the account or topic does.
+    """
 
     def __init__(self, text: str) -> None:
         algorithm, _, digits = text.lower().rpartition(":")

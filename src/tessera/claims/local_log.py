@@ -3,9 +3,6 @@
 The message format and hash chain match those of the public Hedera ledger, so the same tools verify both.
 Unlike on Hedera, the store's operator could rewrite the log. To detect that, an auditor must have saved an
 earlier hash.
-
-A topic is either in the store or on Hedera, a public ledger. The location is determined from the topic's id,
-so all processes agree on it even if their settings differ.
 """
 
 from __future__ import annotations
@@ -243,6 +240,7 @@ def is_local_topic(tx: Transaction, workspace_id: str, role_id: str, topic_id: s
     """Return True if the claim log `topic_id` is kept in the store, not on the public Hedera ledger.
 
     A log is local if its id was derived from `role_id`, or if the store already holds messages for it.
+    Settings play no part, so all processes agree even if their settings differ.
     """
     workspace: WorkspaceRow = tx.one("workspace_named", workspace_id=workspace_id)
     if topic_id == Commitments(bytes.fromhex(workspace.secret)).topic(role_id):

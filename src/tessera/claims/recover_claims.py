@@ -23,7 +23,7 @@ from tessera.claims.local_log import LOCAL, is_local_topic, log_for
 from tessera.claims.models import Proof, Recovered, TopicMessage
 from tessera.claims.ordered_log import OrderedLog
 from tessera.claims.rows import ClaimRow, PendingProof, RoleRow, VerifiedPlace
-from tessera.claims.rules import CLAIM_STATES, winner
+from tessera.claims.rules import CLAIMED, MISSED, VOID, winner
 from tessera.claims.running_hash import nanoseconds
 from tessera.claims.settle_claim import Settle, Settled, settle_claim
 from tessera.claims.topic_check import Chain
@@ -74,7 +74,7 @@ def recover_claims(request: Nothing, log: OrderedLog = LOCAL) -> Operation[Recov
 
     This also deletes expired idempotency records, and checks unverified claims against the log's hashes.
     """
-    work: RecoveryWork = yield ReadStep(_FIND_WORK, request)
+    work: RecoveryWork = yield ReadStep(Guarded(left_behind), request)
     outcomes: Counter[int] = Counter()
     for item in work.claims:
         topic_log = log_for(log, item.is_local)
@@ -92,10 +92,11 @@ def recover_claims(request: Nothing, log: OrderedLog = LOCAL) -> Operation[Recov
         settled: Settled = yield VerbStep(settle_claim, settlement)
         outcomes[settled.state] += 1
     if work.has_expired_requests:
-        yield VerbStep(_FORGET, request)
+        yield VerbStep(Guarded(forget_requests), request)
     verified = yield from verify_proofs(log)
-    counted = {name: outcomes[number] for number, name in enumerate(CLAIM_STATES) if number}
-    return Recovered(**counted, verified=verified)
+    return Recovered(
+        claimed=outcomes[CLAIMED], missed=outcomes[MISSED], void=outcomes[VOID], verified=verified
+    )
 
 
 def left_behind(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> RecoveryWork:
@@ -178,10 +179,6 @@ def _proof(row: TopicMessage) -> Proof:
     )
 
 
-_FIND_WORK: Final = Guarded(left_behind)
-_FORGET: Final = Guarded(forget_requests)
-
-
 class PendingProofs(Struct, frozen=True):
     """A page of unverified proofs. A proof is the position and hash of a task claim's log entry.
 
@@ -218,7 +215,7 @@ def verify_proofs(ordered_log: OrderedLog) -> Operation[int]:
     Return how many claims were confirmed. Entries that cannot be read yet are left for the next run. If a
     claim does not match its entry, an error is logged and the claim stays unverified.
     """
-    topics: list[str] = yield ReadStep(_TOPICS, Nothing())
+    topics: list[str] = yield ReadStep(Guarded(topics_pending), Nothing())
     verified = 0
     for topic_id in topics:
         try:
@@ -232,13 +229,13 @@ def _verify_topic_proofs(topic_id: str, ordered_log: OrderedLog) -> Operation[in
     verified = 0
     after = 0
     while True:
-        pending: PendingProofs = yield ReadStep(_PENDING, ProofsAfter(topic_id, after))
+        pending: PendingProofs = yield ReadStep(Guarded(proofs_pending), ProofsAfter(topic_id, after))
         if not pending.proofs:
             return verified
         chain = _chain(topic_id, pending.start)
         found, is_complete = yield from _check_proofs(chain, pending.proofs, ordered_log)
         if found:
-            yield VerbStep(_NOTE, found)
+            yield VerbStep(Guarded(note_verified), found)
             verified += len(found)
         if not is_complete:
             return verified
@@ -327,8 +324,3 @@ def note_verified(tx: Transaction, runtime: Runtime, caller: Caller, request: li
     if new:
         tx.save_all("verify_proof", new)
     runtime.reach("note_verified.written")
-
-
-_TOPICS = Guarded(topics_pending)
-_PENDING = Guarded(proofs_pending)
-_NOTE = Guarded(note_verified)

@@ -106,7 +106,7 @@ def define_role(request: DefineRole, log: OrderedLog = LOCAL) -> Operation[Role]
     public Hedera ledger, a new role requires `topic_id`. Otherwise, omit `topic_id`. A role cannot switch to
     a different topic later.
     """
-    return (yield VerbStep(_DEFINE_ROLE, RoleDefinition(request, log.is_local)))
+    return (yield VerbStep(Guarded(define_role_at), RoleDefinition(request, log.is_local)))
 
 
 def define_role_at(tx: Transaction, runtime: Runtime, caller: Caller, definition: RoleDefinition) -> Role:
@@ -208,9 +208,6 @@ def define_agent(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
     caller.record(tx, "agent_defined", workspace_id=request.workspace_id, agent_id=request.agent_id)
     runtime.reach("define_agent.written")
     return _agent_model(agent)
-
-
-_DEFINE_ROLE: Final = Guarded(define_role_at)
 
 
 def define_lite_task(tx: Transaction, runtime: Runtime, caller: Caller, request: LiteTaskSpec) -> Enqueued:

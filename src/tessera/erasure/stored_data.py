@@ -1,8 +1,12 @@
-"""Erase records, objects and blobs.
+"""The operations that erase records, objects and blobs.
 
-Versions are deleted oldest first, a page per transaction, so the store is consistent after every commit.
+Records and objects are erased in three stages:
 
-The log has no index by key, so all of it is read, outside the writing transactions.
+1. Their versions are deleted oldest first, a page per transaction, so the store is consistent after every
+   commit.
+2. Their keys are blanked in the events that logged their writes. The event log has no index by key, so all of
+   it is read, outside the writing transactions.
+3. The deleted bytes are purged from the store's file (see `purging.py`).
 """
 
 from __future__ import annotations
@@ -39,6 +43,34 @@ BLOB_HOLDERS_LISTED: Final = 100
 ERASED_BYTES_PAGE: Final = 4 << 20  # per transaction, unless one version is larger
 ERASURE_EVENTS_SCANNED: Final = 20_000  # per read
 ERASURE_EVENTS_PAGE: Final = 100  # rewritten per transaction
+
+
+class KeyRange(Struct, frozen=True):
+    """The keys from `first` up to but excluding `beyond`, in the record store or bucket `place`."""
+
+    kind: erased_versions.Kind
+    place: str
+    first: str
+    beyond: str
+
+    @classmethod
+    def of(cls, kind: erased_versions.Kind, place: str, request: EraseKeys) -> KeyRange:
+        """Return the range that a request selects, or raise `InvalidRequest`."""
+        if sum(map(bool, (request.key, request.prefix, request.all_keys))) != 1:
+            raise InvalidRequest("specify exactly one of key, prefix and all_keys")
+        if request.key:
+            return cls(kind, place, request.key, f"{request.key} ")  # a space precedes every key character
+        prefix = request.prefix or ""
+        return cls(kind, place, prefix, key_prefixes.beyond(prefix))
+
+    @property
+    def bounds(self) -> dict[str, str]:
+        """The parameters of a statement that reads the range."""
+        return {"first": self.first, "beyond": self.beyond}
+
+    def includes(self, place: str, key: str) -> bool:
+        """Return True if a key of a record store or bucket is in the range."""
+        return place == self.place and self.first <= key < self.beyond
 
 
 def erase_records(request: EraseRecords, log: object = None) -> Operation[ErasedKeys]:
@@ -195,34 +227,6 @@ def _erase_blob(tx: Transaction, runtime: Runtime, caller: Caller, request: Eras
     caller.record(tx, "removed", what="blobs", number=1, erased=True)
     runtime.reach("erase_blob.written")
     return response
-
-
-class KeyRange(Struct, frozen=True):
-    """The keys from `first` up to but excluding `beyond`, in the record store or bucket `place`."""
-
-    kind: erased_versions.Kind
-    place: str
-    first: str
-    beyond: str
-
-    @classmethod
-    def of(cls, kind: erased_versions.Kind, place: str, request: EraseKeys) -> KeyRange:
-        """Return the range that a request selects, or raise `InvalidRequest`."""
-        if sum(map(bool, (request.key, request.prefix, request.all_keys))) != 1:
-            raise InvalidRequest("specify exactly one of key, prefix and all_keys")
-        if request.key:
-            return cls(kind, place, request.key, f"{request.key} ")  # a space precedes every key character
-        prefix = request.prefix or ""
-        return cls(kind, place, prefix, key_prefixes.beyond(prefix))
-
-    @property
-    def bounds(self) -> dict[str, str]:
-        """The parameters of a statement that reads the range."""
-        return {"first": self.first, "beyond": self.beyond}
-
-    def includes(self, place: str, key: str) -> bool:
-        """Return True if a key of a record store or bucket is in the range."""
-        return place == self.place and self.first <= key < self.beyond
 
 
 def _erase_keys(request: EraseKeys, keys: KeyRange, erase_page: Verb) -> Operation[ErasedKeys]:

@@ -1,7 +1,11 @@
-"""The `erase_tasks` operation.
+"""The `erase_tasks` operation, which permanently erases finished tasks and every copy of their data.
 
 A task's data is copied to its retries, children, clean-up task and reruns. A copy is found through its
-source, so it must be erased first. Retries are found through each other, so they are erased together.
+source, so it is erased first, which lets an erasure resume after a crash. Retries are found through each
+other, so they are erased together.
+
+An erasure first previews all of its tasks, and then deletes one page per transaction. Last, it removes the
+rows that hold a task's text but are not linked to the task.
 
 Why: docs/decisions/retention.md#erasing-a-task
 """
@@ -31,7 +35,7 @@ from tessera.data.records import dead_ends as dead_end_removal
 from tessera.erasure import purging
 from tessera.erasure.models import ErasedTasks, EraseTasks
 from tessera.erasure.rows import Dependent
-from tessera.monitoring.alerts import details as alerts
+from tessera.monitoring.alerts.details import REMOVED_TEXT, remove_quotes
 from tessera.monitoring.statistics import rollup
 from tessera.monitoring.triage import ui_changes
 from tessera.queue.inbox.rows import InboxRow
@@ -50,7 +54,7 @@ from tessera.storage.operations import Operation, ReadStep, VerbStep
 from tessera.storage.port import Transaction
 
 _PAGES_PER_REQUEST: Final = 10
-_SAMPLE: Final = 5
+_SAMPLE: Final = 5  # tasks that a preview or an error names
 _RELATED_MAX: Final = 100
 _ANY_LANE: Final = dict(queues=None, kind=None, effect=None, states=json_text(list(range(len(STATES)))))
 Lineage = frozenset[str]  # the ids of a task and its retries
@@ -94,13 +98,13 @@ def erase_task_page(
         rollup.count_page(tx, runtime)
         return 0, cursor
     if page:
-        _erase_page_of(tx, runtime, caller, walk, page)
+        _delete_tasks(tx, runtime, caller, walk, page)
     if after_batch is not None and set(batch).issubset(page):
         cursor = after_batch
     return len(page), cursor
 
 
-def _erase_page_of(
+def _delete_tasks(
     tx: Transaction, runtime: Runtime, caller: Caller, walk: _Walk, page: Sequence[str]
 ) -> None:
     rows = walk.existing(page)
@@ -151,7 +155,7 @@ def _preview(tx: Transaction, runtime: Runtime, caller: Caller, request: EraseTa
     total = 0
     for task_ids, _ in _selected_batches(tx, request, PAGE_MAX, removed_limit=INTEGER_MAX):
         total += sum(map(len, walk.starting_at(task_ids)))
-    _refuse(walk.obstacles)
+    _require_no_obstacles(walk.obstacles)
     related = walk.dependents - walk.found
     return ErasedTasks(
         total=total,
@@ -192,7 +196,7 @@ def _next_page(tx: Transaction, walk: _Walk, task_ids: Sequence[str]) -> list[st
         lineages.append(lineage)
         if len(walk.found) >= REMOVED_TASKS_PAGE:
             break
-    _refuse(walk.obstacles)  # work can have started since the preview
+    _require_no_obstacles(walk.obstacles)  # work can have started since the preview
     rows = walk.existing(sorted(chain.from_iterable(lineages)))
     sizes = (
         {row.serial: row.steps for row in tx.all("erased_sizes", serials=serials_of(rows))} if rows else {}
@@ -218,7 +222,7 @@ def _require_known(tx: Transaction, request: EraseTasks) -> None:
         raise NotFound(f"task_ids[{position}]: the task does not exist, so nothing was erased")
 
 
-def _refuse(obstacles: Mapping[str, str]) -> None:
+def _require_no_obstacles(obstacles: Mapping[str, str]) -> None:
     if not obstacles:
         return
     reasons = [f"{task_id} {reason}" for task_id, reason in islice(obstacles.items(), _SAMPLE)]
@@ -292,7 +296,7 @@ class _Walk:
         for origin in {self.lineages.origin(row.serial) for row in self.existing(task_ids)}:
             if members := self.lineages.members(origin):
                 yield frozenset(member.task_id for member in members)
-        for link in self._query("removed_retries", task_ids, owners=_owners(owners.RETRY, task_ids)):
+        for link in self._query("removed_retries", task_ids, owners=_owner_names(owners.RETRY, task_ids)):
             yield frozenset([link.task_id, link.owner.removeprefix(owners.RETRY)])
 
     def _visit(self, task_ids: Sequence[str]) -> list[str]:
@@ -304,7 +308,7 @@ class _Walk:
             "copies_of_tasks",
             task_ids,
             serials=serials_of(row for row in rows if row.children),
-            owners=_owners(owners.ANCESTOR, task_ids),
+            owners=_owner_names(owners.ANCESTOR, task_ids),
             limit=self._limit,
         )
         succeeded = {row.task_id for row in rows if row.state == DONE}
@@ -323,7 +327,7 @@ class _Walk:
         for row in rows:
             if queues[row.queue].workspace_id is not None:
                 self.obstacles[row.task_id] = "belongs to a workspace, whose ordered log always needs it"
-            elif queues[row.queue].paused > 1:
+            elif queues[row.queue].paused > 1:  # paused by an import
                 self.obstacles[row.task_id] = "is in a queue whose import has not finished"
             elif row.state not in ENDED:
                 self.obstacles[row.task_id] = "has not finished"
@@ -336,7 +340,7 @@ class _Walk:
         return self._tx.all(statement, task_ids=json_text(sorted(task_ids)), **params) if task_ids else []
 
 
-def _owners(prefix: str, task_ids: Iterable[str]) -> str:
+def _owner_names(prefix: str, task_ids: Iterable[str]) -> str:
     return json_text(sorted(prefix + task_id for task_id in task_ids))
 
 
@@ -406,12 +410,12 @@ def _erase_unlinked(tx: Transaction, runtime: Runtime, request: EraseTasks) -> b
     These include the alerts of the tasks that version 0.5 removed.
     """
     stuck = _undeliverable(tx, request)[:REMOVED_TASKS_PAGE]
-    quoting = tx.all("alerts_of_removed_tasks", removed=alerts.REMOVED_TEXT, limit=REMOVED_TASKS_PAGE)
+    quoting = tx.all("alerts_of_removed_tasks", removed=REMOVED_TEXT, limit=REMOVED_TASKS_PAGE)
     runtime.reach("erase_tasks.read")
 
     if stuck:
         tx.save_all("remove_inbox_row", stuck)
-    alerts.remove_quotes(tx, quoting)
+    remove_quotes(tx, quoting)
     ui_changes.delete_all(tx)
     for statement in ("remove_permits_of_removed", "remove_places_of_removed", "remove_sent_of_removed"):
         tx.save_any(statement, [SimpleNamespace(since=tx.now - MINUTE_US)])

@@ -3,13 +3,12 @@
 These operations can take a long time, so they report progress by calling `on_progress(step, done, total)`.
 
 After a backup is made, the original store keeps issuing fencing tokens, cursors, event numbers and result
-numbers. The restored store does not know these numbers, but must not reuse them.
+numbers. A restored store does not know these numbers, but must not reuse them. A restore therefore moves
+every counter to a new starting point, the *epoch*, which is past the current Unix time in microseconds. That
+value grows far faster than a store issues numbers, so the counters end up above every earlier number, even if
+the same backup was already restored once.
 
-Every counter therefore jumps past the current Unix time in microseconds. That value grows by a million per
-second, far faster than a store issues numbers. So the counters end up above every number issued before, even
-if the same backup was already restored once.
-
-See docs/decisions/backup-and-moving.md#a-restore-starts-a-new-epoch
+Why: docs/decisions/backup-and-moving.md#a-restore-starts-a-new-epoch
 """
 
 from __future__ import annotations

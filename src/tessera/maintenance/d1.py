@@ -121,10 +121,10 @@ def doctor(url: str, runtime: Runtime) -> Diagnosis:
 
 
 def _check_schema(database: Database) -> Iterator[Advice]:
-    (version, is_part) = read_schema_state(database)
+    version, is_partial = read_schema_state(database)
     known = len(migrations())
     yield Advice("database", "fine", "D1 is reachable")
-    if version is not None and version <= known and is_part:
+    if version is not None and version <= known and is_partial:
         yield Advice("store", "act", MOVE_IN_PROGRESS, FINISH_MOVE_HINT)
     else:
         yield schema_advice(version, known)

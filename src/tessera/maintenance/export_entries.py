@@ -1,6 +1,7 @@
-"""The `export_entries` operation, which reads a store page by page.
+"""The `export_entries` operation, which reads a store page by page. `entries.py` defines the entry types.
 
-The contents of blobs and objects are fetched separately, with `get_blob`.
+Each type of data has a generator that yields `(cursor, entries)` pairs. A page can end after any pair, and
+the next request resumes from that cursor. The contents of blobs are fetched separately, with `get_blob`.
 """
 
 from __future__ import annotations
@@ -58,6 +59,7 @@ from tessera.queue.rows import QueueRow
 from tessera.queue.schedules.models import Missed, Overlap
 from tessera.queue.state import removed_tasks, tasks
 from tessera.queue.steps import recorded_steps
+from tessera.retention.rows import CostRow
 from tessera.storage.port import Transaction
 
 TASKS_PER_EXPORT_READ: Final = 20  # tasks that an export reads at a time, with all their related rows
@@ -68,7 +70,7 @@ _TRANSCRIPT_ENTRIES_PER_READ: Final = 50
 _NUMBERED_ROWS_PER_READ: Final = 50  # messages, budgets or step inputs
 _STORE_WIDE: Final = ("records", "feeds", "buckets", "objects", "blobs", "erased")  # in no queue
 Pages = Iterator[tuple[str, Sequence[object]]]  # each cursor, with the entries that end at it
-_ROWS_PER_READ: Final = 250
+_ROWS_PER_READ: Final = 250  # feed items, buckets or objects
 _INLINE_PAYLOAD_BYTES_MAX: Final = 16 << 10  # a larger payload is read on its own
 _STEPS_PER_READ: Final = 100
 _COPIED_STEP_FIELDS: Final = frozenset(StepEntry.__struct_fields__) - {"blobs", "recorded_at"}
@@ -106,9 +108,11 @@ class _Reader:
         self._caller = caller
         self._request = request
         self._selected = [] if request.what in _STORE_WIDE else _queues(tx, caller, request.queues)
-        self._names = {queue.queue: queue.name for queue in self._selected if queue.workspace_id is None}
-        self._numbers = json_text(list(self._names))
-        self._is_whole = request.queues is None and caller.queues is None
+        self._queue_names = {
+            queue.queue: queue.name for queue in self._selected if queue.workspace_id is None
+        }
+        self._queue_numbers = json_text(list(self._queue_names))
+        self._has_all_queues = request.queues is None and caller.queues is None
         self.left_out: dict[str, str] = {}
         self.not_exported: dict[str, int] = {}
 
@@ -162,7 +166,7 @@ class _Reader:
         counts = self._tx.all("not_exported", now=self._tx.now)
         hidden = () if "store" in self._caller.scopes else _STORE_WIDE
         self.not_exported = {row.name: row.number for row in counts if row.name not in hidden}
-        if self._is_whole:
+        if self._has_all_queues:
             self.not_exported.pop("label_budgets", None)
         if self._request.queues is None and (number := self.not_exported.pop("workspaces", 0)):
             self.left_out["workspaces"] = (
@@ -193,11 +197,11 @@ class _Reader:
             "tasks_page_of",
             after=last,
             limit=TASKS_PER_EXPORT_READ,
-            queues=self._numbers,
+            queues=self._queue_numbers,
             kind=None,
             states=_ANY_STATE,
         ):
-            page = TaskPage(tx, rows, self._names, self.left_out)
+            page = TaskPage(tx, rows, self._queue_names, self.left_out)
             for row in rows:
                 yield str(row.serial), page.entries(row)
             last = rows[-1].serial
@@ -206,7 +210,7 @@ class _Reader:
         """Yield what remains of tasks that the retention policy deleted: their ids and result hashes."""
         first = _cursor_number(self._request.after)
         while leaves := self._tx.all("exported_leaves", first=first, limit=PAGE_MAX):
-            found = export_tasks.removed(self._tx, leaves, self._names)
+            found = export_tasks.removed(self._tx, leaves, self._queue_names)
             for row in leaves:
                 first = row.leaf + 1
                 yield str(first), [found[row.leaf]] if row.leaf in found else []
@@ -215,34 +219,26 @@ class _Reader:
         """Yield the daily LLM cost totals of the tasks that retention has deleted."""
         first = _cursor_number(self._request.after)
         while (last := self._tx.one("next_cost_day", first=first, limit=PAGE_MAX).value) is not None:
-            rows = self._tx.all("exported_costs", first=first, last=last, queues=self._numbers)
+            rows = self._tx.all("exported_costs", first=first, last=last, queues=self._queue_numbers)
             for day, group in groupby(rows, lambda row: row.day):
                 date = removed_tasks.day_text(day)
-                yield (
-                    str(day + 1),
-                    [
-                        CostEntry(
-                            self._names[row.queue],
-                            date,
-                            row.worker,
-                            row.model,
-                            row.jobs,
-                            row.unpriced,
-                            row.cost_usd,
-                            label_text.decode(row.labels) or UNSET,
-                        )
-                        for row in group
-                    ],
-                )
+                yield str(day + 1), [self._cost_entry(row, date) for row in group]
             first = last + 1
+
+    def _cost_entry(self, row: CostRow, date: str) -> CostEntry:
+        labels = label_text.decode(row.labels) or UNSET
+        queue = self._queue_names[row.queue]
+        return CostEntry(queue, date, row.worker, row.model, row.jobs, row.unpriced, row.cost_usd, labels)
 
     def notes(self) -> Pages:
         """Yield the queue-level notes."""
         after = _cursor_number(self._request.after)
         limit = self._request.limit
-        while rows := self._tx.all("exported_queue_notes", queues=self._numbers, after=after, limit=limit):
+        while rows := self._tx.all(
+            "exported_queue_notes", queues=self._queue_numbers, after=after, limit=limit
+        ):
             for row in rows:
-                yield str(row.note), [note_entry(row, self._names[row.queue], None)]
+                yield str(row.note), [note_entry(row, self._queue_names[row.queue], None)]
             after = rows[-1].note
 
     def transcripts(self) -> Pages:
@@ -250,7 +246,7 @@ class _Reader:
         serial, _, position = (self._request.after or "").partition("/")
         after = dict(serial=_cursor_number(serial), position=_cursor_number(position))
         limit = min(self._request.limit, _TRANSCRIPT_ENTRIES_PER_READ)
-        while rows := self._tx.all("exported_transcripts", queues=self._numbers, limit=limit, **after):
+        while rows := self._tx.all("exported_transcripts", queues=self._queue_numbers, limit=limit, **after):
             for row in rows:
                 fields = asdict(row) | {"at": rfc3339(row.at)}
                 after = dict(serial=fields.pop("serial"), position=fields.pop("position"))
@@ -260,13 +256,13 @@ class _Reader:
         """Yield the durable steps of all tasks, with their blobs."""
         after = self._request.after or ""
         limit = self._request.limit
-        return _steps(self._tx, self._numbers, after, limit, self.left_out)
+        return _steps(self._tx, self._queue_numbers, after, limit, self.left_out)
 
     def groups(self) -> Pages:
         """Yield the grouped children of the tasks that use `update_waits`."""
         serial, _, origin = (self._request.after or "").partition("/")
         after = dict(serial=_cursor_number(serial), origin=_cursor_number(origin))
-        while rows := self._tx.all("exported_members", queues=self._numbers, limit=PAGE_MAX, **after):
+        while rows := self._tx.all("exported_members", queues=self._queue_numbers, limit=PAGE_MAX, **after):
             for task_id, group in groupby(rows, lambda row: row.task_id):
                 own = list(group)
                 members = [
@@ -299,7 +295,9 @@ class _Reader:
         """Yield `(paging cursor, row)` for a statement whose rows are numbered within each task."""
         task_part, _, number_part = (self._request.after or "").partition("/")
         after = dict(serial=_cursor_number(task_part), number=_cursor_number(number_part))
-        while rows := self._tx.all(statement, queues=self._numbers, limit=_NUMBERED_ROWS_PER_READ, **after):
+        while rows := self._tx.all(
+            statement, queues=self._queue_numbers, limit=_NUMBERED_ROWS_PER_READ, **after
+        ):
             for row in rows:
                 yield f"{row.serial}/{row.number}", row
             after = dict(serial=rows[-1].serial, number=rows[-1].number)
@@ -308,17 +306,20 @@ class _Reader:
         """Yield the budgets of queues and of agents' tasks and, with all queues, those of labels."""
         after = self._request.after or ""
         while rows := self._tx.all("named_budgets_page", after=after, limit=PAGE_MAX):
-            for row in (
-                each for each in rows if each.queue in self._names or (self._is_whole and each.queue is None)
-            ):
-                fields = _budget_fields(NamedBudgetEntry, asdict(row))
-                yield row.budget, [NamedBudgetEntry(**fields | {"queue": self._names.get(row.queue)})]
+            for row in rows:
+                if row.queue in self._queue_names or (self._has_all_queues and row.queue is None):
+                    fields = _budget_fields(NamedBudgetEntry, asdict(row))
+                    yield (
+                        row.budget,
+                        [NamedBudgetEntry(**fields | {"queue": self._queue_names.get(row.queue)})],
+                    )
             after = rows[-1].budget
 
     def budget_rules(self) -> Pages:
         """Yield the amounts that are declared for labels, if all queues are exported."""
-        after = self._request.after or ""
-        for row in self._tx.all("budget_rules_page", after=after, limit=PAGE_MAX) if self._is_whole else ():
+        if not self._has_all_queues:
+            return
+        for row in self._tx.all("budget_rules_page", after=self._request.after or "", limit=PAGE_MAX):
             yield row.name, [BudgetRuleEntry(**asdict(named_budgets.rule_model(row)))]
 
     def records(self) -> Pages:
@@ -349,10 +350,10 @@ class _Reader:
 
     def pauses(self) -> Pages:
         """Yield an entry for each temporary pause of a queue's tasks that is still in effect, by queue."""
-        numbers = [number for number in self._names if number > _cursor_number(self._request.after)]
+        numbers = [number for number in self._queue_names if number > _cursor_number(self._request.after)]
         rows = self._tx.all("exported_pauses", queues=json_text(numbers), now=self._tx.now)
         for queue, group in groupby(rows, lambda row: row.queue):
-            name = self._names[queue]
+            name = self._queue_names[queue]
             yield (
                 str(queue),
                 [
@@ -368,10 +369,10 @@ class _Reader:
 
         If only some queues are exported, yield only the limits that apply to those queues.
         """
-        if self._is_whole:
+        if self._has_all_queues:
             rows = set(self._tx.all("shared_limits_page"))
         else:
-            rows = {row for queue in self._names for row in matching_limits(self._tx, queue)}
+            rows = {row for queue in self._queue_names for row in matching_limits(self._tx, queue)}
         for row in sorted(rows, key=lambda row: row.resource):
             if row.resource > (self._request.after or ""):
                 yield row.resource, [{"type": "shared_limit", **asdict(row)}]
@@ -380,7 +381,7 @@ class _Reader:
         """Yield the schedules in order of name."""
         after = self._request.after or ""
         limit = TASKS_PER_EXPORT_READ
-        while rows := self._tx.all("schedules_page", after=after, queues=self._numbers, limit=limit):
+        while rows := self._tx.all("schedules_page", after=after, queues=self._queue_numbers, limit=limit):
             for row in rows:
                 entry = ScheduleEntry(
                     row.name,
@@ -514,7 +515,9 @@ def _steps(tx: Transaction, queues: str, after: str, limit: int, left_out: dict[
         queues: The queues to export, as a JSON array of row numbers.
         after: The cursor to resume from: `TASK_ROW/STEP_NUMBER/CHUNKS_EXPORTED`.
     """
-    serial, number, done = map(_cursor_number, (*after.split("/", 2), "", "")[:3])
+    task_part, _, rest = after.partition("/")
+    step_part, _, chunk_part = rest.partition("/")
+    serial, number, done = map(_cursor_number, (task_part, step_part, chunk_part))
     page = dict(queues=queues, limit=min(limit, _STEPS_PER_READ))
     row: StepOfTask
     while rows := tx.all("exported_steps", serial=serial, number=number, **page):

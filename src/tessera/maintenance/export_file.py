@@ -1,8 +1,10 @@
-"""Write and read the lines of an export file.
+"""Write and read an export file, for `tessera export` and `tessera import`.
 
-Only one page and one blob are in memory at a time. docs/reference/export-format.md describes the format.
+The file is JSON Lines: a header, the entries, and an end marker. docs/reference/export-format.md describes
+it. This module runs in the client, and calls the store's `export_entries` and `import_entries` operations.
 
-Every step first checks what the store already has, so an interrupted import resumes when it is run again.
+An export holds only one page and one blob in memory at a time. An import sends one batch at a time, and skips
+what the store already has, so an interrupted import resumes when it is run again.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Measure a store's health, for `tessera doctor` and the service's monitoring endpoints."""
+"""Measure a store's health.
+
+`tessera doctor` and `/metrics` share these measurements, so that the two always agree. The service's
+readiness probe uses `check_tables`.
+"""
 
 from __future__ import annotations
 

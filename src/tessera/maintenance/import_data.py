@@ -1,9 +1,10 @@
 """Import the data that agents share: records, objects and feeds.
 
-A tombstone is a record that describes a task's failure, to warn agents about similar work.
+Each importer reads what the store already has when it is created. `take` then checks one entry and adds it to
+the plan, and `close` adds the writes that sum up the batch.
 
-An item is appended only if it directly follows the last item of the store's feed. This check keeps the import
-from mixing two different feeds that have the same name.
+A version or feed item is added only if it directly follows the last one in the store. This keeps an import
+from mixing two different histories that have the same name.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import partial
+from typing import Final
 
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -40,6 +42,7 @@ from tessera.maintenance.entries import (
 from tessera.maintenance.import_plan import Conflict, LeftOut, Plan, instant, instant_or_none
 from tessera.maintenance.rows import StoredVersion
 
+_OTHER_FEED: Final = "the store already has a different feed with this name: import into a new store"
 _ObjectName = tuple[str, str]  # bucket and key
 
 
@@ -50,12 +53,12 @@ class Records:
         self._plan = plan
         given = [(item.store, item.key, item.version) for item in entries if isinstance(item, RecordEntry)]
         names = sorted({(store, key) for store, key, _ in given})
-        self._read = versions.latest_numbers(plan.tx, names) if names else {}
-        self._erased = erased_versions.read(plan.tx, "record", set(names) - self._read.keys())
+        self._stored_heads = versions.latest_numbers(plan.tx, names) if names else {}
+        self._erased = erased_versions.read(plan.tx, "record", set(names) - self._stored_heads.keys())
         hashes = {item.name_hash for item in entries if isinstance(item, ErasedEntry)}
         self._erased_hashes = erased_versions.read_hashed(plan.tx, hashes)
         stored: list[StoredVersion] = (
-            plan.tx.all("stored_versions", versions=json_text(given)) if self._read else []
+            plan.tx.all("stored_versions", versions=json_text(given)) if self._stored_heads else []
         )
         self._stored = {(item.store, item.key, item.version): (item.created_at, item.size) for item in stored}
         self._latest: dict[tuple[str, str], RecordRow] = {}
@@ -70,7 +73,7 @@ class Records:
         name = entry.store, entry.key
         value = canonical(entry.value, "value", RECORD_BYTES_MAX)
         row = RecordRow(*name, entry.version, value, instant(entry.created_at, "created_at"))
-        head = self._latest[name].version if name in self._latest else self._read.get(name, 0)
+        head = self._latest[name].version if name in self._latest else self._stored_heads.get(name, 0)
         identity = row.created_at, len(value.encode())
         if (
             "/".join(name) in self._plan.conflicts
@@ -112,7 +115,7 @@ class Records:
         """
         plan = self._plan
         for (store, key), row in self._latest.items():
-            read = self._read.get((store, key))
+            read = self._stored_heads.get((store, key))
             if read is None:
                 plan.add("insert_record_head", row)
             else:
@@ -133,7 +136,10 @@ def add_tombstone(plan: Plan, task_id: str, value: str, created_at: int, words: 
 
 
 class Objects:
-    """Imports buckets and their versioned files (objects) from one batch of export entries."""
+    """Imports buckets and their versioned files (objects) from one batch of export entries.
+
+    The content of each version must already be stored as a blob.
+    """
 
     def __init__(self, plan: Plan, entries: Sequence[Entry]) -> None:
         self._plan = plan
@@ -145,14 +151,14 @@ class Objects:
         self._buckets: dict[str, BucketRow] = {
             name: row for name in sorted(names) if (row := tx.one("bucket_named", name=name))
         }
-        self._read: dict[_ObjectName, ObjectRow] = {
+        self._stored_heads: dict[_ObjectName, ObjectRow] = {
             (name, key): row
             for name, key in sorted(
                 {(entry.bucket, entry.key) for entry in objects if entry.bucket in self._buckets}
             )
             if (row := tx.one("object_head", bucket=self._buckets[name].bucket, key=key))
         }
-        missing = {(entry.bucket, entry.key) for entry in objects} - self._read.keys()
+        missing = {(entry.bucket, entry.key) for entry in objects} - self._stored_heads.keys()
         self._erased = erased_versions.read(tx, "object", missing)
         self._new: dict[_ObjectName, dict[int, ObjectRow]] = {}
         self._blobs: dict[str, BlobRow | None] = {
@@ -225,10 +231,10 @@ class Objects:
     def _head(self, name: _ObjectName) -> int:
         if name in self._new:
             return max(self._new[name])
-        return self._read[name].version if name in self._read else 0
+        return self._stored_heads[name].version if name in self._stored_heads else 0
 
     def _version(self, name: _ObjectName, version: int) -> ObjectRow | None:
-        for row in (self._new.get(name, {}).get(version), self._read.get(name)):
+        for row in (self._new.get(name, {}).get(version), self._stored_heads.get(name)):
             if row is not None and row.version == version:
                 return row
         bucket = self._buckets[name[0]].bucket
@@ -242,9 +248,9 @@ class Objects:
         plan = self._plan
         objects: Counter[str] = Counter()
         sizes: Counter[str] = Counter()
-        for (bucket, key), versions in self._new.items():
-            read = self._read.get((bucket, key))
-            row = versions[max(versions)]
+        for (bucket, key), added in self._new.items():
+            read = self._stored_heads.get((bucket, key))
+            row = added[max(added)]
             plan.add(
                 "import_object_head",
                 bucket=bucket,
@@ -255,7 +261,7 @@ class Objects:
             objects[bucket] += read is None
             sizes[bucket] += row.size - (read.size if read else 0)
             if read is None:
-                plan.count_removed("objects", bucket, min(versions) - 1)
+                plan.count_removed("objects", bucket, min(added) - 1)
             stored = Publication(Staged(row.sha256, row.size), self._blobs[row.sha256])
             plan.then(
                 partial(index.index_object, plan.tx, bucket, row, file_ends.of_publication(plan.tx, stored))
@@ -303,7 +309,7 @@ class Feeds:
         grants.require_store_scope(self._plan.caller)
         feed = self._feeds[entry.feed]
         if conflict_name(entry) in self._plan.conflicts:
-            raise _feed_conflict()
+            raise Conflict(_OTHER_FEED)
         if isinstance(entry, FeedHeadEntry):
             if feed.head >= entry.cursor:
                 return False
@@ -317,7 +323,7 @@ class Feeds:
         payload = canonical(entry.payload, "payload", PAYLOAD_BYTES_MAX)
         identity = instant(entry.published_at, "published_at"), len(payload.encode())
         if feed.items.get(entry.cursor, identity) != identity:
-            raise _feed_conflict()
+            raise Conflict(_OTHER_FEED)
         if entry.cursor in feed.items:
             return False
         if entry.cursor <= feed.head:
@@ -341,7 +347,8 @@ class Feeds:
         report them as missing items.
         """
         feed = self._feeds[entry.feed]
-        if (entry.cursor - 1 if entry.follows is UNSET else entry.follows) not in (feed.last, feed.head):
+        previous = entry.cursor - 1 if entry.follows is UNSET else entry.follows
+        if previous not in (feed.last, feed.head):
             raise Conflict(
                 "cannot append to the feed: the exported item numbers do not follow the last one in the "
                 "store; import the file into an empty store instead"
@@ -367,7 +374,3 @@ class Feeds:
                     read_head=feed.read_head,
                 )
                 plan.record("feed_published", feed=name, cursor=feed.last)
-
-
-def _feed_conflict() -> Conflict:
-    return Conflict("the store already has a different feed with this name: import into a new store")

@@ -6,19 +6,11 @@ import can be resumed by running it again.
 Leases are not imported: a leased task becomes ready, and its old fencing token is invalid. Queues that
 receive tasks are paused until the import is finished, so that a parent task cannot resume before its last
 child is imported.
-
-There are three steps:
-
-1. Create the links, such as dependencies, that were postponed because the other task was not imported yet.
-2. Make waiting tasks ready if they have nothing left to wait for.
-3. Unpause the queues.
-
-Each call finds the first step with work left and processes one page of that work.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 
@@ -84,14 +76,12 @@ def import_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: I
     taken, and `passed_over` gives the reason. Entries that the store already has are counted as `known`.
     """
     require_admin(caller)
-    entries = [_read(document, index) for index, document in enumerate(request.entries)]
+    entries = [_decode_entry(document, index) for index, document in enumerate(request.entries)]
     plan = Plan(tx, caller, request.conflicts)
     if lanes := tasks.missing_lanes(tx, _lanes(plan, entries)):
         raise Overdue(partial(_add_lanes, lanes))  # rows refer to lanes by number, so these come first
     batch = _Batch(plan, entries)
-    left = request.finish and _plan_finish(
-        plan, request.queues, batch.tasks.to_hold, is_busy=batch.imported > 0
-    )
+    needs_another_call = request.finish and _plan_finish(plan, batch, request.queues)
     runtime.reach("import_entries.read")
 
     batch.parts.receipts.write(tx)
@@ -102,7 +92,7 @@ def import_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: I
     plan.write()
     runtime.reach("import_entries.written")
     conflicts = sorted(plan.conflicts.difference(request.conflicts))
-    return Imported(batch.imported, batch.known, plan.passed_over, left, conflicts)
+    return Imported(batch.imported, batch.known, plan.passed_over, needs_another_call, conflicts)
 
 
 class _Batch:
@@ -122,7 +112,7 @@ class _Batch:
             except Unavailable:  # the database failed, which says nothing about the entry
                 raise
             except (LeftOut, TesseraError) as reason:
-                plan.passed_over.setdefault(_name(entry), str(reason))
+                plan.passed_over.setdefault(_report_name(entry), str(reason))
                 if isinstance(reason, Conflict):
                     plan.conflicts |= {entry.task_id} if isinstance(entry, TaskEntry) else references(entry)
             else:
@@ -154,7 +144,7 @@ class _Batch:
         return self._settings.take(entry) if isinstance(entry, Setting) else self.parts.take(entry)
 
 
-def _read(document: Raw, index: int) -> Entry:
+def _decode_entry(document: Raw, index: int) -> Entry:
     try:
         return read_entry(bytes(document))
     except InvalidRequest as error:
@@ -180,7 +170,7 @@ def _add_lanes(lanes: list[Lane], tx: Transaction, runtime: Runtime) -> int:
     return 0
 
 
-def _name(entry: Entry) -> str:
+def _report_name(entry: Entry) -> str:
     """Return the name under which a skipped entry is listed in the import's report."""
     match entry:
         case RecordEntry():
@@ -216,75 +206,90 @@ def _name(entry: Entry) -> str:
     return next(str(getattr(entry, name)) for name in names if hasattr(entry, name))
 
 
-def _plan_finish(
-    plan: Plan, names: list[str] | None, to_hold: Collection[QueueRow], *, is_busy: bool
-) -> bool:
+def _plan_finish(plan: Plan, batch: _Batch, queue_names: list[str] | None) -> bool:
     """Add the next step of finishing an import to `plan`. Return True if another call is needed.
 
-    The steps are to link the imported tasks to each other, make unblocked tasks ready, and unpause the queues
-    that the import paused.
+    Each call processes one page of the first of these steps that has work left:
 
-    Args:
-        plan: The pending writes of the current batch.
-        names: The queues to finish, or None for all.
-        to_hold: Queues that this batch is about to pause.
-        is_busy: True if this batch also imports entries. The first two steps then need a later call.
+    1. Create the links, such as dependencies, that were postponed until the other task was imported.
+    2. Make waiting tasks ready if they have nothing left to wait for.
+    3. Unpause the queues in `queue_names`, or all queues if it is None.
     """
     tx = plan.tx
-    queues = plan.covered(names)
+    queues = plan.covered(queue_names)
     page = dict(queues=json_text([queue.queue for queue in queues]), limit=TASKS_PER_CHANGE_MAX)
     links: list[PendingLink] = tx.all("deferred_links", **page)
-    waiting: list[TaskRow] = [] if links else tx.all("waiting_for_nothing", **page)
-    if plan.defers_links or (is_busy and (links or waiting)):
+    unblocked: list[TaskRow] = [] if links else tx.all("waiting_for_nothing", **page)
+
+    # The first two steps must wait until the entries of this batch are in the store.
+    if plan.defers_links or (batch.imported and (links or unblocked)):
         return True
     if links:
         _create_postponed_links(plan, links)
         return True
-    for task in waiting:
-        if task.wait_reason == CHILDREN and not task.children:
-            plan.passed_over[f"children of {task.task_id}"] = (
-                "they were not imported, so it no longer waits for them: export their queues together"
-            )
-    plan.then(partial(endings.release_waiters, tx, [Waiter(task, 0, 0) for task in waiting]))
-    if len(waiting) == TASKS_PER_CHANGE_MAX:
+
+    _release_unblocked(plan, unblocked)
+    if len(unblocked) == TASKS_PER_CHANGE_MAX:
         return True
-    plan.then(
-        partial(_unpause, plan, [queue for queue in queues if queue.paused >= HELD or queue in to_hold])
-    )
+
+    paused_by_import = [queue for queue in queues if queue.paused >= HELD or queue in batch.tasks.to_hold]
+    plan.then(partial(_unpause, plan, paused_by_import))
     return False
 
 
 def _create_postponed_links(plan: Plan, links: Sequence[PendingLink]) -> None:
-    rows = tasks.tasks_by_id(
-        plan.tx, sorted({task_id for link in links for task_id in (link.task_id, link.other_id)})
-    )
+    """Link tasks to the dependencies and children that came later in the file, or report why not."""
+    task_ids = {link.task_id for link in links} | {link.other_id for link in links}
+    rows = tasks.tasks_by_id(plan.tx, sorted(task_ids))
     with_waits = suspensions.of_tasks(plan.tx, {link.serial for link in links})
     for link in links:
         task = rows[link.task_id]
-        other = rows.get(link.other_id)
         plan.add("drop_deferred_link", serial=link.serial, other_id=link.other_id)
-        is_open = False
-        if other is None or other.created_at != link.other_created_at:
-            plan.lose_link(link.task_id, link.other_id, f"task {link.other_id} was not imported")
-            if task.state in (DEAD, CANCELLED):
-                plan.mark_incomplete(task.task_id, task.queue)
-        elif (
-            other.state not in ENDED
-            and task.state not in (WAITING, *ENDED)
-            and not (link.is_child and task.serial in with_waits)
-        ):
-            plan.lose_link(
-                link.task_id, link.other_id, "the task is not waiting, although the other task is unfinished"
+        must_wait = _create_link(plan, link, task, rows.get(link.other_id), task.serial in with_waits)
+        # The task's count of unfinished prerequisites may already include the other task.
+        plan.wait(link.task_id, link.is_child, int(must_wait) - link.is_counted)
+
+
+def _create_link(
+    plan: Plan, link: PendingLink, task: TaskRow, other: TaskRow | None, has_waits: bool
+) -> bool:
+    """Plan one postponed link. Return True if `task` must now wait for `other` to finish.
+
+    `has_waits` is true if the task uses `update_waits`, which lets it run while its children do.
+    """
+    if other is None or other.created_at != link.other_created_at:
+        plan.lose_link(link.task_id, link.other_id, f"task {link.other_id} was not imported")
+        if task.state in (DEAD, CANCELLED):
+            plan.mark_incomplete(task.task_id, task.queue)
+        return False
+
+    is_other_unfinished = other.state not in ENDED
+    can_run = task.state not in (WAITING, *ENDED)
+    may_run_beside_other = link.is_child and has_waits
+    if is_other_unfinished and can_run and not may_run_beside_other:
+        reason = "the task is not waiting, although the other task is unfinished"
+        plan.lose_link(link.task_id, link.other_id, reason)
+        return False
+
+    plan.link(link.task_id, link.other_id, link.is_child)
+    return is_other_unfinished
+
+
+def _release_unblocked(plan: Plan, unblocked: Sequence[TaskRow]) -> None:
+    """Make waiting tasks ready, and report those that waited for children that were not imported."""
+    for task in unblocked:
+        if task.wait_reason == CHILDREN and not task.children:
+            plan.passed_over[f"children of {task.task_id}"] = (
+                "they were not imported, so it no longer waits for them: export their queues together"
             )
-        else:
-            plan.link(link.task_id, link.other_id, link.is_child)
-            is_open = other.state not in ENDED
-        plan.wait(link.task_id, link.is_child, is_open - link.is_counted)
+    plan.then(partial(dependencies.release, plan.tx, [Waiter(task, 0, 0) for task in unblocked]))
 
 
 def _unpause(plan: Plan, queues: Sequence[QueueRow]) -> None:
+    """End the import's pause of the queues. A queue that a user had paused before stays paused."""
     for queue in queues:
         plan.tx.write("open_held_queues", queue=queue.queue)
-        if queue.paused in (0, HELD):  # it was not paused before the import
+        was_paused_by_user = queue.paused not in (0, HELD)
+        if not was_paused_by_user:
             plan.caller.record(plan.tx, "queue_resumed", queue.queue)
             plan.tx.ready(queue.queue)

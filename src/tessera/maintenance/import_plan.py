@@ -136,8 +136,10 @@ class Plan:
         """
         self.add("import_link", task_id=task_id, other_id=other_id, is_child=is_child)
         relatives = self.relatives(task_id)
-        relatives.children += is_child
-        relatives.dependencies += 1 - is_child
+        if is_child:
+            relatives.children += 1
+        else:
+            relatives.dependencies += 1
         self.relatives(other_id).dependents += 1
 
     def wait(self, task_id: str, is_child: int, number: int = 1) -> None:
@@ -146,8 +148,10 @@ class Plan:
         Pass `is_child=1` for children, or 0 for dependencies.
         """
         relatives = self.relatives(task_id)
-        relatives.pending_children += number * is_child
-        relatives.pending_deps += number * (1 - is_child)
+        if is_child:
+            relatives.pending_children += number
+        else:
+            relatives.pending_deps += number
 
     def lose_link(self, task_id: str, other_id: str, reason: str) -> None:
         """Report that the task `task_id` was imported without its link to the task `other_id`."""

@@ -32,6 +32,7 @@ from tessera.queue.creating.enqueue import queue_for
 from tessera.queue.limits import queue_limits
 from tessera.queue.limits.named_budgets import rule_row
 from tessera.queue.limits.queue_limits import Pause
+from tessera.queue.limits.rows import BudgetRow
 from tessera.queue.schedules import schedules, slots
 from tessera.queue.schedules.rows import ScheduleRow
 from tessera.queue.state.removed_tasks import DAY_US
@@ -68,14 +69,12 @@ class Settings:
         self._schedules: dict[str, ScheduleRow] = {}
         if names := [entry.name for entry in entries if isinstance(entry, ScheduleEntry)]:
             self._schedules = {row.name: row for row in tx.all("stored_schedules", names=json_text(names))}
-        ids = [entry.budget for entry in entries if isinstance(entry, NamedBudgetEntry)]
-        self._budgets = (
-            {row.budget: row for row in tx.all("budgets_among", ids=json_text(ids))} if ids else {}
-        )
-        names = [rule_row(entry).name for entry in entries if isinstance(entry, BudgetRuleEntry)]
-        self._rules = (
-            {row.name: row for row in tx.all("budget_rules", names=json_text(names))} if names else {}
-        )
+        self._budgets: dict[str, BudgetRow | NamedBudgetEntry] = {}
+        if ids := [entry.budget for entry in entries if isinstance(entry, NamedBudgetEntry)]:
+            self._budgets = {row.budget: row for row in tx.all("budgets_among", ids=json_text(ids))}
+        self._rules = {}
+        if names := [rule_row(entry).name for entry in entries if isinstance(entry, BudgetRuleEntry)]:
+            self._rules = {row.name: row for row in tx.all("budget_rules", names=json_text(names))}
         self._new_pauses: dict[str, dict[tuple[str, str], Pause]] = {}
 
     def take(self, entry: Setting) -> bool:
@@ -189,9 +188,8 @@ class Settings:
         queue = None if entry.scope == "label" else self._plan.queue(entry.queue or "").queue
         if queue is None:
             require_admin_of_all_queues(self._plan.caller, "a label's budget")
-        if not entry.budget.startswith(
-            f"{entry.scope}:{entry.queue if entry.scope == 'queue' else entry.name}:"
-        ):
+        owner = entry.queue if entry.scope == "queue" else entry.name
+        if not entry.budget.startswith(f"{entry.scope}:{owner}:"):
             raise LeftOut("budget: the id does not match the entry's scope and name; export the queue again")
         stored = self._budgets.setdefault(entry.budget, entry)
         if stored is entry:

@@ -1,11 +1,6 @@
 """Import the data that belongs to tasks, such as results, questions, notes and durable steps.
 
-This also covers inputs, LLM call records, edits, durable steps (through `import_steps.py`), and the ids and
-receipts of tasks that retention removed.
-
-In an export file, a blob is split into chunks that come before its step. The chunks may arrive in several
-import requests, so they are stored as a partial upload. The upload's id is derived from the task id and the
-blob's hash, which lets a later request continue it.
+This also covers the ids and receipts of tasks that retention removed.
 """
 
 from __future__ import annotations
@@ -470,7 +465,12 @@ def _answer(entry: QuestionEntry) -> str | None:
 
 
 class _Steps:
-    """Imports the durable steps (recorded calls) in one import request, and the blobs they use."""
+    """Imports the durable steps (recorded calls) in one import request, and the blobs they use.
+
+    In an export file, a blob is split into chunks that come before its step. The chunks may arrive in
+    several import requests, so they are stored as a partial upload. The upload's id is derived from the
+    task id and the blob's hash, which lets a later request continue it.
+    """
 
     def __init__(self, plan: Plan, entries: Sequence[Entry]) -> None:
         self._plan = plan

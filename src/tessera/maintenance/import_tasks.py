@@ -2,7 +2,7 @@
 
 Tasks are exported oldest first, so a task usually comes after its dependencies. But requeuing a dependency
 replaces it with a newer task, which comes later. Such links wait in the `import_links` table until
-`import_finish.py` creates them at the end of the import.
+`import_entries.py` creates them at the end of the import.
 """
 
 from __future__ import annotations
@@ -165,9 +165,9 @@ class Tasks:
         unlimited = task_groups.unlimited(self._tx, self.new.values())
         self._plan.then(partial(task_groups.limit, self._tx, unlimited))
         self._plan.then(partial(label_index.add_to_sent_lists, self._tx, self._unread_by))
-        self._plan.then(self._announce)
+        self._plan.then(self._count_and_log)
 
-    def _announce(self) -> None:
+    def _count_and_log(self) -> None:
         tx = self._tx
         new = self.new.values()
         task_groups.added(tx, new)
@@ -254,15 +254,16 @@ class Tasks:
             return READY, None
         if state == WAITING and entry.waits_for != "dependencies":
             return WAITING, INPUT if entry.waits_for == "input" else CHILDREN
-        awaited = {
-            is_child
-            for other_id, is_child in _inputs(entry).items()
-            if (state == WAITING and other_id in (entry.later or ()))
-            or ((other := self.get(other_id)) is not None and other.state not in ENDED)
-        }
-        if not awaited:
+        reasons = set()
+        for other_id, is_child in _prerequisites(entry).items():
+            other = self.get(other_id)
+            is_unfinished = other is not None and other.state not in ENDED
+            comes_later = state == WAITING and other_id in (entry.later or ())
+            if is_unfinished or comes_later:
+                reasons.add(CHILDREN if is_child else DEPENDENCIES)
+        if not reasons:
             return READY, None
-        return WAITING, DEPENDENCIES if 0 in awaited else CHILDREN
+        return WAITING, DEPENDENCIES if DEPENDENCIES in reasons else CHILDREN
 
     def _parent(self, entry: TaskEntry) -> TaskRow | ImportedTask | None:
         """Return the parent that the imported task should be linked to, or None.
@@ -285,7 +286,7 @@ class Tasks:
             plan.wait(parent.task_id, 1, row.state not in ENDED)
         if self.get(entry.requeued_from) is not None:
             plan.relatives(task_id).predecessor_id = entry.requeued_from
-        for other_id, is_child in _inputs(entry).items():
+        for other_id, is_child in _prerequisites(entry).items():
             if other_id in later:
                 is_counted = int(row.state == WAITING)
                 plan.add(
@@ -307,7 +308,7 @@ class Tasks:
         Returns True if a dependency or child is missing, or the new task that a requeue created from this
         one. In those cases the imported task must not be requeued.
         """
-        inputs = [name for name in _inputs(entry) if name not in (entry.later or ())]
+        inputs = [name for name in _prerequisites(entry) if name not in (entry.later or ())]
         outside = entry.not_exported or []
         lost = [
             name
@@ -337,7 +338,9 @@ class Tasks:
     def _take_key(self, entry: TaskEntry, row: ImportedTask) -> None:
         if entry.unique_key is None:
             return
-        key = dict(task_id=row.task_id, unique_key=entry.unique_key, unique_after=_after_end(entry))
+        key = dict(
+            task_id=row.task_id, unique_key=entry.unique_key, unique_after=_key_held_after_end_us(entry)
+        )
         self._plan.add("import_task_key", **key)
         if self._may_hold_key(entry, row):
             holder = self._holders.get((row.queue, entry.unique_key))
@@ -360,7 +363,13 @@ class Tasks:
         ):
             return True
         own = KeyHolder(
-            entry.unique_key, 0, row.task_id, row.state, row.attempts, row.updated_at, _after_end(entry)
+            entry.unique_key,
+            0,
+            row.task_id,
+            row.state,
+            row.attempts,
+            row.updated_at,
+            _key_held_after_end_us(entry),
         )
         if unique_tasks.holds_key(own, self._tx.now):
             self._plan.passed_over[f"unique key of {row.task_id}"] = (
@@ -369,7 +378,7 @@ class Tasks:
         return False
 
 
-def _inputs(entry: TaskEntry) -> dict[str, int]:
+def _prerequisites(entry: TaskEntry) -> dict[str, int]:
     """Return `{task_id: is_child}` for an exported task's dependencies (0) and inherited children (1).
 
     A requeue replaces a failed task with a new task, which inherits the failed task's children.
@@ -377,7 +386,7 @@ def _inputs(entry: TaskEntry) -> dict[str, int]:
     return dict.fromkeys(entry.depends_on, 0) | dict.fromkeys(entry.inherited_children or (), 1)
 
 
-def _after_end(entry: TaskEntry) -> int | None:
+def _key_held_after_end_us(entry: TaskEntry) -> int | None:
     return None if entry.unique_seconds is None else round(entry.unique_seconds * SECOND_US)
 
 

@@ -1,10 +1,10 @@
-"""An append-only Merkle tree with signed roots. This module does no I/O.
+"""An append-only Merkle tree (RFC 9162, section 2.1) with signed roots. This module does no I/O.
 
 The tree is represented by its peaks, which are the root hashes of its complete subtrees, from largest to
-smallest. Appending a leaf needs only the peaks, not the earlier leaves. This module does no I/O.
+smallest. Appending a leaf needs only the peaks, not the earlier leaves.
 
-The format is that of transparency logs: a checkpoint (C2SP tlog-checkpoint) with an Ed25519 signature (C2SP
-signed-note).
+A signed root has the format of transparency logs: a checkpoint (C2SP tlog-checkpoint) with an Ed25519
+signature (C2SP signed-note).
 """
 
 from __future__ import annotations

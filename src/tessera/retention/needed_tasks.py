@@ -1,8 +1,6 @@
 """Decide which expired tasks and outputs must be kept because a workflow still needs them.
 
 See docs/decisions/retention.md#retention-never-changes-what-a-requeue-does
-
-The user knows the task by the id of its first round, and its budget counts the costs of every round.
 """
 
 from __future__ import annotations
@@ -130,7 +128,11 @@ def crashed_originals(tx: Transaction, tasks: Sequence[EndedTask]) -> dict[str, 
 
 
 def _continued_in_later_round(tx: Transaction, tasks: Sequence[EndedTask]) -> set[int]:
-    """Return the serials of the tasks whose work continues in a later round."""
+    """Return the serials of the coding tasks for which a later round, or its landing, is unfinished.
+
+    Such a task must stay: the user knows it by the id of its first round, and its budget counts the costs of
+    every round.
+    """
     serials = set()
     later = {next_round_id(task.task_id): task.serial for task in tasks}
     while later:

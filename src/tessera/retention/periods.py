@@ -16,9 +16,8 @@ from tessera.queue.rows import QueueRow
 from tessera.queue.state.tasks import get_queue
 from tessera.retention import receipt_log, sweeps
 from tessera.retention.models import AskExpired, Expired, Retention, SetRetention, Term, What
-from tessera.retention.removal import KEPT_EVENT
 from tessera.retention.rows import ExpiredCount, ReceiptLog, SweepRow, TermRow
-from tessera.retention.sweeps import RetentionPeriods, Sweep
+from tessera.retention.sweeps import KEPT_EVENT, RetentionPeriods, Sweep
 from tessera.storage.port import Transaction
 
 # Transcripts have a default period, so "forever" must be stored. No period can be set this long.

@@ -1,12 +1,10 @@
 """A tamper-evident record of the results of deleted tasks, stored as a Merkle tree.
 
-Each hash (receipt) comes with a Merkle inclusion proof, which shows that it has not changed.
+Each leaf holds one receipt, which is the hash of a result. Leaves are only ever appended, by `ReceiptWriter`.
+The `removed_task` operation proves that a receipt is in the tree, and `receipt_problems` checks the whole
+tree for `tessera verify`.
 
-The check recomputes their Merkle tree, and compares it with root hashes that the user saved earlier.
-
-Each leaf holds one receipt, which is the hash of a result. Leaves are only ever appended.
-
-See docs/decisions/retention.md#receipts-form-a-signed-merkle-tree
+Why: docs/decisions/retention.md#receipts-form-a-signed-merkle-tree
 """
 
 from __future__ import annotations
@@ -303,15 +301,16 @@ class _NodeReader:
     def node(self, height: int, place: int) -> bytes:
         """Return the hash of the Merkle tree node at `height` above the leaves and at index `place`."""
         level, above = divmod(height, LEVEL_BITS)
-        if above:
+        if above:  # only every eighth height is stored, and the others are computed
             left = self.node(height - 1, 2 * place)
             return merkle.node_hash(left, self.node(height - 1, 2 * place + 1))
         if (level, place) not in self._cache:
-            self._read(level, place >> LEVEL_BITS << LEVEL_BITS)
+            self._read(level, first=place - place % 2**LEVEL_BITS)
         return self._cache[level, place]
 
     def _read(self, level: int, first: int) -> None:
-        until = min(first + (1 << LEVEL_BITS), self._size >> level * LEVEL_BITS)
+        nodes_in_level = self._size // 2 ** (level * LEVEL_BITS)
+        until = min(first + 2**LEVEL_BITS, nodes_in_level)
         if level == 0:
             rows: Sequence[LeafRow] = self._tx.all("receipt_leaves", first=first, until=until)
             self._cache |= {(0, row.leaf): merkle.leaf_hash(entry_of(row)) for row in rows}

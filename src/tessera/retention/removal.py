@@ -1,6 +1,9 @@
 """Remove expired data, either on request (`remove_expired`) or in the background, one page at a time.
 
-See docs/decisions/retention.md#what-is-removed-with-a-task
+`sweeps.py` decides which scan (sweep) is due. Each type of data has a function here that removes one page of
+it, saves the sweep's cursor, and returns the number of items removed.
+
+Why: docs/decisions/retention.md#what-is-removed-with-a-task
 """
 
 from __future__ import annotations
@@ -12,7 +15,7 @@ from tessera.access.guard import Guarded
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import REMOVED_ROWS_PAGE, REMOVED_STEPS_PAGE, REMOVED_TASKS_PAGE
 from tessera.core.models import Nothing
-from tessera.core.names import EVENT_NUMBER, TOMBSTONES
+from tessera.core.names import TOMBSTONES
 from tessera.core.runtime import Runtime
 from tessera.core.states import DEAD
 from tessera.data.records import dead_ends as dead_end_removal
@@ -28,7 +31,6 @@ from tessera.storage.port import Transaction
 
 REMOVED_PER_CALL_MAX: Final = 20_000  # items removed per call; the response says if more remain
 REMOVED_TRANSCRIPTS_PAGE: Final = 10  # tasks per transaction
-KEPT_EVENT: Final = EVENT_NUMBER["store_restored"]  # `verify` needs it to explain the gap in sequence numbers
 
 
 def remove_expired(request: Nothing, log: object = None) -> Operation[Removed]:
@@ -110,24 +112,24 @@ def remove_tasks(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
     steps = (
         {row.serial: row.steps for row in tx.all("step_counts", serials=serials_of(page))} if roots else {}
     )
-    room = REMOVED_STEPS_PAGE
+    steps_left = REMOVED_STEPS_PAGE
     for root in roots:
         if root.serial in needed or (root.task_id in crashed and crashed[root.task_id] not in removed):
             continue
-        is_begun = sweep.place == _within_family(root)
+        is_begun = sweep.place == _partly_removed_cursor(root)
         family = _family(tx, needs, root, is_begun) if root.children else [root]
         removed_after = removed | {task.serial for task in family}
         if any(needs.resolves_remaining_task(task.serial, removed_after) for task in family):
             continue
-        room -= sum(steps.get(task.serial, 0) for task in family)
-        if to_remove and (len(to_remove) + len(family) > REMOVED_TASKS_PAGE or room < 0):
+        steps_left -= sum(steps.get(task.serial, 0) for task in family)
+        if to_remove and (len(to_remove) + len(family) > REMOVED_TASKS_PAGE or steps_left < 0):
             place = str(root.serial - 1)  # start the next page with this task
             is_finished = False
             break
         to_remove += family
         removed = removed_after
         if root not in family and family:
-            place = _within_family(root)  # continue this large family on the next page
+            place = _partly_removed_cursor(root)  # continue this large family on the next page
             is_finished = False
             break
     if task_deletion.is_uncounted(tx, to_remove):
@@ -189,7 +191,7 @@ def _expired_page(tx: Transaction, sweep: sweeps.Sweep) -> tuple[list[EndedTask]
     return [task for task in old if task.updated_at <= cutoff], place, len(old) < REMOVED_TASKS_PAGE
 
 
-def _within_family(root: EndedTask) -> str:
+def _partly_removed_cursor(root: EndedTask) -> str:
     """Return a scan cursor that means "the task `root` is partly deleted, so continue there".
 
     A task with many descendants takes several transactions to delete. The cursor tells the next transaction
@@ -211,9 +213,8 @@ def _family(tx: Transaction, needs: NeededTasks, root: EndedTask, is_begun: bool
         return []
     descendants = _descendants(tx, root, REMOVED_TASKS_PAGE)
     descendants.sort(key=lambda task: (-task.generation, task.serial))
-    if not all(needs.has_expired(task.queue, task.updated_at) for task in descendants) or needs.tasks(
-        descendants
-    ):
+    have_expired = all(needs.has_expired(task.queue, task.updated_at) for task in descendants)
+    if not have_expired or needs.tasks(descendants):
         return []
     return descendants if len(descendants) == REMOVED_TASKS_PAGE else [*descendants, root]
 
@@ -266,7 +267,9 @@ def remove_events(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int
     page: list[OldEvent] = tx.all("old_events", after=int(sweep.place or 0), limit=REMOVED_ROWS_PAGE)
     last: int = tx.one("last_seq").value or 0
     old = [event for event in page if event.at <= cutoff and event.seq < last]
-    expired = [event.seq for event in old if (event.queue or 0) == sweep.number and event.type != KEPT_EVENT]
+    expired = [
+        event.seq for event in old if (event.queue or 0) == sweep.number and event.type != sweeps.KEPT_EVENT
+    ]
     if expired and rollup.is_behind(tx, max(event.at for event in old)):
         rollup.count_page(tx, runtime)  # the sweep stays due, and tries again
         return 0
@@ -305,7 +308,8 @@ def remove_items(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
     if cursors:
         tx.write("remove_items", feed=place, cursor=cursors[-1])
         sweeps.log_removal(tx, sweep, len(cursors))
-        place -= len(cursors) == REMOVED_ROWS_PAGE  # revisit this feed, which may have more
+        if len(cursors) == REMOVED_ROWS_PAGE:
+            place -= 1  # revisit this feed, which may have more
     is_finished = not cursors and len(page) < REMOVED_ROWS_PAGE
     sweeps.save_progress(
         tx, sweep, sweeps.START if is_finished else str(place), len(cursors), is_finished=is_finished

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import DAY_SECONDS, PAGE_MAX, SECOND_US
-from tessera.core.names import ALL
+from tessera.core.names import ALL, EVENT_NUMBER
 from tessera.data.files.rows import BucketRow
 from tessera.queue.rows import QueueRow
 from tessera.retention.rows import SweepRow, TermRow
@@ -28,6 +28,7 @@ REMOVAL_CHECK_SECONDS: Final = 600  # interval between checks for data past its 
 REMOVAL_RESTART_SECONDS: Final = DAY_SECONDS
 TRANSCRIPT_RETENTION_DAYS_DEFAULT: Final = 30
 QUEUE_DATA_TYPES: Final = ("outputs", "tasks", "transcripts", "events")
+KEPT_EVENT: Final = EVENT_NUMBER["store_restored"]  # `verify` needs it to explain the gap in sequence numbers
 START: Final = ""  # the cursor before the oldest item
 _TRANSCRIPTS_DEFAULT: Final = TermRow("transcripts", ALL, TRANSCRIPT_RETENTION_DAYS_DEFAULT * DAY_SECONDS, 0)
 
@@ -98,13 +99,13 @@ def next_sweep(tx: Transaction) -> Sweep | None:
     if not sweeps:
         return None
     progress = {(row.what, row.name): row for row in tx.all("retention_progress")}
-    waiting = [
-        (row.look_at if (row := progress.get((sweep.what, sweep.name))) else 0, sweep) for sweep in sweeps
-    ]
-    look_at, due = min(waiting, key=lambda pair: pair[0], default=(tx.now + 1, None))
-    if due is None or look_at > tx.now:
-        return None
-    return _resume(due, progress, tx.now)
+
+    def due_at(sweep: Sweep) -> int:
+        row = progress.get((sweep.what, sweep.name))
+        return 0 if row is None else row.look_at
+
+    first = min(sweeps, key=due_at)
+    return _resume(first, progress, tx.now) if due_at(first) <= tx.now else None
 
 
 def save_progress(tx: Transaction, sweep: Sweep, place: str, removed: int, *, is_finished: bool) -> None:

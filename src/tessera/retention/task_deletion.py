@@ -13,7 +13,7 @@ from types import SimpleNamespace
 from tessera.core.canonical_json import json_text
 from tessera.core.grouping import group_by
 from tessera.core.states import ENDED
-from tessera.monitoring.alerts import details as alerts
+from tessera.monitoring.alerts.details import alerts_quoting, remove_quotes
 from tessera.monitoring.statistics import rollup
 from tessera.queue.state import removed_tasks
 from tessera.queue.state.lineages import Lineages
@@ -33,20 +33,20 @@ class TaskDeletion:
     def __init__(self, tx: Transaction, tasks: Sequence[EndedTask], lineages: Lineages) -> None:
         serials = serials_of(tasks)
         task_ids = {task.task_id for task in tasks}
-        self._with_rows = [row.name for row in tx.all("rows_of_tasks", serials=serials)]
+        self._tables_with_rows = [row.name for row in tx.all("rows_of_tasks", serials=serials)]
         self.receipts = ReceiptWriter(tx)
         self._neighbours: list[Neighbour] = tx.all("neighbours_of_removed", serials=serials)
         self._tasks = tasks
         self._lineages = lineages
         self._emptied = _save_receipts(self.receipts, tasks, tx.all("results_to_remove", serials=serials))
         self._costs: list[CostRow] = (
-            tx.all("costs_to_keep", serials=serials) if "jobs" in self._with_rows else []
+            tx.all("costs_to_keep", serials=serials) if "jobs" in self._tables_with_rows else []
         )
         self._uploads = (
-            tx.all("uploads_of_removed", serials=serials) if "step_blobs" in self._with_rows else []
+            tx.all("uploads_of_removed", serials=serials) if "step_blobs" in self._tables_with_rows else []
         )
         self._alerts = (
-            alerts.alerts_quoting(tx, serials, task_ids) if "alert_tasks" in self._with_rows else []
+            alerts_quoting(tx, serials, task_ids) if "alert_tasks" in self._tables_with_rows else []
         )
 
     def write(self, tx: Transaction, *, may_be_newest: bool = False) -> None:
@@ -60,10 +60,10 @@ class TaskDeletion:
             tx.write("date_removed_task", task=removed_tasks.packed(task_id).hex(), day=today)
         for cost in self._costs:
             tx.save(cost.statement, cost)
-        alerts.remove_quotes(tx, self._alerts)
-        if "step_blobs" in self._with_rows:
+        remove_quotes(tx, self._alerts)
+        if "step_blobs" in self._tables_with_rows:
             self._expire_blobs(tx, serials)
-        for statement in [*(f"remove_{name}" for name in self._with_rows), "remove_budgets"]:
+        for statement in [*(f"remove_{name}" for name in self._tables_with_rows), "remove_budgets"]:
             tx.save_any(statement, [SimpleNamespace(serials=serials)])
         _unlink(tx, self._neighbours, self._lineages, {task.serial for task in self._tasks})
         tx.save_all("remove_task", self._tasks)
@@ -129,9 +129,8 @@ def _unlink(tx: Transaction, neighbours: Sequence[Neighbour], lineages: Lineages
         if neighbour.may_rerun and (neighbour.children or neighbour.dependencies):
             tx.write("note_missing_input", serial=neighbour.serial)
         if neighbour.is_orphaned:
-            earlier = [
-                s for s in lineages.serials(neighbour.serial) if s < neighbour.serial and s not in removed
-            ]
+            surviving = set(lineages.serials(neighbour.serial)) - removed
+            earlier = [serial for serial in surviving if serial < neighbour.serial]
             tx.write("relink_successor", serial=neighbour.serial, requeued_from=max(earlier, default=None))
 
 

@@ -144,12 +144,12 @@ def _one_per_cause(
     seen: set[str] = set()
     for tombstone in tombstones:
         error = tombstone.last_error or ""
-        marks = {tombstone.task_id, cause_of(readable_error(error)), *failed_subtasks(error)}
+        identifiers = {tombstone.task_id, cause_of(readable_error(error)), *failed_subtasks(error)}
         if row := rows.get(tombstone.task_id):  # a tombstone can outlive its task
             if any(member.state == DONE for member in lineages.members(row.serial)):
                 continue
-            marks |= {lineages.original_id(row), reported[row.serial]}
-        marks.discard(cause_of(None))  # failures without an error need not be related
-        if seen.isdisjoint(marks):
+            identifiers |= {lineages.original_id(row), reported[row.serial]}
+        identifiers.discard(cause_of(None))  # failures without an error need not be related
+        if seen.isdisjoint(identifiers):
             yield tombstone
-        seen |= marks
+        seen |= identifiers

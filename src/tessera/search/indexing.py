@@ -1,4 +1,7 @@
-"""The search index of *items*: results, notes and feed items.
+"""The search index of results, notes and feed items, which the search calls *items*.
+
+An item is not indexed when it is written. `catch_up` later reads the new items, extracts their text and adds
+it to the index, one page per transaction.
 
 Why: docs/decisions/files-and-search.md#results-are-indexed-afterwards
 """
@@ -142,7 +145,10 @@ def catch_up(on_progress: ProgressCallback = ignore_progress, pause_seconds: flo
     """Index as many items as now lack entries, with a pause after each transaction."""
     total = yield ReadStep(lambda tx, *_: tx.one("count_unindexed_items").value, None)
     done = 0
-    while done < total and (number := (yield VerbStep(OptionalWrite(index_items), None))):
+    while done < total:
+        number = yield VerbStep(OptionalWrite(index_items), None)
+        if not number:
+            break
         done += number
         on_progress("Indexing results, notes and feeds for search", min(done, total), total)
         if pause_seconds:

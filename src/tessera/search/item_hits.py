@@ -1,6 +1,7 @@
 """Find, rank and summarize the results, notes and feed items that match a search.
 
-The index proposes most of them. Those that it does not have yet are read, so that no search misses anything.
+The search index proposes most candidates. Items that are not indexed yet are read directly, so that no search
+misses anything.
 """
 
 from __future__ import annotations
@@ -33,13 +34,12 @@ def find(
     tx: Transaction, caller: Caller, candidates: ItemCandidates, limit: int, *, own: bool
 ) -> list[SearchHit]:
     """Return the best matches among Tessera's own items, or among the others. The newer item wins a tie."""
-    found = _read(tx, candidates.best(limit, own=own))
+    found = _read_candidates(tx, candidates.best(limit, own=own))
     notes = _notes(tx, found)
     documents = [candidates.document(item, text) for item, text in zip(found, notes, strict=True)]
     best = relevance.rank(candidates.terms, documents)[:limit]
-    contexts = previews.task_contexts(
-        tx, caller, [each for hit in best if (each := found[hit.index].row.serial)]
-    )
+    serials = [found[hit.index].row.serial for hit in best]
+    contexts = previews.task_contexts(tx, caller, [serial for serial in serials if serial])
     hits = []
     for hit in best:
         item = found[hit.index]
@@ -47,7 +47,7 @@ def find(
     return hits
 
 
-def _read(tx: Transaction, keys: list[ItemKey]) -> list[Item]:
+def _read_candidates(tx: Transaction, keys: list[ItemKey]) -> list[Item]:
     """Read items, newest first within each kind. A done task's result takes the place of its notes."""
     results = [key for key in keys if key.kind == RESULT]
     found = []

@@ -21,10 +21,10 @@ pytestmark = pytest.mark.costly
 QUESTIONS = '[[rules]]\nwhen = "question"\ntell = ["desk"]\nrepeat = "1s"\n'
 # A service whose deliveries never time out.
 PATIENT = """
-from tessera.monitoring.alerts import apprise_channel, webhook_channel
+from tessera.monitoring.alerts import channels
 from tessera.cli.main import main
 
-apprise_channel.TIMEOUT_SECONDS = webhook_channel.TIMEOUT_SECONDS = 3_600
+channels.APPRISE_TIMEOUT_SECONDS = channels.TIMEOUT_SECONDS = 3_600
 main()
 """
 

@@ -1,8 +1,10 @@
-"""Deliver alerts to a channel: a signed webhook, or email, chat and other services through Apprise.
+"""Deliver alerts to a channel: a webhook, or email, chat and other services through the Apprise library.
 
-In a chat message, `rm *.a *.b` can lose its asterisks, and `@channel` can notify everyone. Apprise, the
-library that sends the alerts, never disables mentions, and it escapes Markdown only for some services. For
-the other services that render Markdown, messages are sent in code blocks.
+Webhook requests are signed, so that any Standard Webhooks library can verify them.
+
+Chat services must not interpret users' text: `rm *.a *.b` can lose its asterisks, and `@channel` can notify
+everyone. Apprise never disables mentions, and it escapes Markdown only for some services. For the other
+services that render Markdown, messages are sent in code blocks.
 """
 
 from __future__ import annotations
@@ -10,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import hmac
+import logging
 import re
 import threading
 from collections.abc import Callable, Iterable, Iterator
@@ -17,7 +20,7 @@ from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass
 from http import HTTPStatus
 from importlib.util import find_spec
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 import httpx
 
@@ -43,6 +46,30 @@ _ZERO_WIDTH_SPACE: Final = "\u200b"
 _MENTION: Final = re.compile(r"(?<![^\W_])@(?=\S)|@(?=everyone|here|room)")
 _FENCE: Final = "```"
 _INSIDE_FENCE: Final = re.compile(r"`(?=``)")
+
+_SILENCED_LOGGERS: Final = ("httpx", "apprise", "urllib3")  # their request logs may contain secret URLs
+
+
+class Transport(Protocol):
+    """The interface for delivering messages to one channel."""
+
+    concurrency: int  # maximum deliveries in flight; if 1, all due messages are sent as one batch
+
+    async def is_reachable(self) -> bool:
+        """Return False if a cheap probe shows that the receiver is down."""
+
+    async def send(self, messages: list[Message], now_seconds: int) -> None:
+        """Deliver messages, or raise `NotDelivered`."""
+
+    async def close(self) -> None:
+        """Close any open connections."""
+
+
+def transport_to(channel: Channel) -> Transport:
+    """Create the transport for a channel. Raise `InvalidRequest` if the channel cannot be used."""
+    for name in _SILENCED_LOGGERS:
+        logging.getLogger(name).setLevel(logging.CRITICAL)
+    return AppriseTransport(channel) if channel.webhook is None else WebhookTransport(channel)
 
 
 @dataclass(eq=False)
@@ -139,7 +166,7 @@ class WebhookTransport:
                 is_gone=True,
             )
         if not 200 <= status < 300:
-            delay = _delay_seconds(retry_after, now_seconds)
+            delay = min(delay_seconds(retry_after, now_seconds) or 0, RETRY_AFTER_SECONDS_MAX)
             raise NotDelivered(f"the receiver returned {status}", retry_after_seconds=delay)
 
     async def _status(self, body: bytes, headers: dict[str, str]) -> tuple[int, str]:
@@ -157,11 +184,6 @@ class WebhookTransport:
             )
         async with self._client.stream("POST", self._url, content=body, headers=headers) as response:
             return response.status_code, response.headers.get("retry-after", "")
-
-
-def _delay_seconds(retry_after: str, now_seconds: int) -> int:
-    """Parse a `Retry-After` header, which holds seconds or an HTTP date. Return 0 if it is invalid."""
-    return min(delay_seconds(retry_after, now_seconds) or 0, RETRY_AFTER_SECONDS_MAX)
 
 
 def signature(secret: bytes, message_id: str, at_seconds: int, body: bytes) -> str:

@@ -6,11 +6,10 @@ Each channel is served independently, so a slow or failing channel does not dela
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections import deque
 from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 from msgspec import Struct
 
@@ -20,12 +19,12 @@ from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
 from tessera.core.system.asyncio_waits import cancel_all, wait_until_set
 from tessera.monitoring.alerts import node_role, stored_alerts
-from tessera.monitoring.alerts.channels import AppriseTransport, NotDelivered, WebhookTransport
+from tessera.monitoring.alerts.channels import NotDelivered, Transport, transport_to
 from tessera.monitoring.alerts.detection import DetectorState, PollResult, detect
 from tessera.monitoring.alerts.messages import Message, combine, message_about, trial_message
 from tessera.monitoring.alerts.node_role import name_of_this_node
 from tessera.monitoring.alerts.rows import AlertRow
-from tessera.monitoring.alerts.rules_file import STALLED, Channel, Rules
+from tessera.monitoring.alerts.rules_file import STALLED, Rules
 from tessera.storage.port import AsyncEngine
 
 log = get_logger("tessera.alerts")
@@ -38,29 +37,6 @@ SHUTDOWN_SECONDS: Final = 1.0  # time allowed for giving up the sender role
 BACKOFF_SECONDS_MIN: Final = 1.0  # doubles with each consecutive delivery failure
 BACKOFF_SECONDS_MAX: Final = 600.0
 ATTEMPTS_KEPT: Final = 30
-_SILENCED_LOGGERS: Final = ("httpx", "apprise", "urllib3")  # their request logs may contain secret URLs
-
-
-class Transport(Protocol):
-    """The interface for delivering messages to one channel."""
-
-    concurrency: int  # maximum deliveries in flight; if 1, all due messages are sent as one batch
-
-    async def is_reachable(self) -> bool:
-        """Return False if a cheap probe shows that the receiver is down."""
-
-    async def send(self, messages: list[Message], now_seconds: int) -> None:
-        """Deliver messages, or raise `NotDelivered`."""
-
-    async def close(self) -> None:
-        """Close any open connections."""
-
-
-def transport_to(channel: Channel) -> Transport:
-    """Create the transport for a channel. Raise `InvalidRequest` if the channel cannot be used."""
-    for name in _SILENCED_LOGGERS:
-        logging.getLogger(name).setLevel(logging.CRITICAL)
-    return AppriseTransport(channel) if channel.webhook is None else WebhookTransport(channel)
 
 
 class Attempt(Struct, frozen=True):
@@ -121,7 +97,7 @@ class Notifier:
             ChannelState(name, transport_to(channel)) for name, channel in rules.channels.items()
         ]
         self._node = name_of_this_node(runtime)
-        self._known = DetectorState()
+        self._detector_state = DetectorState()
         self._is_sender = False
         self._renew_us = 0
         self._next_stall_check_us = 0
@@ -189,17 +165,17 @@ class Notifier:
             self._clear_backlogs()
             return
         check_stalled = self._stall_check_interval_us is not None and now_us >= self._next_stall_check_us
-        found: PollResult = await engine.read(detect, self.rules, self._known, check_stalled)
+        found: PollResult = await engine.read(detect, self.rules, self._detector_state, check_stalled)
         if found.changes or found.closed or found.should_save_place:
             if not await engine.submit(stored_alerts.save_poll, self._node, found):
                 self._renew_us = 0  # another node took over, or an alert was closed meanwhile
                 changed.set()
                 return
-            self._known = found.known
+            self._detector_state = found.known
             # include the changes just saved
-            found = await engine.read(detect, self.rules, self._known, False)
+            found = await engine.read(detect, self.rules, self._detector_state, False)
         else:
-            self._known = found.known
+            self._detector_state = found.known
         if check_stalled:
             self._next_stall_check_us = now_us + (self._stall_check_interval_us or 0)
         for channel in self._channels:
@@ -220,7 +196,7 @@ class Notifier:
         )
         self._renew_us = now_us + ALERT_ROLE_SECONDS * SECOND_US // 3
         if self._is_sender and not was_sender:
-            self._known = DetectorState()
+            self._detector_state = DetectorState()
             log.info("this node is sending alerts using the rules in %s", self.rules.file)
         return self._is_sender
 

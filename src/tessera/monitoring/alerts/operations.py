@@ -1,4 +1,4 @@
-"""List and close alerts."""
+"""List, dismiss and close alerts. Alerts are read and closed in bulk, with only a few SQL statements."""
 
 from __future__ import annotations
 
@@ -112,8 +112,9 @@ def close_alerts(tx: Transaction, outcomes: Mapping[str, str], messages: Iterabl
     """
     if outcomes:
         tx.save_all("close_alert", [_Closing(*item, tx.now) for item in outcomes.items()])
-    if undelivered := [replace(row, is_over=1) for row in messages if row.sent_at is row.told_at is None]:
-        tx.save_all("put_alert_message", undelivered)
+    undelivered = [row for row in messages if row.sent_at is None and row.told_at is None]
+    if undelivered:
+        tx.save_all("put_alert_message", [replace(row, is_over=1) for row in undelivered])
 
 
 def _read_by_ids(tx: Transaction, statement: str, alert_ids: Iterable[str]) -> list[Any]:

@@ -42,9 +42,8 @@ def save_poll(tx: Transaction, runtime: Runtime, holder: str, found: PollResult)
     changes = _without_removed_tasks(tx, found.changes)
     if not holds_role(tx, holder):
         return False
-    alert_ids = {
-        change.alert_id for change in found.changes if change.alert_id is not None
-    } | found.closed.keys()
+    alert_ids = {change.alert_id for change in found.changes if change.alert_id is not None}
+    alert_ids.update(found.closed)
     if any(closed_at is not None for closed_at in operations.closing_times(tx, alert_ids).values()):
         return False
     messages = operations.deliveries(tx, found.closed)

@@ -9,9 +9,8 @@ from msgspec import Struct
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.monitoring.alerts.channels import NotDelivered
+from tessera.monitoring.alerts.channels import NotDelivered, Transport, transport_to
 from tessera.monitoring.alerts.messages import trial_message
-from tessera.monitoring.alerts.notifier import Transport, transport_to
 from tessera.monitoring.alerts.rules_file import Channel, Rules
 
 

@@ -1,4 +1,9 @@
-"""The `statistics` operation, which reports throughput, failures, durations and costs over time."""
+"""The `statistics` operation, which reports throughput, failures, durations and costs over time.
+
+A report divides its time range (`Period`) into buckets. `Selection` reads the totals for those buckets: the
+stored ones, plus activity that is newer. The report then ranks the queues, workers or models, and returns a
+series for each of the first few.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +51,7 @@ _SPANS: Final = sorted(STATISTICS_KEPT_SECONDS, reverse=True)
 _DEFAULT_SECONDS: Final = 3_600
 _DEFAULT_STEPS: Final = (60, 300, 900, 3_600, 21_600, 86_400)
 _DEFAULT_BUCKETS_MAX: Final = 100
-_HISTORY: Final = "minutes are kept for 26 hours, hours for 35 days and days for 400 days"
+_RETENTION_TEXT: Final = "minutes are kept for 26 hours, hours for 35 days and days for 400 days"
 STATISTICS_UNCOUNTED_PAGES_MAX: Final = 8  # pages not yet counted that a request adds to its result
 Group = int | str  # a queue's number, a worker or a model; empty if the totals are not grouped
 _Uncounted = tuple[int, dict[str | None, Group], Tally]  # a minute, its group by each dimension, and totals
@@ -74,12 +79,15 @@ def counters(tx: Transaction, runtime: Runtime, caller: Caller, request: AskStat
     return _report(tx, caller, request, Durations.NONE)
 
 
-def _report(tx: Transaction, caller: Caller, request: AskStatistics, of_series: Durations) -> Statistics:
+def _report(
+    tx: Transaction, caller: Caller, request: AskStatistics, series_durations: Durations
+) -> Statistics:
+    """Build a report. `series_durations` selects the duration histograms to load for each series."""
     period = period_of(request, tx.now)
     by = request.by
-    is_table = of_series != Durations.ALL
-    of_total = Durations.NONE if is_table and by else of_series
-    to_rank = Durations.RUNS if request.order == "slowest" else Durations.NONE
+    is_table = series_durations != Durations.ALL
+    total_durations = Durations.NONE if is_table and by else series_durations
+    ranking_durations = Durations.RUNS if request.order == "slowest" else Durations.NONE
     queues = tasks.covered(tx, caller, request.queue)
     selection = Selection(tx, request, queues)
     unfinished: list[UnfinishedTasks] = tx.all("unfinished_tasks", queues=queues)
@@ -87,8 +95,8 @@ def _report(tx: Transaction, caller: Caller, request: AskStatistics, of_series: 
     has_backlog = not (request.worker or request.model or by == "model")
 
     # The durations of the groups that are shown come from their buckets, if those are read.
-    of_groups = of_series | to_rank if request.totals_only else to_rank
-    totals = selection.totals(period.since, period.until, by, of_groups) if by else {}
+    group_durations = series_durations | ranking_durations if request.totals_only else ranking_durations
+    totals = selection.totals(period.since, period.until, by, group_durations) if by else {}
     if by == "queue" and has_backlog:  # an idle queue may have a backlog
         existing = (queue for queue, name in names.items() if not name.startswith(REMOVED_QUEUE_PREFIX))
         totals = {queue: Tally() for queue in existing} | dict(totals)
@@ -106,22 +114,21 @@ def _report(tx: Transaction, caller: Caller, request: AskStatistics, of_series: 
                 f"the report would have more than {STATISTICS_VALUES_MAX:,} data points: "
                 "reduce `limit`, increase `bucket_seconds` or set `totals_only`"
             )
-        overall = selection.buckets(period, of_total)[""]
-        buckets = selection.buckets(period, of_series, by, shown)
-        for tally in () if is_table else chain(overall, *buckets.values()):
-            tally.compact()
+        overall = selection.buckets(period, total_durations)[""]
+        buckets = selection.buckets(period, series_durations, by, shown)
+        if not is_table:
+            for tally in chain(overall, *buckets.values()):
+                tally.compact()
         totals |= {group: _sum(values) for group, values in buckets.items()}
     everything = (
-        _sum(overall) if overall else selection.totals(period.since, period.until, None, of_total)[""]
+        _sum(overall) if overall else selection.totals(period.since, period.until, None, total_durations)[""]
     )
     everything.compact()
-    for tally in chain(overall, *buckets.values()) if is_table else ():
-        tally.runs = ""
-    ends: dict[Group, int] = {}  # each queue's backlog at the end of the period
-    if has_backlog and selection.complete and overall:
-        tomorrow = (tx.now // SECOND_US // DAY_SECONDS + 1) * DAY_SECONDS
-        later = selection.totals(period.until, tomorrow, "queue", Durations.NONE)
-        ends = {row.queue: row.tasks - later[row.queue].opened for row in unfinished}
+    if is_table:  # a table shows run times only for the whole period
+        for tally in chain(overall, *buckets.values()):
+            tally.runs = ""
+    is_backlog_known = has_backlog and selection.complete and overall
+    ends = _backlogs_at(tx, selection, period.until, unfinished) if is_backlog_known else {}
 
     def series(name: str, total: Tally, values: list[Tally], groups: Iterable[Group]) -> Series:
         known = [ends[group] for group in groups if group in ends]
@@ -131,10 +138,7 @@ def _report(tx: Transaction, caller: Caller, request: AskStatistics, of_series: 
     others = None
     if omitted:
         rest = [whole.without(_sum(parts)) for whole, *parts in zip(overall, *buckets.values(), strict=True)]
-        remainder = everything.without(_sum(totals[group] for group in shown))
-        remainder = Tally(waits=remainder.waits, runs=remainder.runs)
-        for group in omitted:  # subtracting histograms is faster than merging thousands of them
-            remainder.add(replace(totals[group], waits="", runs=""))
+        remainder = _sum_of_omitted(everything, totals, shown, omitted)
         others = series("others", remainder, rest, omitted)
     each = [series(names.get(group) or str(group), totals[group], buckets[group], [group]) for group in shown]
     return Statistics(
@@ -149,6 +153,26 @@ def _report(tx: Transaction, caller: Caller, request: AskStatistics, of_series: 
         complete=selection.complete,
         progress=selection.progress,
     )
+
+
+def _backlogs_at(
+    tx: Transaction, selection: Selection, until: int, unfinished: list[UnfinishedTasks]
+) -> dict[Group, int]:
+    """Return each queue's backlog at the time `until`: its current backlog, minus the growth since then."""
+    tomorrow = (tx.now // SECOND_US // DAY_SECONDS + 1) * DAY_SECONDS
+    later = selection.totals(until, tomorrow, "queue", Durations.NONE)
+    return {row.queue: row.tasks - later[row.queue].opened for row in unfinished}
+
+
+def _sum_of_omitted(
+    everything: Tally, totals: dict[Group, Tally], shown: list[Group], omitted: list[Group]
+) -> Tally:
+    """Add up the omitted groups. Subtracting histograms is faster than merging thousands of them."""
+    not_shown = everything.without(_sum(totals[group] for group in shown))
+    total = Tally(waits=not_shown.waits, runs=not_shown.runs)
+    for group in omitted:
+        total.add(replace(totals[group], waits="", runs=""))
+    return total
 
 
 def _ranks(totals: dict[Group, Tally], request: AskStatistics) -> dict[Group, tuple[float, ...]]:
@@ -186,7 +210,8 @@ def _backlog(values: Sequence[Tally], end: int | None, period: Period, now: int)
     """
     if end is None:
         return [None] * len(values)
-    after = list(accumulate((-tally.opened for tally in values[:0:-1]), initial=end))[::-1]
+    latest_first = accumulate((-tally.opened for tally in reversed(values[1:])), initial=end)
+    after = reversed(list(latest_first))
     return [
         max(0, number) if start * SECOND_US <= now else None
         for start, number in zip(period.starts, after, strict=True)
@@ -214,8 +239,8 @@ def _series(name: str, total: Tally, values: Sequence[Tally], backlog: list[int 
 
 
 def _totals(tally: Tally) -> Totals:
-    (wait_p50, wait_p95) = percentiles(tally.waits)
-    (run_p50, run_p95) = percentiles(tally.runs)
+    wait_p50, wait_p95 = percentiles(tally.waits)
+    run_p50, run_p95 = percentiles(tally.runs)
     attempts = tally.done + tally.failed
     return Totals(
         done=tally.done,
@@ -269,18 +294,18 @@ def period_of(request: AskStatistics, now_us: int) -> Period:
     """
     since_us = parse_time(request.since, "since")
     until_us = parse_time(request.until, "until")
-    until = now_us // SECOND_US + 1 if until_us is None else -(-until_us // SECOND_US)
+    until = now_us // SECOND_US + 1 if until_us is None else _round_up(until_us, SECOND_US) // SECOND_US
     since = until - _DEFAULT_SECONDS if since_us is None else since_us // SECOND_US
     if since >= until:
         raise InvalidRequest("since: must be earlier than until, which defaults to the current time")
     for step in [request.bucket_seconds] if request.bucket_seconds else _DEFAULT_STEPS:
-        period = Period(since // step * step, -(-until // step) * step, step)
+        period = Period(since // step * step, _round_up(until, step), step)
         is_kept = period.since >= kept_from(period.span, now_us)
         if is_kept and len(period.starts) <= _DEFAULT_BUCKETS_MAX:
             break
     if not is_kept:
         raise InvalidRequest(
-            f"since: too long ago for statistics at this resolution ({_HISTORY}):"
+            f"since: too long ago for statistics at this resolution ({_RETENTION_TEXT}):"
             " choose a later time, or set `bucket_seconds` to 3600 or 86400 for hourly or daily statistics"
         )
     if len(period.starts) > STATISTICS_BUCKETS_MAX:
@@ -298,11 +323,15 @@ def cover(since: int, until: int, level: int = 0) -> list[Period]:
     if since >= until:
         return []
     span = _SPANS[level]
-    first = -(-since // span) * span
+    first = _round_up(since, span)
     last = until // span * span
     if first >= last:
         return cover(since, until, level + 1)
     return [*cover(since, first, level + 1), Period(first, last, span), *cover(last, until, level + 1)]
+
+
+def _round_up(number: int, step: int) -> int:
+    return (number + step - 1) // step * step
 
 
 class Durations(Flag):
@@ -370,9 +399,9 @@ class Selection:
     ) -> dict[Group, list[Tally]]:
         """Return a time series for each queue, worker or model in `groups`: one `Tally` per time bucket."""
         found = {group: [Tally() for _ in period.starts] for group in groups}
-        for row in (
-            self._stored(period, period.step, by, json_text(list(groups)), durations) if groups else []
-        ):
+        if not groups:
+            return found
+        for row in self._stored(period, period.step, by, json_text(list(groups)), durations):
             found[getattr(row, by) if by else ""][row.start].add(row)
         for minute, names, tally in self._uncounted_with(durations):
             if period.since <= minute < period.until and names[by] in found:

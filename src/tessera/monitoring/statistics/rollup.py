@@ -3,8 +3,8 @@
 Each transaction adds one batch of new events and LLM call records. It also saves its position in the event
 log, so everything is counted exactly once.
 
-`rollup.py` uses this module to update the stored statistics. A report uses it for recent activity that is not
-in the stored statistics yet.
+`Counting` turns such a batch into totals. A report also uses it, for recent activity that is not in the
+stored statistics yet.
 
 Why: docs/decisions/web-ui.md#statistics-follow-the-event-log
 """
@@ -31,7 +31,6 @@ from tessera.core.models import Nothing
 from tessera.core.names import EVENT_NUMBER
 from tessera.core.runtime import Runtime
 from tessera.core.times.timestamps import instant_us
-from tessera.monitoring.statistics import tally as histograms
 from tessera.monitoring.statistics.models import StatisticsUpdated
 from tessera.monitoring.statistics.rows import (
     BucketTotals,
@@ -49,6 +48,7 @@ from tessera.monitoring.statistics.tally import (
     Source,
     Tally,
     details_of,
+    histogram_of,
 )
 from tessera.monitoring.triage.costs import UNKNOWN
 from tessera.queue.state.stored_jobs import tokens_in
@@ -60,6 +60,21 @@ _MINUTE_US: Final = 60_000_000
 _HOUR_US: Final = 60 * _MINUTE_US
 _JOB_TOKENS_MAX: Final = 10**15  # a worker can report any integer, and D1 holds only 53 bits exactly
 _SUCCEEDED: Final = json_text({"ok": True})
+
+_CLAIMED: Final = EVENT_NUMBER["claimed"]
+_SUBMITTED: Final = EVENT_NUMBER["submitted"]
+_EXPIRED: Final = EVENT_NUMBER["lease_lapsed"]
+_RETRIED: Final = EVENT_NUMBER["retry_scheduled"]
+_DEAD: Final = EVENT_NUMBER["dead_lettered"]
+_CANCELLED: Final = EVENT_NUMBER["cancelled"]
+_CREATED: Final = frozenset({EVENT_NUMBER["enqueued"], EVENT_NUMBER["requeued"]})
+_READY: Final = frozenset(
+    EVENT_NUMBER[name]
+    for name in ("retry_scheduled", "released", "parent_ready", "dependencies_met", "resumed", "park_expired")
+)
+_WAITING: Final = frozenset({EVENT_NUMBER["parked"], EVENT_NUMBER["split"]})
+_COUNTED: Final = {_CLAIMED, _SUBMITTED, _EXPIRED, _DEAD, _CANCELLED, *_CREATED, *_READY, *_WAITING}
+EVENT_MASK: Final = sum(1 << number for number in _COUNTED)  # the event types that affect statistics
 
 
 def update_statistics(
@@ -114,7 +129,7 @@ def count_page(tx: Transaction, runtime: Runtime) -> StatisticsUpdated:
     counted = page.events + len(jobs) + len(changes)
     if not counted:
         return StatisticsUpdated(counted=0, more=False)
-    buckets = _merged(tx, _by_bucket(counting.tallies, tx.now))
+    buckets = _merge_with_stored(tx, _by_bucket(counting.tallies, tx.now))
     runtime.reach("update_statistics.read")
 
     tx.write(
@@ -176,7 +191,7 @@ def _by_bucket(tallies: Mapping[Source, Tally], now: int) -> dict[Key, Tally]:
     return {Key(*key): tally for key, tally in buckets.items()}
 
 
-def _merged(tx: Transaction, added: Mapping[Key, Tally]) -> list[BucketTotals]:
+def _merge_with_stored(tx: Transaction, added: Mapping[Key, Tally]) -> list[BucketTotals]:
     """Add the totals in `added` to the stored statistics, and return the rows to save.
 
     A queue tracks at most `STATISTICS_WORKERS_MAX` workers per time bucket. Further workers are combined
@@ -215,28 +230,6 @@ def _write_marks(tx: Transaction, counting: Counting) -> None:
         tx.write("remove_statistics_marks", task_ids=json_text(sorted(ended)))
     if kept := [SimpleNamespace(task_id=task_id, since=since) for task_id, since in marks.items() if since]:
         tx.save_all("put_statistics_mark", kept)
-
-
-def _event_numbers(*names: str) -> frozenset[int]:
-    return frozenset(EVENT_NUMBER[name] for name in names)
-
-
-_CLAIMED: Final = EVENT_NUMBER["claimed"]
-_SUBMITTED: Final = EVENT_NUMBER["submitted"]
-_EXPIRED: Final = EVENT_NUMBER["lease_lapsed"]
-_RETRIED: Final = EVENT_NUMBER["retry_scheduled"]
-_DEAD: Final = EVENT_NUMBER["dead_lettered"]
-_CANCELLED: Final = EVENT_NUMBER["cancelled"]
-_CREATED: Final = _event_numbers("enqueued", "requeued")
-_READY: Final = _event_numbers(
-    "retry_scheduled", "released", "parent_ready", "dependencies_met", "resumed", "park_expired"
-)
-# The event types that affect statistics, as a bit mask.
-EVENT_MASK: Final = sum(
-    1 << number
-    for number in {_CLAIMED, _SUBMITTED, _EXPIRED, _DEAD, _CANCELLED, *_CREATED, *_READY}
-    | _event_numbers("parked", "split")
-)
 
 
 class Counting:
@@ -300,8 +293,8 @@ class Counting:
                     tally.seen_at = at
                 marks[task_id] = at if kind in _READY else None
         for (start, queue, worker), (tally, waits, runs) in sources.items():
-            tally.waits = histograms.histogram_of(waits)
-            tally.runs = histograms.histogram_of(runs)
+            tally.waits = histogram_of(waits)
+            tally.runs = histogram_of(runs)
             self.tallies[start, queue, worker or "", ""].add(tally)
 
     def add_job(self, job: UncountedJob) -> int:

@@ -1,7 +1,7 @@
 """The counters and duration histograms of one time bucket of statistics.
 
-Each bin is 9% wider than the one before it. A percentile is reported as the geometric middle of its bin, so
-it is within 4.5% of the true value. Durations under 0.1 ms are reported as 0.
+Each bin of a histogram is 9% wider than the one before it. A percentile is reported as the geometric middle
+of its bin, so it is within 4.5% of the true value. Durations under 0.1 ms are reported as 0.
 
 A histogram is stored as text of the form `bin,count,bin,count,`. Concatenating such texts merges them.
 """
@@ -26,9 +26,8 @@ OTHER_WORKERS: Final = "(other workers)"  # shared by the workers beyond a bucke
 Source = tuple[int, int, str, str]  # the start of a minute in seconds, a queue, a worker and a model
 _SHORTEST_US: Final = 100
 _BINS_PER_DOUBLING: Final = 8
-_BOUNDS_US: Final = [
-    round(_SHORTEST_US * 2 ** (step / _BINS_PER_DOUBLING)) for step in range(340)
-]  # 18 years
+_BINS: Final = 340  # enough for 18 years
+_BOUNDS_US: Final = [round(_SHORTEST_US * 2 ** (step / _BINS_PER_DOUBLING)) for step in range(_BINS)]
 _bin_of: Final = partial(bisect_right, _BOUNDS_US)
 
 
@@ -146,16 +145,16 @@ def percentiles(histogram: str) -> tuple[float | None, float | None]:
     for index in sorted(counts):
         seen += counts[index]
         if median is None and seen * 2 >= total:
-            median = _SECONDS[index]
+            median = _BIN_SECONDS[index]
         if seen * 20 >= total * 19:
             break
-    return median, _SECONDS[index]
+    return median, _BIN_SECONDS[index]
 
 
 def longest_duration(histogram: str) -> float:
     """Return a histogram's longest duration in seconds, or 0 if it is empty."""
     index = max(_numbers(histogram)[::2], default=0)
-    return _SECONDS[index]
+    return _BIN_SECONDS[index]
 
 
 def _middle_seconds(index: int) -> float:
@@ -163,7 +162,7 @@ def _middle_seconds(index: int) -> float:
     return float(f"{seconds:.4g}") if index else 0.0
 
 
-_SECONDS: Final = [_middle_seconds(index) for index in range(len(_BOUNDS_US) + 1)]
+_BIN_SECONDS: Final = [_middle_seconds(index) for index in range(len(_BOUNDS_US) + 1)]
 
 
 def _numbers(histogram: str) -> list[int]:

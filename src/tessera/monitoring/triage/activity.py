@@ -15,7 +15,7 @@ from tessera.queue.state.event_log import first_event_at
 from tessera.storage.port import Transaction
 
 HOUR_US: Final = 3_600 * SECOND_US
-_EVENTS_READ_MAX: Final = 20_000
+_EVENTS_READ_MAX: Final = 20_000  # after more events than this, everything counts as changed
 
 
 class RecentThroughput(Struct, frozen=True):

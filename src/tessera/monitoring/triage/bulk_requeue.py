@@ -76,9 +76,8 @@ class BulkRequeue:
         yield from _batches(task_ids, from_scratch=from_scratch, downstream=downstream, preview=True)
         named = set(task_ids)
         self._failed = {task_id: [] for task_id in task_ids} | self._failed
-        for restarts, group in groupby(
-            self._prerequisites_first(), lambda each: from_scratch and each in named
-        ):
+        ordered = self._prerequisites_first()
+        for restarts, group in groupby(ordered, key=lambda task_id: from_scratch and task_id in named):
             yield from _batches(list(group), from_scratch=restarts)
 
     def _prerequisites_first(self) -> list[str]:

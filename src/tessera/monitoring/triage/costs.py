@@ -48,7 +48,7 @@ def costs(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCosts) 
         queues=queues,
         limit=JOBS_SCANNED_MAX + 1,
     )
-    jobs = [_spent(row) for row in rows[:JOBS_SCANNED_MAX]]
+    jobs = [_as_daily_cost(row) for row in rows[:JOBS_SCANNED_MAX]]
     whole = len(rows) <= JOBS_SCANNED_MAX
     if whole:
         removed: list[DailyCost] = tx.all(
@@ -59,17 +59,19 @@ def costs(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCosts) 
             for row in removed
             if row.day * removed_tasks.DAY_US < until and label_text.has_all(row.labels, labels)
         ]
-    days = _by(jobs, lambda job: removed_tasks.day_text(job.day))
+    days = _totals_by(jobs, lambda job: removed_tasks.day_text(job.day))
     return Costs(
         total_usd=sum(job.cost_usd for job in jobs),
-        queues=_by(jobs, lambda job: job.queue),
-        workers=_by(jobs, lambda job: job.worker or UNKNOWN),
-        models=_by(jobs, lambda job: job.model),
+        queues=_totals_by(jobs, lambda job: job.queue),
+        workers=_totals_by(jobs, lambda job: job.worker or UNKNOWN),
+        models=_totals_by(jobs, lambda job: job.model),
         days=sorted(days, key=lambda cost: cost.name, reverse=True),
         looked=sum(job.jobs for job in jobs),
         whole=whole,
         tokens=sum(tokens_in(row.usage) for row in rows[:JOBS_SCANNED_MAX]),
-        labels=_by(jobs, lambda job: label_text.decode(job.labels).get(key, "")) if key else msgspec.UNSET,
+        labels=_totals_by(jobs, lambda job: label_text.decode(job.labels).get(key, ""))
+        if key
+        else msgspec.UNSET,
     )
 
 
@@ -108,14 +110,14 @@ def costliest_runs(
     return [(rows[run.origin], title_of.get(run.origin, ""), run) for run in runs]
 
 
-def _spent(job: JobCost) -> DailyCost:
+def _as_daily_cost(job: JobCost) -> DailyCost:
     """Wrap a single LLM call's cost in a `DailyCost`, so that it can be summed with daily totals."""
     day = job.created_at // removed_tasks.DAY_US
     unpriced = int(job.cost_usd is None)
     return DailyCost(day, job.queue, job.worker or "", job.model, 1, unpriced, job.cost_usd or 0, job.labels)
 
 
-def _by(jobs: Sequence[DailyCost], name: Callable[[DailyCost], str]) -> list[Cost]:
+def _totals_by(jobs: Sequence[DailyCost], name: Callable[[DailyCost], str]) -> list[Cost]:
     """Add up the costs in groups, using the function `name` as the key.
 
     The most expensive group comes first.

@@ -3,8 +3,9 @@
 The conditions on queue, kind, state, effect class, labels and id prefix use database indexes. The other
 conditions are checked by scanning a limited number of tasks.
 
-The latest try that was not cancelled stands for the task. Cancelling a retry therefore brings the failure
-back, as it does in `failures`.
+The store has a task for each try of a retried task, but a listing can show and count it once. The latest try
+that was not cancelled then stands for the task. Cancelling a retry therefore brings the failure back, as it
+does in `failures`.
 """
 
 from __future__ import annotations
@@ -37,8 +38,9 @@ TEXT_SCANNED_BYTES_MAX: Final = 32 << 20  # briefs and outputs scanned by a text
 # Rows per read; the first is small because it often fills the page.
 _FIRST_CHUNK = 200
 _CHUNK = 2_000
-_ID_PART = 8  # the shortest search word that is matched against task ids
-TASKS_CHECKED_MAX: Final = 20_000  # the newest of each lane and state; older tries count as tasks
+_ID_WORD_CHARS_MIN = 8  # the shortest search word that is matched against task ids
+# Tasks examined per lane and state, newest first, to count retried tasks once. Older tries count as tasks.
+TASKS_CHECKED_MAX: Final = 20_000
 
 
 class TaskScan:
@@ -106,7 +108,7 @@ class TaskScan:
         The count is correct only if `self.by_index` is true. Conditions that need a scan, such as text
         search, are ignored.
         """
-        lanes = self._lanes() | {"label": next(iter(self._labels), None)}
+        lanes = self._index_conditions() | {"label": next(iter(self._labels), None)}
         count: int = self._tx.one("count_labelled" if self._labels else "count_tasks_of", **lanes).value
         if self._adds_suspended:
             count += self._tx.one("count_suspended", **lanes).value
@@ -145,10 +147,11 @@ class TaskScan:
             last = rows[-1].serial if self.last is None else self.last.serial
 
     def _rows(self, last: int | None, size: int) -> list[TaskRow]:
-        lanes = self._lanes()
+        lanes = self._index_conditions()
         prefix = self._request.id_prefix
         if prefix is not None:
-            lanes |= {"states": json_text([READY, WAITING])} if self._adds_suspended else {}
+            if self._adds_suspended:
+                lanes["states"] = json_text([READY, WAITING])
             return self._tx.all("tasks_with_prefix", prefix=prefix, after=last or 0, limit=size, **lanes)
         rows = self._in_stored_states(last, size)
         if not self._adds_suspended:
@@ -161,7 +164,7 @@ class TaskScan:
         return sorted([*rows, *suspended], key=lambda row: row.serial * direction)[:size]
 
     def _in_stored_states(self, last: int | None, size: int) -> list[TaskRow]:
-        lanes = self._lanes()
+        lanes = self._index_conditions()
         if self._labels:
             return label_index.candidates(
                 self._tx, self._labels, lanes, last, size, oldest_first=self._oldest_first
@@ -169,11 +172,13 @@ class TaskScan:
         if self._oldest_first:
             return self._tx.all("earliest_tasks_of", after=last or 0, limit=size, **lanes)
         before = INTEGER_MAX if last is None else last
-        if self._request.state is lanes["kind"] is lanes["effect"] is lanes["queues"] is None:
+        conditions = (self._request.state, self._request.kind, self._effect, self._queues)
+        if all(condition is None for condition in conditions):
             return self._tx.all("latest_tasks", before=before, limit=size)
         return self._tx.all("latest_tasks_of", before=before, limit=size, **lanes)
 
-    def _lanes(self) -> dict[str, object]:
+    def _index_conditions(self) -> dict[str, object]:
+        """Return the statement parameters for the conditions that an index can check."""
         return dict(
             queues=self._queues,
             states=json_text([*self._states]),
@@ -243,7 +248,9 @@ class TaskScan:
 
         Words of 8 or more characters are also searched for in the task id.
         """
-        return word in texts[row.serial] or (len(word) >= _ID_PART and word in row.task_id.casefold())
+        return word in texts[row.serial] or (
+            len(word) >= _ID_WORD_CHARS_MIN and word in row.task_id.casefold()
+        )
 
     def _texts(self, rows: Sequence[TaskRow]) -> dict[int, str]:
         """Return each task's searchable text, casefolded and keyed by the task's serial (row id)."""

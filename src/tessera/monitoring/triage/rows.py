@@ -171,7 +171,7 @@ class Announcement(Row, frozen=True):
 
 
 class AnnouncedAddress(Row, frozen=True):
-    """When a worker last announced an address. See `worker_addresses` for the format of `name`."""
+    """When a worker last announced an address. See `workers.py` for the format of `name`."""
 
     name: str
     seen_at: int

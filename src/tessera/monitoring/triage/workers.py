@@ -1,10 +1,11 @@
-"""Track the running workers and joined agents of a store.
+"""Track a store's running workers and joined agents, so that those on different machines see each other.
 
-They are kept apart from announced workers, which report far more often, and whose slots affect claims.
+Both announce themselves periodically. Agents are stored apart from workers, which report far more often, and
+whose slots affect claims.
 
-They are kept in `meta`, where every node that shares the store reads them. A row's
-name identifies a worker, a queue and an address, and its value is the time of the announcement. It counts
-only if that was the worker's latest, since a worker can restart under the same name without addresses.
+A worker's addresses are kept in the `meta` table. A row's name identifies a worker, a queue and an address,
+and its value is the time of the announcement. It counts only if that was the worker's latest announcement,
+since a worker can restart under the same name without addresses.
 """
 
 from __future__ import annotations
@@ -118,7 +119,7 @@ def workers(tx: Transaction, runtime: Runtime, caller: Caller, request: AskWorke
     visible = {row.name for row in tasks.visible_queues(tx, caller) if grants.sees_queue(caller, row.name)}
     lapses = [event for event in _lapses(tx) if event.queue in visible]
     seen = tx.all("announcements", since=tx.now - WORKER_KEPT_SECONDS * SECOND_US, limit=LEASES_SCANNED_MAX)
-    times = Counter(event.worker for event in lapses)
+    lapse_counts = Counter(event.worker for event in lapses)
     lapsed_at = {event.worker: event.at for event in reversed(lapses)}
     recovered = {row.worker for row in seen if row.seen_at > lapsed_at.get(row.worker, tx.now)}
     names = sorted(name for name in {*held, *lapsed_at} if name is not None and name > (request.beyond or ""))
@@ -126,6 +127,11 @@ def workers(tx: Transaction, runtime: Runtime, caller: Caller, request: AskWorke
     shown = [row for name in page for row in held.get(name, [])]
     title_of = titles(tx, caller, shown)
     overview = overview_rows(tx, shown)
+    alive = {
+        row.worker: tx.now - row.seen_at < WORKER_GONE_SECONDS * SECOND_US
+        for row in reversed(seen)
+        if row.queue in visible
+    }
     return Workers(
         workers=[
             WorkerView(
@@ -135,19 +141,14 @@ def workers(tx: Transaction, runtime: Runtime, caller: Caller, request: AskWorke
                     for row in held.get(name, [])
                 ],
                 lapsed_at=rfc3339(lapsed_at[name]) if name in lapsed_at else None,
-                lapses=times[name],
+                lapses=lapse_counts[name],
                 has_recovered=name in recovered or UNSET,
             )
             for name in page
         ],
         whole=len(rows) <= LEASES_SCANNED_MAX,
         next=page[-1] if len(page) < len(names) else None,
-        alive={
-            row.worker: tx.now - row.seen_at < WORKER_GONE_SECONDS * SECOND_US
-            for row in reversed(seen)
-            if row.queue in visible
-        }
-        or UNSET,
+        alive=alive or UNSET,
     )
 
 

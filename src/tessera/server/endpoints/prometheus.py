@@ -27,7 +27,7 @@ from tessera.core.loggers import get_logger
 from tessera.core.names import VERSION
 from tessera.core.network.proxies import LOOPBACK_NAMES
 from tessera.core.states import STATES
-from tessera.maintenance import health as figures
+from tessera.maintenance.health import file_figures, time_figures
 from tessera.models import ExpiringKey, FileFigures, Health, Nothing, QueueConfig, TimeFigures
 from tessera.queue.reading.dashboard_queries import every_queue
 from tessera.server.callers.key_cache import ANONYMOUS
@@ -97,7 +97,7 @@ class PrometheusExporter:
         """Return the media type and body of a scrape, limited to the queues that the caller may see."""
         health: Health = await self._engine.read(self._health, caller, Nothing())
         queues: list[QueueConfig] = await self._engine.read(self._queues, caller, Nothing())
-        times: TimeFigures = await self._engine.read(figures.time_figures)
+        times: TimeFigures = await self._engine.read(time_figures)
         keys: list[ExpiringKey] = await self._engine.read(key_expiry.in_use)
         snapshot = Snapshot(health, queues, times, self._admission.limit, keys)
         return await self._engine.compute(partial(self._render, snapshot, accept))
@@ -120,7 +120,7 @@ class PrometheusExporter:
 
     def _families(self, snapshot: Snapshot) -> list[Any]:
         meter = self._engine.meter
-        files = None if meter.path is None else figures.file_figures(meter.path)
+        files = None if meter.path is None else file_figures(meter.path)
         return [
             *_operation_metrics(self._metrics),
             *_admission_metrics(self._admission, snapshot.limit),
