@@ -23,7 +23,7 @@ import tessera
 from tessera.access.grants import OWNER
 from tessera.core.runtime import real_runtime
 from tessera.library import Tessera
-from tessera.queue.claiming.claim import claim
+from tessera.queue.claim import claim
 from tessera.queue.define_queue import define_queue
 from tessera.queue.limits.queue_limits import define_limit
 from tessera.queue.models import Claim, DefineLimit, DefineQueue, Lease

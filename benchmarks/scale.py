@@ -15,7 +15,7 @@ from pathlib import Path
 
 from tessera.access.grants import OWNER
 from tessera.core.runtime import real_runtime
-from tessera.queue.claiming.claim import claim
+from tessera.queue.claim import claim
 from tessera.queue.define_queue import define_queue
 from tessera.queue.models import Claim, DefineQueue
 from tessera.queue.state import briefs

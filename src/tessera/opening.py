@@ -40,8 +40,8 @@ from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.system.install_hints import HOW_TO_GET_POSTGRES
 from tessera.core.system.user_name import user_name
 from tessera.library import Tessera
-from tessera.queue.creating import task_traces
-from tessera.queue.reading import waitable
+from tessera.queue import task_traces
+from tessera.queue.reading import long_polling
 from tessera.storage.port import HasInbox, LoopCapable
 
 if TYPE_CHECKING:
@@ -332,7 +332,7 @@ class LocalTransport:
             operation = row.start(caller, request, self._log)
             return run_steps(operation, self._engine, caller, rest=self._runtime.sleep)
         engine = self._engine
-        seconds = waitable.seconds(request)
+        seconds = long_polling.seconds(request)
         until_us = self._runtime.elapsed_us() + int(seconds * SECOND_US) if seconds else 0
         while True:
             response = (
@@ -340,7 +340,7 @@ class LocalTransport:
                 if row.reads
                 else engine.submit(run, caller, request).result()
             )
-            if not seconds or waitable.ends_wait(response):
+            if not seconds or long_polling.ends_wait(response):
                 return response
             left = (until_us - self._runtime.elapsed_us()) / SECOND_US
             if left <= 0:

@@ -13,8 +13,8 @@ import tessera
 from tessera.core.network import trace_context
 from tessera.library import Tessera
 from tessera.models import Raw
-from tessera.queue.creating.task_traces import of_tasks
 from tessera.queue.models import Claim, TaskBatch, TaskSpec
+from tessera.queue.task_traces import of_tasks
 
 GIVEN = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 OTHER = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-00"

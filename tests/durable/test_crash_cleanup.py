@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager, suppress
 import pytest
 
 from tessera.errors import InvalidState, TaskCrashed, TaskFailed
-from tessera.queue.waits.cleanup import id_for
+from tessera.queue.lifecycle.cleanup import id_for
 from tessera.testing import temporary_store
 
 

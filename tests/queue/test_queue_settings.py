@@ -11,7 +11,7 @@ import tessera
 from generators.fields import Field, fields_of
 from tessera.cli.main import main
 from tessera.models import DefineQueue, QueueConfig
-from tessera.queue import queue_settings
+from tessera.queue.state import queue_settings
 from tests.support.raw_sql import open_sqlite
 
 SETTINGS = {name: field for name, field in fields_of(DefineQueue).items() if name != "name"}

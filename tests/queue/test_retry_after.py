@@ -6,16 +6,16 @@ import pytest
 
 from tessera.data.records.models import FeedItem, FeedPage, PollFeed
 from tessera.queue.models import AskTask, Claim, ClaimBatch, Empty, TaskRef
-from tessera.queue.reading import waitable
+from tessera.queue.reading import long_polling
 
 
 def test_how_long_a_request_waits() -> None:
     """A claim waits for `wait_seconds`, a task or feed request for `wait`, and other requests not at all."""
-    assert waitable.seconds(Claim(worker="w", queue="q", wait_seconds=1.5)) == 1.5
-    assert waitable.seconds(ClaimBatch(worker="w", queue="q", limit=2, wait_seconds=2)) == 2
-    assert waitable.seconds(AskTask("t", 3)) == 3
-    assert waitable.seconds(PollFeed("f", wait=4)) == 4
-    assert waitable.seconds(TaskRef("t")) == waitable.seconds(Claim(worker="w", queue="q")) == 0
+    assert long_polling.seconds(Claim(worker="w", queue="q", wait_seconds=1.5)) == 1.5
+    assert long_polling.seconds(ClaimBatch(worker="w", queue="q", limit=2, wait_seconds=2)) == 2
+    assert long_polling.seconds(AskTask("t", 3)) == 3
+    assert long_polling.seconds(PollFeed("f", wait=4)) == 4
+    assert long_polling.seconds(TaskRef("t")) == long_polling.seconds(Claim(worker="w", queue="q")) == 0
 
 
 @pytest.mark.parametrize(
@@ -29,4 +29,4 @@ def test_how_long_a_request_waits() -> None:
 )
 def test_what_was_waited_for(answer: object, enough: bool) -> None:
     """An empty claim or feed page continues the wait, and any other response ends it."""
-    assert waitable.ends_wait(answer) is enough
+    assert long_polling.ends_wait(answer) is enough

@@ -14,7 +14,7 @@ import pytest
 import tessera
 from tessera.access.grants import OWNER
 from tessera.core.runtime import real_runtime
-from tessera.queue.creating.enqueue import enqueue
+from tessera.queue.enqueue import enqueue
 from tessera.queue.models import AskCounts
 from tessera.queue.reading import queries
 from tessera.storage.sqlite import checkpoints, wal

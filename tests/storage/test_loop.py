@@ -17,9 +17,9 @@ from tessera.api.operations import SURFACE
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.runtime import real_runtime
 from tessera.models import Raw
-from tessera.queue.claiming.claim import claim
-from tessera.queue.creating.enqueue import enqueue
+from tessera.queue.claim import claim
 from tessera.queue.define_queue import define_queue
+from tessera.queue.enqueue import enqueue
 from tessera.queue.models import AskCounts, Claim, DefineQueue, TaskSpec
 from tessera.queue.reading import queries
 from tessera.storage.port import CommitSummary

@@ -12,7 +12,7 @@ import tessera
 from tessera.access.grants import OWNER
 from tessera.api.operations import SURFACE
 from tessera.core.runtime import real_runtime
-from tessera.queue.claiming.claim import claim
+from tessera.queue.claim import claim
 from tessera.queue.models import Claim, Empty, Lease
 from tessera.storage.jobs import Job
 from tessera.storage.postgres.connection import SESSION, connect

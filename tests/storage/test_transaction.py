@@ -12,8 +12,8 @@ import tessera
 from tessera.access.grants import OWNER
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.models import Raw
-from tessera.queue.creating.enqueue import enqueue
 from tessera.queue.define_queue import define_queue
+from tessera.queue.enqueue import enqueue
 from tessera.queue.models import AskCounts, DefineQueue, TaskSpec
 from tessera.queue.reading import queries
 from tessera.storage.port import LostRace, Overdue

@@ -13,8 +13,8 @@ from tessera.access.grants import OWNER
 from tessera.api.operations import SURFACE
 from tessera.core.errors import NotFound, StaleLease
 from tessera.models import Raw
-from tessera.queue.claiming.claim import claim
-from tessera.queue.creating.enqueue import enqueue
+from tessera.queue.claim import claim
+from tessera.queue.enqueue import enqueue
 from tessera.queue.models import Claim, Heartbeat, Submit
 from tessera.storage.sqlite import wal
 from tessera.storage.sqlite.loop_engine import (

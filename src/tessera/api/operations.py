@@ -190,38 +190,38 @@ _ROWS: tuple[Row, ...] = (
         "key for the queue and the kind; admin for over an hour, or to end a pause", "limits pause",
     ),
     Row(
-        "queue.creating.enqueue.enqueue", "TaskSpec", "Enqueued", "/v1/tasks",
+        "queue.enqueue.enqueue", "TaskSpec", "Enqueued", "/v1/tasks",
         "key for the queue, the kind and each dependency's queue, holding the effect class (admin for "
         "write-repo and public)", "enqueue", status=201, tool="wide", idempotent_with="task_id",
     ),
     Row(
-        "queue.creating.enqueue.enqueue_batch", "TaskBatch", "EnqueuedBatch", "/v1/tasks/batch",
+        "queue.enqueue.enqueue_batch", "TaskBatch", "EnqueuedBatch", "/v1/tasks/batch",
         "the permissions to enqueue each task", "enqueue-batch", status=201, idempotent_with="tasks.task_id",
     ),
     Row(
-        "queue.claiming.claim.claim", "Claim", "Lease", "/v1/tasks/claim",
+        "queue.claim.claim", "Claim", "Lease", "/v1/tasks/claim",
         "key for the queue, kind and effect class", "claim", header=_IDEMPOTENCY, waits=True, tool="core",
-        many="queue.claiming.claim.claims",
+        many="queue.claim.claims",
     ),
     Row(
-        "queue.claiming.claim.claimable", "ListClaimable", "ClaimableTasks", "/v1/claimable",
+        "queue.claim.claimable", "ListClaimable", "ClaimableTasks", "/v1/claimable",
         "key for the queue, kind and effect class", "wake bridge", idempotent=True,
     ),
     Row(
-        "queue.claiming.claim.claim_batch", "ClaimBatch", "Leases", "/v1/tasks/claim-batch",
+        "queue.claim.claim_batch", "ClaimBatch", "Leases", "/v1/tasks/claim-batch",
         "key for the queue, kind and effect class", "claim --limit", header=_IDEMPOTENCY, waits=True,
-        many="queue.claiming.claim.claims",
+        many="queue.claim.claims",
     ),
     Row(
-        "queue.lifecycle.heartbeat.heartbeat", "Heartbeat", "Lease", "/v1/tasks/heartbeat", _HOLDER,
+        "queue.heartbeat.heartbeat", "Heartbeat", "Lease", "/v1/tasks/heartbeat", _HOLDER,
         "heartbeat", urgent=True, tool="core", idempotent=True,
     ),
     Row(
-        "queue.lifecycle.heartbeat.heartbeat_batch", "HeartbeatBatch", "Extended",
+        "queue.heartbeat.heartbeat_batch", "HeartbeatBatch", "Extended",
         "/v1/leases/heartbeat-batch", _HOLDER, "heartbeat-batch", urgent=True, idempotent=True,
     ),
     Row(
-        "queue.lifecycle.reclaim.reclaim", "Reclaim", "Lease", "/v1/leases/reclaim",
+        "queue.reclaim.reclaim", "Reclaim", "Lease", "/v1/leases/reclaim",
         "the key that claimed; if that is revoked or expired, the permissions of `claim`", "work",
         urgent=True, idempotent=True,
     ),
@@ -230,26 +230,26 @@ _ROWS: tuple[Row, ...] = (
         _HOLDER, "read-lease", "GET",
     ),
     Row(
-        "queue.finishing.submit.submit", "Submit", "Receipt", "/v1/tasks/submit", _HOLDER, "submit",
-        header=_IDEMPOTENCY, needs_header=True, tool="core", many="queue.finishing.submit.submits",
+        "queue.submit.submit", "Submit", "Receipt", "/v1/tasks/submit", _HOLDER, "submit",
+        header=_IDEMPOTENCY, needs_header=True, tool="core", many="queue.submit.submits",
         idempotent_with=_IDEMPOTENCY,
     ),
     Row(
-        "queue.finishing.submit.submit_batch", "SubmitBatch", "Submitted", "/v1/tasks/submit-batch", _HOLDER,
+        "queue.submit.submit_batch", "SubmitBatch", "Submitted", "/v1/tasks/submit-batch", _HOLDER,
         "submit-batch", idempotent_with="submits.idempotency_key",
     ),
     Row(
-        "queue.claiming.submit_and_claim.submit_and_claim", "SubmitAndClaim", "SubmittedAndClaimed",
+        "queue.submit_and_claim.submit_and_claim", "SubmitAndClaim", "SubmittedAndClaimed",
         "/v1/leases/submit-and-claim", "the key that claimed; for new leases, the permissions of `claim`",
         "submit-batch --claim", header=_IDEMPOTENCY,
-        many="queue.claiming.submit_and_claim.submits_and_claims", idempotent_with="submits.idempotency_key",
+        many="queue.submit_and_claim.submits_and_claims", idempotent_with="submits.idempotency_key",
     ),
     Row(
-        "queue.creating.split.split", "Split", "Children", "/v1/tasks/split",
+        "queue.split.split", "Split", "Children", "/v1/tasks/split",
         "the key that claimed, holding each child's effect class", "split", tool="core",
     ),
     Row(
-        "queue.creating.split.fan_out", "FanOut", "Children", "/v1/leases/fan-out",
+        "queue.split.fan_out", "FanOut", "Children", "/v1/leases/fan-out",
         "the key that claimed, holding each child's effect class", "fan-out",
     ),
     Row(
@@ -266,18 +266,18 @@ _ROWS: tuple[Row, ...] = (
         "key for the queue; unless it holds the task's lease, also for each child's queue", "work",
         is_query=True, shows_steps=True,
     ),
-    Row("queue.parking.park.park", "Park", "TaskView", "/v1/tasks/park", _HOLDER, "park", tool="core"),
+    Row("queue.park.park", "Park", "TaskView", "/v1/tasks/park", _HOLDER, "park", tool="core"),
     Row(
-        "queue.parking.resume.resume", "Resume", "TaskView", "/v1/tasks/resume",
+        "queue.resume.resume", "Resume", "TaskView", "/v1/tasks/resume",
         "key for the queue and the effect class (admin for write-repo and public), except the key that "
         "parked the task (unless it is an admin key)", "resume", tool="core",
     ),
     Row(
-        "queue.lifecycle.release.release", "Release", "TaskView", "/v1/tasks/release", _HOLDER, "release",
+        "queue.release.release", "Release", "TaskView", "/v1/tasks/release", _HOLDER, "release",
         tool="wide",
     ),
     Row(
-        "queue.finishing.target_moves.cancel", "Cancel", "TaskView", "/v1/tasks/cancel",
+        "queue.cancel.cancel", "Cancel", "TaskView", "/v1/tasks/cancel",
         "key for the queue and the effect class", "cancel", tool="wide",
     ),
     Row(
@@ -481,15 +481,15 @@ _ROWS: tuple[Row, ...] = (
         _QUEUE, "steps", "GET", header="range", response_body="bytes", shows_steps=True,
     ),
     Row(
-        "queue.jobs.model_jobs.register_job", "RegisterJob", "Job", "/v1/jobs", _HOLDER, "jobs register",
+        "queue.model_jobs.register_job", "RegisterJob", "Job", "/v1/jobs", _HOLDER, "jobs register",
         status=201, idempotent=True,
     ),
     Row(
-        "queue.jobs.model_jobs.update_job", "UpdateJob", "Job", "/v1/jobs/{job_id}", _HOLDER, "jobs update",
+        "queue.model_jobs.update_job", "UpdateJob", "Job", "/v1/jobs/{job_id}", _HOLDER, "jobs update",
         idempotent=True,
     ),
     Row(
-        "queue.jobs.model_jobs.jobs", "ListJobs", "Jobs", "/v1/jobs", _ANY, "jobs list",
+        "queue.model_jobs.jobs", "ListJobs", "Jobs", "/v1/jobs", _ANY, "jobs list",
         "GET",
     ),
     Row(

@@ -15,7 +15,7 @@ from tessera.core.operations.paging import all_pages
 from tessera.core.states import state_word
 from tessera.library import Tessera
 from tessera.models import CancelledTasks, FoundTask, TaskView
-from tessera.queue.finishing import target_moves
+from tessera.queue import cancel
 
 
 class Canceller:
@@ -146,7 +146,7 @@ def _require_no_move(current: Round) -> None:
     landing = current.last
     if landing.kind != LANDING_KIND or landing.state != "cancelled":
         return
-    if move := target_moves.move_in(current.checkpoint(landing)):
+    if move := cancel.move_in(current.checkpoint(landing)):
         raise InvalidState(
             "it is now cancelled, but an interrupted attempt may already have landed it."
             f" To find out: git fetch; git branch --all --contains {move.commit[:12]}"

@@ -48,7 +48,7 @@ from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED
 from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
-from tessera.queue.creating import split
+from tessera.queue import split
 from tessera.queue.models import Details, Enqueued, EnqueuedBefore
 from tessera.queue.rows import NamedTask, QueueRow
 from tessera.queue.state import new_tasks, removed_tasks, tasks

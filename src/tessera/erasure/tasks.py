@@ -39,13 +39,13 @@ from tessera.monitoring.alerts.details import REMOVED_TEXT, remove_quotes
 from tessera.monitoring.statistics import rollup
 from tessera.monitoring.triage import ui_changes
 from tessera.queue.inbox.rows import InboxRow
+from tessera.queue.lifecycle import cleanup
 from tessera.queue.limits import resources
 from tessera.queue.limits.rows import LimitStateRow
 from tessera.queue.limits.rules import MINUTE_US, recent_starts
 from tessera.queue.rows import TaskRow
 from tessera.queue.state import label_index, removed_tasks, tasks
 from tessera.queue.state.lineages import Lineages
-from tessera.queue.waits import cleanup
 from tessera.retention import owners, task_deletion
 from tessera.retention.needed_tasks import crashed_originals
 from tessera.retention.rows import EndedTask

@@ -59,8 +59,8 @@ from tessera.maintenance.import_task_parts import TaskParts
 from tessera.maintenance.import_tasks import Tasks
 from tessera.maintenance.models import Imported, ImportEntries
 from tessera.maintenance.rows import PendingLink
-from tessera.queue.finishing import endings
-from tessera.queue.finishing.endings import Waiter
+from tessera.queue.lifecycle import endings
+from tessera.queue.lifecycle.endings import Waiter
 from tessera.queue.rows import QueueRow, TaskRow
 from tessera.queue.state import tasks
 from tessera.queue.waits import suspensions

@@ -28,7 +28,7 @@ from tessera.maintenance.entries import (
 )
 from tessera.maintenance.import_plan import LeftOut, Plan, day, instant, instant_or_none
 from tessera.monitoring.statistics.rows import UncountedChange
-from tessera.queue.creating.enqueue import queue_for
+from tessera.queue.enqueue import queue_for
 from tessera.queue.limits import queue_limits
 from tessera.queue.limits.named_budgets import rule_row
 from tessera.queue.limits.queue_limits import Pause

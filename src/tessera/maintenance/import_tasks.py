@@ -35,12 +35,11 @@ from tessera.maintenance.entries import Entry, RecordEntry, TaskEntry, TaskProgr
 from tessera.maintenance.import_data import add_tombstone
 from tessera.maintenance.import_plan import HELD, Conflict, LeftOut, Plan, instant, instant_or_none
 from tessera.monitoring.statistics.rows import UncountedChange
-from tessera.queue.creating import unique_tasks
-from tessera.queue.finishing import failures
+from tessera.queue.lifecycle import failures
 from tessera.queue.limits import resources, task_groups
 from tessera.queue.parking import input_schema
 from tessera.queue.rows import KeyHolder, PortableColumns, QueueRow, TaskRow
-from tessera.queue.state import briefs, label_index, removed_tasks, tasks, titles
+from tessera.queue.state import briefs, label_index, removed_tasks, tasks, titles, unique_tasks
 from tessera.queue.waits import suspensions
 
 OTHER_TASK: Final = "another task has this id"

@@ -21,7 +21,7 @@ from tessera.mcp.declarations import Declaration, Result, hints
 from tessera.mcp.redacted_errors import redact_errors
 from tessera.mcp.tool_schemas import input_schema, output_schema, tagged_output_schema
 from tessera.models import Claim, ClaimAnswer, Empty, Lease, Model, decode
-from tessera.queue.reading import waitable
+from tessera.queue.reading import long_polling
 
 _REPEATABLE: Final = frozenset({"heartbeat", "submit"})  # idempotent
 _DESTRUCTIVE: Final = frozenset({"cancel"})  # irreversible
@@ -65,7 +65,7 @@ class Tool(Declaration, frozen=True, kw_only=True):
         if issubclass(self.request, Claim):
             arguments = {**arguments, "runner": "program"}
         document = request_json(self.row.name, arguments)
-        for name in waitable.FIELDS:  # checked first, because the operation's own limit is higher
+        for name in long_polling.FIELDS:  # checked first, because the operation's own limit is higher
             wait = arguments.get(name)
             if isinstance(wait, int | float) and wait > TOOL_WAIT_SECONDS_MAX:
                 raise InvalidRequest(f"{name}: an MCP call can wait at most {TOOL_WAIT_SECONDS_MAX} seconds")
@@ -140,7 +140,7 @@ def tool_of(row: Row) -> Tool:
     response = ClaimResult if issubclass(row.request, Claim) else row.response
     required = frozenset({row.header} if row.header is not None and row.needs_header else ())
     takes = input_schema(row.request, tool_texts.FIELDS.get(name, {}), required, hidden)
-    for wait in waitable.FIELDS:
+    for wait in long_polling.FIELDS:
         if wait in takes["properties"]:
             takes["properties"][wait]["maximum"] = TOOL_WAIT_SECONDS_MAX
     return Tool(

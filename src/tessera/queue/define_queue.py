@@ -11,11 +11,10 @@ from msgspec.structs import asdict, fields
 from tessera.access.grants import Caller, require_admin, require_queue_access
 from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import Runtime
-from tessera.queue import queue_settings
 from tessera.queue.limits import lines, task_groups
 from tessera.queue.models import DefineQueue, QueueConfig, QueueRef
 from tessera.queue.rows import QueueRow
-from tessera.queue.state import tasks
+from tessera.queue.state import queue_settings, tasks
 from tessera.storage.port import Transaction
 
 

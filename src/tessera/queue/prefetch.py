@@ -18,7 +18,6 @@ from tessera.core.names import EFFECT_RANK
 from tessera.core.rows import Text
 from tessera.core.task_addresses import ORIGIN, origin_of
 from tessera.queue.claiming import candidates as similar_claims
-from tessera.queue.claiming.submit_and_claim import BehindWaitingClaims, claim_of, without_claim
 from tessera.queue.limits import resources
 from tessera.queue.limits.rows import GroupedRow
 from tessera.queue.models import (
@@ -33,6 +32,7 @@ from tessera.queue.models import (
 )
 from tessera.queue.rows import BriefRow, QueueRow, ReadyRow
 from tessera.queue.state import removed_tasks
+from tessera.queue.submit_and_claim import BehindWaitingClaims, claim_of, without_claim
 from tessera.storage.hints import Calls, ColumnOf, Hints, Planner, Read
 
 # By operation, the statements that it runs for its task and the task columns that are their parameters.

@@ -14,10 +14,10 @@ from tessera.changes.names import derived_id, next_round_id, with_landings
 from tessera.core.canonical_json import json_text
 from tessera.core.names import CLEANUP_PREFIX
 from tessera.core.states import CANCELLED, DEAD, ENDED
+from tessera.queue.lifecycle.cleanup import id_for
 from tessera.queue.state import lineages
 from tessera.queue.state.lineages import Lineages
 from tessera.queue.state.tasks import named, numbered
-from tessera.queue.waits.cleanup import id_for
 from tessera.retention import sweeps
 from tessera.retention.rows import EndedTask, WaiterRow
 from tessera.storage.port import Transaction

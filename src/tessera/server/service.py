@@ -21,8 +21,8 @@ from tessera.core.errors import MethodNotAllowed, NotFound
 from tessera.core.runtime import Runtime
 from tessera.core.settings import Settings
 from tessera.models import Claim, ClaimNext, ClaimTask, Model, SubmitAndClaim
-from tessera.queue.creating.task_traces import of_tasks
-from tessera.queue.reading import waitable
+from tessera.queue.reading import long_polling
+from tessera.queue.task_traces import of_tasks
 from tessera.server.callers.edge_secret import Edge
 from tessera.server.callers.key_cache import ANONYMOUS, KeyCache, bearer_token
 from tessera.server.claims.notifier import LOG, Notifier
@@ -297,7 +297,7 @@ class Service:
                     return await self._engine.submit(target.run, caller, params)
             return await self._engine.submit(target.run, caller, params)
         finally:
-            if not waitable.seconds(params):  # a long poll's duration is not engine latency
+            if not long_polling.seconds(params):  # a long poll's duration is not engine latency
                 self._metrics.record_latency(target.row.name, self._runtime.elapsed_us() - since_us)
 
     def _on_commit(self, news: CommitSummary) -> None:

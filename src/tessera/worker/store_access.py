@@ -25,9 +25,9 @@ from tessera.core.limits import LARGE_BATCH_MIN
 from tessera.core.names import LEASE_KEEPERS
 from tessera.library import Door, Tessera
 from tessera.opening import LocalTransport, decode_operation
-from tessera.queue.claiming.submit_and_claim import BehindWaitingClaims
 from tessera.queue.models import Empty, SubmitAndClaim
-from tessera.queue.reading import waitable
+from tessera.queue.reading import long_polling
+from tessera.queue.submit_and_claim import BehindWaitingClaims
 from tessera.storage.port import FileLoopWrites, LoopWrites, NotifyingLoopWrites, Verb
 
 THREADS: Final = 4  # for reads and disk syncs; a store has no more read connections than this
@@ -87,7 +87,7 @@ class LoopTransport(ThreadedTransport):
         if self._caller is None:
             self._caller = await asyncio.get_running_loop().run_in_executor(self._threads, self._local.caller)
         run, request = decode_operation(verb, ask)
-        if waitable.seconds(request):
+        if long_polling.seconds(request):
             return await super().call(verb, ask, body)
         if isinstance(request, SubmitAndClaim):  # other workers may be waiting, and nothing records that
             request = BehindWaitingClaims(**structs.asdict(request))

@@ -8,7 +8,7 @@ import pytest
 import tessera
 from tessera.core.errors import StaleLease
 from tessera.core.task_addresses import ORIGIN, origin_of
-from tessera.queue.waits import cleanup
+from tessera.queue.lifecycle import cleanup
 from tests.queue.addresses.conftest import on_every_engine
 from tests.system.cloudflare.production import is_write, production
 

@@ -11,7 +11,7 @@ import pytest
 
 import tessera
 from tessera.access.grants import OWNER
-from tessera.queue.claiming.claim import claims
+from tessera.queue.claim import claims
 from tessera.queue.models import Claim, Lease
 from tessera.testing import World
 from tests.queue.limits.scene import Scene, on_every_engine

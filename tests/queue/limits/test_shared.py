@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from tessera.access.grants import OWNER
+from tessera.queue.claim import claims
 from tessera.queue.claiming.candidates import RETRY_SHARED_SECONDS
-from tessera.queue.claiming.claim import claims
 from tessera.queue.limits.shared_usage import SHARED_TURN_SECONDS
 from tessera.queue.models import Claim, Lease
 from tests.queue.limits.scene import Scene, on_every_engine

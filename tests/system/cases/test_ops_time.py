@@ -17,7 +17,7 @@ import pytest
 
 import tessera
 from tessera.core.errors import StaleLease
-from tessera.queue.creating.split import NESTING_LEVELS_MAX
+from tessera.queue.split import NESTING_LEVELS_MAX
 from tessera.storage.sqlite.migrate import APPLICATION_ID, migrate, migrations
 from tessera.testing import World
 from tests.support.harness import StoreHarness

@@ -67,7 +67,7 @@ def forget_the_last_step(patch):
 
 
 def forget_idempotency_keys(patch):
-    patch.setattr("tessera.queue.finishing.submit._results", lambda tx, keys: {})
+    patch.setattr("tessera.queue.submit._results", lambda tx, keys: {})
 
 
 def skip_the_grace_period(patch):

@@ -6,8 +6,8 @@ import pytest
 
 from tessera.core import limits
 from tessera.errors import InvalidRequest, StaleLease
-from tessera.queue.creating.split import DESCENDANTS_UNFINISHED_MAX
 from tessera.queue.models import CHILDREN_PER_FAN_OUT_MAX, KINDS_PER_CLAIM_MAX, QUEUES_PER_CLAIM_MAX
+from tessera.queue.split import DESCENDANTS_UNFINISHED_MAX
 from tessera.queue.waits.models import QUESTIONS_AWAITED_MAX
 from tests.system.sizes.queue_fixture import LEASE_SECONDS, QueueFixture, nonzero, submission
 from tests.system.sizes.table import case

@@ -308,7 +308,7 @@ def test_a_sender_hears_once_that_the_parts_of_a_task_were_cancelled(
         case "parked":
             agent.call("park", **agent.lease, reason="Which year?")
         case "held, on a service of 0.7":
-            monkeypatch.setattr("tessera.queue.finishing.endings._parts_of", lambda *_: [])
+            monkeypatch.setattr("tessera.queue.lifecycle.endings._parts_of", lambda *_: [])
     store.cancel("t", "Not needed.")
     agent.status = "idle"
     cluster.sleep(150)

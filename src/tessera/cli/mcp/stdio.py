@@ -134,14 +134,16 @@ class _Local:
         Polling is needed because this process is not notified when another process changes the store.
         """
         from tessera.opening import POLL_SECONDS
-        from tessera.queue.reading import waitable
+        from tessera.queue.reading import long_polling
 
         clock = asyncio.get_running_loop().time
-        until = clock() + waitable.seconds(tool.ask(arguments)[0])
-        once = tool.ask({name: value for name, value in arguments.items() if name not in waitable.FIELDS})[1]
+        until = clock() + long_polling.seconds(tool.ask(arguments)[0])
+        once = tool.ask(
+            {name: value for name, value in arguments.items() if name not in long_polling.FIELDS}
+        )[1]
         while True:
             response = await self._call_once(tool.row.name, once)
-            if waitable.ends_wait(response) or clock() >= until:
+            if long_polling.ends_wait(response) or clock() >= until:
                 return response
             await asyncio.sleep(POLL_SECONDS)
 

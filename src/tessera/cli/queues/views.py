@@ -27,7 +27,7 @@ def _backlog(answer: models.Backlog) -> Renderable:
 
 
 def _state(queue: models.QueueConfig) -> str:
-    from tessera.queue import queue_settings  # imported lazily, because it loads `storage`
+    from tessera.queue.state import queue_settings  # imported lazily, because it loads `storage`
 
     state = "paused" if queue.paused else "open"
     settings = (f"{name} {value}" for name, value in queue_settings.for_display(queue).items())

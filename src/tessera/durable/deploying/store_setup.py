@@ -27,7 +27,7 @@ from tessera.core.names import APP_DECLARATIONS
 from tessera.durable.costs.rate_limits import Limit
 from tessera.durable.declaration import Declaration
 from tessera.library import Tessera
-from tessera.queue import queue_settings
+from tessera.queue.state import queue_settings
 
 log = get_logger("tessera")
 # A killed worker's lease expires after 20 s, and its task is retried after another 10 s.

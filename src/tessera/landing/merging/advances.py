@@ -16,7 +16,7 @@ import msgspec
 from tessera.changes.stored import Advance
 from tessera.core.errors import StaleLease
 from tessera.landing.lifecycle import checkpoint
-from tessera.queue.finishing import target_moves
+from tessera.queue import cancel
 from tessera.repository.git.command import Git
 from tessera.worker import Context
 
@@ -52,7 +52,7 @@ def announce_move(context: Context, commit: str) -> bool:
     """Make it too late to cancel a landing. Return False if its lease has ended, so that it must not land."""
     lease = context.lease
     try:
-        checkpoint.save(context, target_moves.KEY, target_moves.Move(lease.task_id, lease.attempts, commit))
+        checkpoint.save(context, cancel.KEY, cancel.Move(lease.task_id, lease.attempts, commit))
     except StaleLease:
         return False
     return True
@@ -62,4 +62,4 @@ def retract_moves(contexts: Iterable[Context]) -> None:
     """Allow landings to be cancelled again, because the target branch has not moved."""
     for context in contexts:
         with suppress(StaleLease):
-            checkpoint.save(context, target_moves.KEY, None)
+            checkpoint.save(context, cancel.KEY, None)

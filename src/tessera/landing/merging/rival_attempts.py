@@ -15,7 +15,7 @@ from tessera.core.documents import lenient
 from tessera.landing.lifecycle.outcomes import Postponed
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.destinations import Destination
-from tessera.queue.finishing import target_moves
+from tessera.queue import cancel
 from tessera.repository.git.command import Git
 
 
@@ -42,7 +42,7 @@ def is_contested(git: Git, candidate: Candidate, destination: Destination) -> bo
     if not attempts.rivals:
         return False
     for landing in (rival.last for rival in attempts.rivals if rival.last.state == "leased"):
-        move = target_moves.move_in(store.handover(landing.task_id).checkpoint)
+        move = cancel.move_in(store.handover(landing.task_id).checkpoint)
         if move and (move.task_id, move.attempt) == (landing.task_id, landing.attempts):
             return True
     destination.refresh()

@@ -39,8 +39,8 @@ from tessera.monitoring.triage.models import (
     Requeued,
     RequeueTasks,
 )
-from tessera.queue.finishing import target_moves
-from tessera.queue.finishing.endings import plan_cancellation, write_cancellation
+from tessera.queue import cancel
+from tessera.queue.lifecycle.endings import plan_cancellation, write_cancellation
 from tessera.queue.lineage.requeue import Succession
 from tessera.queue.lineage.selection import Selection, check_mode
 from tessera.queue.rows import EventRow, TaskRow
@@ -219,7 +219,7 @@ def _may_cancel(tx: Transaction, caller: Caller, row: TaskRow) -> None:
     require_effect_class(caller, row.effect)
     if row.state in ENDED:
         raise InvalidState(f"the task is already {STATE_WORDS[row.state]}")
-    target_moves.require_not_moving(tx, row)
+    cancel.require_not_moving(tx, row)
 
 
 def _started(tx: Transaction, rows: Sequence[TaskRow]) -> dict[str, str]:

@@ -23,11 +23,10 @@ from tessera.core.states import READY, STATE_WORDS, WAITING
 from tessera.monitoring.triage.bulk_changes import each_allowed, new_id
 from tessera.monitoring.triage.models import Edited, EditTasks
 from tessera.monitoring.triage.rows import EditRow
-from tessera.queue.creating import unique_tasks
 from tessera.queue.lifecycle import handover
 from tessera.queue.limits import resources, task_groups
 from tessera.queue.rows import QueueRow, TaskRow
-from tessera.queue.state import briefs, event_log, tasks, titles, transitions
+from tessera.queue.state import briefs, event_log, tasks, titles, transitions, unique_tasks
 from tessera.storage.port import Transaction
 
 FIELDS: Final = ("queue", "priority", "delay_seconds", "cancel_after_seconds", "title")

@@ -61,7 +61,7 @@ def describe(tasks: Iterable[FileTask], emit: Callable[[Any], None] | None) -> N
 
 
 def _validated(entry: FileTask) -> FileTask:
-    from tessera.queue.creating.enqueue import validate
+    from tessera.queue.enqueue import validate
     from tessera.queue.models import TaskSpec
 
     try:

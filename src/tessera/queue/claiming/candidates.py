@@ -23,11 +23,11 @@ from msgspec.structs import replace
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import RETRY_AFTER_SECONDS_MAX, SECOND_US
+from tessera.queue.claiming.startable_tasks import Filters, Start, StartableTasks, first_start
 from tessera.queue.lifecycle import overdue
 from tessera.queue.limits import shared_usage
 from tessera.queue.limits.rows import GroupedRow
 from tessera.queue.limits.shared_usage import SharedResources
-from tessera.queue.limits.startable_tasks import Filters, Start, StartableTasks, first_start
 from tessera.queue.models import Claim, ClaimBatch
 from tessera.queue.rows import HeldSuspect, QueueRow, TaskRow
 from tessera.queue.state import briefs

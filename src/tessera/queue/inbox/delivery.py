@@ -35,10 +35,10 @@ from tessera.core.states import READY
 from tessera.core.text import label_text
 from tessera.data.records.models import PutRecord, RecordRef
 from tessera.data.records.records import get_record, put_record
-from tessera.queue.creating import enqueue
+from tessera.queue import enqueue
 from tessera.queue.define_queue import define_queue
-from tessera.queue.finishing import endings, failures
 from tessera.queue.inbox.rows import InboxRow
+from tessera.queue.lifecycle import endings, failures
 from tessera.queue.models import DefineQueue, TaskSpec
 from tessera.queue.rows import TaskRow
 from tessera.queue.state import lineages, removed_tasks, tasks

@@ -19,7 +19,7 @@ from tessera.access.rows import KeyRow
 from tessera.core.errors import Forbidden, IdempotencyConflict, InvalidRequest, NotFound, Unauthorized
 from tessera.core.runtime import Runtime
 from tessera.core.text import label_text
-from tessera.queue.creating import enqueue
+from tessera.queue import enqueue
 from tessera.queue.inbox.delivery import ENQUEUE, KnownFields
 from tessera.queue.models import TaskSpec
 from tessera.queue.rows import TaskRow

@@ -25,11 +25,11 @@ from tessera.core.limits import NEVER_US, OVERDUE_BATCH_MAX, RECLAIM_SECONDS_MAX
 from tessera.core.names import LAPSED
 from tessera.core.runtime import Runtime
 from tessera.core.states import INPUT, LEASED, READY, WAITING
-from tessera.queue.finishing import endings, failures
+from tessera.queue.lifecycle import cleanup, endings, failures
 from tessera.queue.limits import held_locks, task_groups
 from tessera.queue.rows import TIMED_OUT, QueueRow, TaskRow
 from tessera.queue.state import event_log, stored_jobs, tasks, transitions
-from tessera.queue.waits import cleanup, suspensions
+from tessera.queue.waits import suspensions
 from tessera.storage.port import Overdue, Transaction
 
 EXPIRED = "expired: the task did not finish before its deadline"

@@ -32,8 +32,8 @@ import msgspec
 from tessera.core.canonical_json import json_text
 from tessera.core.task_addresses import RECIPIENT
 from tessera.core.text import label_text
-from tessera.queue import queue_settings
 from tessera.queue.rows import QueueRow, TaskRow
+from tessera.queue.state import queue_settings
 from tessera.storage.port import Transaction
 
 PATH: Final = "path:"  # starts the name of a resource that is a file or directory

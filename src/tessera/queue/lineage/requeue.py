@@ -22,7 +22,7 @@ from tessera.core.errors import InvalidState
 from tessera.core.limits import CHILDREN_PER_UPDATE_MAX
 from tessera.core.runtime import Runtime
 from tessera.core.states import DEAD, DONE, ENDED, FAILED, LEASED, READY, WAITING
-from tessera.queue.finishing.endings import plan_cancellation, write_cancellation
+from tessera.queue.lifecycle.endings import plan_cancellation, write_cancellation
 from tessera.queue.lineage.links import takes_successor, waiters_of
 from tessera.queue.lineage.rows import SavedState
 from tessera.queue.lineage.selection import Selected, Selection, check_mode

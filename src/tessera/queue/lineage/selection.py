@@ -18,14 +18,13 @@ from tessera.core.errors import InvalidRequest, InvalidState, TesseraError
 from tessera.core.names import FAILED_CHILDREN
 from tessera.core.runtime import Runtime
 from tessera.core.states import CANCELLED, DEAD, DONE, ENDED, FAILED, LEASED, READY, STATE_WORDS
-from tessera.queue.creating import unique_tasks
-from tessera.queue.finishing.endings import PARENT_ENDED
 from tessera.queue.lifecycle import handover
+from tessera.queue.lifecycle.endings import PARENT_ENDED
 from tessera.queue.lineage.links import Links, Prerequisite, takes_successor, waiters_of
 from tessera.queue.lineage.step_history import Cleanups, Plan, plans_of, predates_plans
 from tessera.queue.parking import blocked_tasks
 from tessera.queue.rows import TaskRow
-from tessera.queue.state import briefs, new_tasks, tasks, titles
+from tessera.queue.state import briefs, new_tasks, tasks, titles, unique_tasks
 from tessera.queue.state.transitions import NewTask
 from tessera.queue.waits import suspensions
 from tessera.storage.port import Transaction

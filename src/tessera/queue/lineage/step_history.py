@@ -21,12 +21,12 @@ from tessera.core.errors import InvalidState
 from tessera.core.limits import STEP_OVERHEAD_BYTES
 from tessera.core.names import CLEANUP_PREFIX, DECISION_PREFIX
 from tessera.core.states import ENDED, FAILED
+from tessera.queue.lifecycle.cleanup import id_for
 from tessera.queue.lineage.links import Links
 from tessera.queue.lineage.retry_plan import Item, Part, split
 from tessera.queue.lineage.rows import RecordedCall
 from tessera.queue.rows import TaskRow
 from tessera.queue.state import removed_tasks, tasks
-from tessera.queue.waits.cleanup import id_for
 from tessera.storage.port import Transaction
 
 SUPERSEDED: Final = "the cancelled task was requeued, so it needs no clean-up"

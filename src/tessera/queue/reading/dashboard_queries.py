@@ -23,8 +23,8 @@ from tessera.core.times.timestamps import rfc3339_or_none
 from tessera.queue.define_queue import shown
 from tessera.queue.lifecycle import handover
 from tessera.queue.models import AskTask, Event, QueueConfig, Result, TaskRef, TaskView
-from tessera.queue.parking.resume import resumable_task
 from tessera.queue.reading import queries
+from tessera.queue.resume import resumable_task
 from tessera.queue.rows import EventRow, InputRow, ParkedRow, TaskRow
 from tessera.queue.state import stored_results
 from tessera.queue.state import tasks as task_rows

@@ -32,16 +32,16 @@ from tessera.core.states import ENDED
 from tessera.core.text import label_text
 from tessera.core.times.cron_syntax import reject_oversized_steps
 from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
-from tessera.queue.creating import enqueue, unique_tasks
-from tessera.queue.creating.enqueue import queue_for
-from tessera.queue.finishing.endings import Cancellation, plan_cancellation, write_cancellation
+from tessera.queue import enqueue
+from tessera.queue.enqueue import queue_for
+from tessera.queue.lifecycle.endings import Cancellation, plan_cancellation, write_cancellation
 from tessera.queue.models import Enqueued, EnqueuedBefore, TaskSpec
 from tessera.queue.rows import TaskRow
 from tessera.queue.schedules.models import DefineSchedule, Schedule, ScheduleRef, Schedules
 from tessera.queue.schedules.rows import ScheduleRow
 from tessera.queue.schedules.slot_clock import LATE_US, wall_clock
 from tessera.queue.schedules.slots import Times, checked, latest_slots, next_slot
-from tessera.queue.state import briefs, removed_tasks, tasks
+from tessera.queue.state import briefs, removed_tasks, tasks, unique_tasks
 from tessera.storage.port import Transaction
 
 MISSED_SLOTS_MAX: Final = 100  # missed slots that are enqueued together

@@ -17,7 +17,7 @@ from tessera.core.names import EFFECT_CLASSES
 from tessera.core.runtime import Runtime
 from tessera.core.task_addresses import RECIPIENT, SENDER
 from tessera.core.text import label_text
-from tessera.queue.creating import enqueue
+from tessera.queue import enqueue
 from tessera.queue.lifecycle import handover
 from tessera.queue.limits import budgets, resources
 from tessera.queue.models import Enqueued, TaskSpec

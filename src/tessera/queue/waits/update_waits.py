@@ -16,9 +16,9 @@ from tessera.core.models import raw
 from tessera.core.runtime import Runtime
 from tessera.core.states import CANCELLED, DONE, ENDED
 from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
-from tessera.queue.creating import split
-from tessera.queue.finishing.endings import plan_cancellation, write_cancellation
+from tessera.queue import split
 from tessera.queue.lifecycle import leases
+from tessera.queue.lifecycle.endings import plan_cancellation, write_cancellation
 from tessera.queue.limits import budgets, lines
 from tessera.queue.rows import TaskRow
 from tessera.queue.state import event_log, stored_jobs, tasks, transitions

@@ -15,8 +15,8 @@ from typing import Any, Final
 from msgspec import Struct, structs
 
 from tessera.access.grants import Caller
-from tessera.queue.claiming.submit_and_claim import BehindWaitingClaims, without_claim
 from tessera.queue.models import SubmitAndClaim, SubmittedAndClaimed
+from tessera.queue.submit_and_claim import BehindWaitingClaims, without_claim
 from tessera.server.claims.admission import AdmissionQueue, Permit
 
 # Further requests run a few at a time, so that they cannot stall the event loop.

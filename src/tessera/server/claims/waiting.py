@@ -37,7 +37,7 @@ from tessera.models import (
     SubmitAndClaim,
     SubmittedAndClaimed,
 )
-from tessera.queue.reading import waitable
+from tessera.queue.reading import long_polling
 from tessera.server.claims.admission import AdmissionQueue
 from tessera.server.claims.chained_claims import ChainedClaims
 from tessera.server.claims.claim_withdrawal import OpenClaim, OpenClaims, WithdrawnError
@@ -232,7 +232,7 @@ class LongPolling:
             with self._notifier.listening(channel) as changed:
                 result = await self._engine.read(target.run, caller, params)
                 left = (until_us - self._runtime.elapsed_us()) / SECOND_US
-                if waitable.ends_wait(result) or left <= 0 or self._stopping:
+                if long_polling.ends_wait(result) or left <= 0 or self._stopping:
                     return result
                 if isinstance(params, AskTask) and channel != task_channel(result.task_id):
                     channel = task_channel(result.task_id)  # the request follows a requeue

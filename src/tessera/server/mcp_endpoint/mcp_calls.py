@@ -13,7 +13,7 @@ from tessera.core.errors import TesseraError
 from tessera.core.loggers import get_logger
 from tessera.core.network.trace_context import well_formed
 from tessera.models import Claim, Empty, Model
-from tessera.queue.creating.task_traces import of_tasks
+from tessera.queue.task_traces import of_tasks
 from tessera.server.claims.waiting import until_disconnect
 from tessera.server.http.exchange import ClientDisconnected, WaitForDisconnect
 from tessera.server.http.routes import RoutedOperation, Routes

@@ -7,8 +7,8 @@ from typing import Final
 from tessera import models
 from tessera.access.guard import Guarded
 from tessera.core.models import Nothing
-from tessera.queue import queue_settings
 from tessera.queue.handover.notes import notes_on_queue
+from tessera.queue.state import queue_settings
 from tessera.server.http.responses import Response
 from tessera.server.pages.handlers import Handlers
 from tessera.server.pages.monitoring.attention import QUEUES, ROOT_CAUSES

@@ -24,12 +24,13 @@ from tessera.core.canonical_json import json_text
 from tessera.core.states import CANCELLED, DEPENDENCIES, ENDED, FAILED, LEASED, READY
 from tessera.core.task_addresses import ORIGIN, PART_CANCELLED, origin_of
 from tessera.core.text import label_text
+from tessera.queue.lifecycle import cleanup
 from tessera.queue.limits import held_locks, reservations, task_groups
 from tessera.queue.limits.rows import HeldLocks
 from tessera.queue.parking import blocked_tasks
 from tessera.queue.rows import Descendant, HeldBack, TaskRow
 from tessera.queue.state import label_index, stored_jobs, tasks, transitions
-from tessera.queue.waits import cleanup, suspensions
+from tessera.queue.waits import suspensions
 from tessera.storage.port import Transaction
 
 Cause = tuple[str, str]  # the id of the task whose ending cancels others, and the reason that they get

@@ -19,7 +19,7 @@ from tessera.core.names import LANDING_KIND
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED, LEASED, STATE_WORDS
 from tessera.core.text import text_sizes
-from tessera.queue.finishing.endings import plan_cancellation, write_cancellation
+from tessera.queue.lifecycle.endings import plan_cancellation, write_cancellation
 from tessera.queue.models import Cancel, TaskView
 from tessera.queue.rows import TaskRow
 from tessera.queue.state import tasks, transitions

@@ -16,8 +16,7 @@ from tessera.access.grants import Caller
 from tessera.core.operations.batch_outcomes import result_or_error, with_problems
 from tessera.core.runtime import Runtime
 from tessera.core.states import WAITING
-from tessera.queue.claiming import claim
-from tessera.queue.finishing import submit
+from tessera.queue import claim, submit
 from tessera.queue.limits import shared_usage
 from tessera.queue.models import ClaimBatch, Empty, Leases, SubmitAndClaim, SubmittedAndClaimed
 from tessera.storage.port import Overdue, Transaction

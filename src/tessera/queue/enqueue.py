@@ -19,7 +19,6 @@ from tessera.core.network.trace_context import well_formed
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED, FAILED
 from tessera.core.text import label_text
-from tessera.queue.creating import unique_tasks
 from tessera.queue.limits import resources, task_groups
 from tessera.queue.models import (
     Enqueued,
@@ -32,7 +31,7 @@ from tessera.queue.models import (
 )
 from tessera.queue.parking import blocked_tasks
 from tessera.queue.rows import KeyHolder, NamedTask, QueueRow
-from tessera.queue.state import briefs, new_tasks, removed_tasks, tasks, titles
+from tessera.queue.state import briefs, new_tasks, removed_tasks, tasks, titles, unique_tasks
 from tessera.queue.state.transitions import NewTask
 from tessera.storage.port import Transaction
 

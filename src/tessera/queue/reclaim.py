@@ -17,8 +17,9 @@ from tessera.access.grants import (
 from tessera.core.errors import StaleLease, Unavailable
 from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED, READY
+from tessera.queue import heartbeat
 from tessera.queue.claiming.candidates import LimitCapacity
-from tessera.queue.lifecycle import heartbeat, leases, overdue
+from tessera.queue.lifecycle import leases, overdue
 from tessera.queue.models import Heartbeat, Lease, Reclaim
 from tessera.queue.state import event_log, removed_tasks, tasks, transitions
 from tessera.storage.port import Overdue, Transaction

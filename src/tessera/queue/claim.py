@@ -23,9 +23,9 @@ from tessera.core.runtime import Runtime
 from tessera.queue.claiming import candidates, queue_shares
 from tessera.queue.claiming import candidates as similar_claims
 from tessera.queue.claiming.candidates import CandidateTasks, LimitCapacity
+from tessera.queue.claiming.startable_tasks import Filters
 from tessera.queue.lifecycle import handover, leases, overdue
 from tessera.queue.limits import budgets, shared_usage
-from tessera.queue.limits.startable_tasks import Filters
 from tessera.queue.models import (
     Claim,
     ClaimableTask,

@@ -18,8 +18,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import STATES
 from tessera.core.text import text_sizes
 from tessera.core.times.timestamps import rfc3339
-from tessera.queue.finishing import endings, failures
-from tessera.queue.lifecycle import leases
+from tessera.queue.lifecycle import endings, failures, leases
 from tessera.queue.limits import held_locks
 from tessera.queue.models import Receipt, Submit, SubmitBatch, Submitted
 from tessera.queue.rows import ResultRow, TaskRow

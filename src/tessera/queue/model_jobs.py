@@ -25,8 +25,7 @@ from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.states import CANCEL_REQUESTED, JOB_ENDED, LEASED
 from tessera.core.times.timestamps import rfc3339
-from tessera.queue.finishing import endings, failures
-from tessera.queue.lifecycle import leases, overdue
+from tessera.queue.lifecycle import endings, failures, leases, overdue
 from tessera.queue.limits import budgets
 from tessera.queue.models import Job, Jobs, KnownJob, ListJobs, RegisterJob, UpdateJob
 from tessera.queue.rows import JobRow, TaskRow

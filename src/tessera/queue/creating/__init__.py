@@ -1,1 +1,0 @@
-"""Create tasks, by enqueueing them or by splitting a leased task."""

@@ -1,1 +1,0 @@
-"""End tasks, and apply the consequences to their relatives."""
