@@ -11,7 +11,6 @@ import pytest
 import tessera
 from tessera.core.errors import InvalidState, NotFound
 from tessera.erasure import tasks
-from tessera.erasure import tasks as erasure
 from tessera.monitoring.alerts import node_role, stored_alerts
 from tessera.monitoring.alerts.detection import DetectorState, detect
 from tests.erasure.tenants import rows_with
@@ -34,8 +33,7 @@ def verified(harness):
 def small_pages(monkeypatch):
     """Make each request erase two tasks."""
     monkeypatch.setattr(tasks, "REMOVED_TASKS_PAGE", 2)
-    monkeypatch.setattr(erasure, "REMOVED_TASKS_PAGE", 2)
-    monkeypatch.setattr(erasure, "_PAGES_PER_REQUEST", 1)
+    monkeypatch.setattr(tasks, "_PAGES_PER_REQUEST", 1)
 
 
 def done(harness, **fields):

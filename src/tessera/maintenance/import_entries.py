@@ -282,7 +282,7 @@ def _release_unblocked(plan: Plan, unblocked: Sequence[TaskRow]) -> None:
             plan.passed_over[f"children of {task.task_id}"] = (
                 "they were not imported, so it no longer waits for them: export their queues together"
             )
-    plan.then(partial(dependencies.release, plan.tx, [Waiter(task, 0, 0) for task in unblocked]))
+    plan.then(partial(endings.release_waiters, plan.tx, [Waiter(task, 0, 0) for task in unblocked]))
 
 
 def _unpause(plan: Plan, queues: Sequence[QueueRow]) -> None:

@@ -34,7 +34,7 @@ def shared(request: pytest.FixtureRequest) -> Iterator[tuple[StoreHarness, Tesse
 @pytest.fixture
 def small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shrink the limits of a transaction and of a request."""
-    for module in (stored_data, stored_data, purging, queues):
+    for module in (stored_data, purging, queues):
         monkeypatch.setattr(module, "ERASURE_TRANSACTIONS_MAX", 2)
     monkeypatch.setattr(stored_data, "ERASED_VERSIONS_PAGE", 2)
     monkeypatch.setattr(queues, "REMOVED_ROWS_PAGE", 4)
