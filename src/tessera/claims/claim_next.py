@@ -103,11 +103,11 @@ def _contend(reserved: Reserved, log: OrderedLog) -> Operation[Settled | None]:
     proof, rows = entered
     if rows is None:
         return None
-    won = winner(rows, reserved.accounts or [payer_of(proof)], reserved.task, claim.fencing_token)
+    won = winner(rows, reserved.accounts or [_payer_of(proof)], reserved.task, claim.fencing_token)
     winner_id = None if won is None else won.claim.claim_id
     return (yield VerbStep(settle_claim, Settle(claim.claim_id, proof, winner_id)))
 
 
-def payer_of(proof: Proof) -> str:
+def _payer_of(proof: Proof) -> str:
     """Return the sender's account id from `proof.transaction_id`, which has the form `account@time`."""
     return proof.transaction_id.partition("@")[0]

@@ -141,7 +141,7 @@ class _TopicTail:
         head: TopicRow = tx.one("topic_head", topic_id=topic_id)
         self.latest_ns = head.latest_ns or 0
         self._topic_id = topic_id
-        self._payer = account_of(head.store_id)
+        self._payer = _account_of(head.store_id)
         self._before = self._number = head.sequence_number or 0
         self._running_hash = head.running_hash or GENESIS
         self._consensus_ns = 0
@@ -161,7 +161,7 @@ class _TopicTail:
         self._number = number
         self._consensus_ns = consensus_ns
         self._running_hash = digest
-        self._rows.append(to_model(row, self._topic_id))
+        self._rows.append(_message_model(row, self._topic_id))
         return row
 
     def since(self, after: int | None, through: int) -> list[TopicMessage] | None:
@@ -203,16 +203,16 @@ def read_topic(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadT
 
 def own_account(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> str:
     """Return the id (`0.0.N`) that identifies this store as a sender in the log of task claims."""
-    return account_of(tx.one("own_id").value)
+    return _account_of(tx.one("own_id").value)
 
 
 @lru_cache(maxsize=64)
-def account_of(store_id: str) -> str:
+def _account_of(store_id: str) -> str:
     """Derive the id that marks a store as the sender of its log entries, such as `0.0.1234`."""
     return f"0.0.{int.from_bytes(hashlib.sha256(store_id.encode()).digest()[:6], 'big')}"
 
 
-def to_model(row: TopicMessageRow, topic_id: str) -> TopicMessage:
+def _message_model(row: TopicMessageRow, topic_id: str) -> TopicMessage:
     """Convert a stored log entry to its response model."""
     return TopicMessage(
         consensus_timestamp=timestamp(row.consensus_ns),
@@ -227,7 +227,7 @@ def to_model(row: TopicMessageRow, topic_id: str) -> TopicMessage:
 
 def _read(tx: Transaction, topic_id: str, after: int, limit: int) -> list[TopicMessage]:
     rows: list[TopicMessageRow] = tx.all("topic_messages", topic_id=topic_id, after=after, limit=limit)
-    return [to_model(row, topic_id) for row in rows]
+    return [_message_model(row, topic_id) for row in rows]
 
 
 _APPEND = Guarded(append_message, append_messages)

@@ -93,7 +93,7 @@ def recover_claims(request: Nothing, log: OrderedLog = LOCAL) -> Operation[Recov
         outcomes[settled.state] += 1
     if work.has_expired_requests:
         yield VerbStep(Guarded(forget_requests), request)
-    verified = yield from verify_proofs(log)
+    verified = yield from _verify_proofs(log)
     return Recovered(
         claimed=outcomes[CLAIMED], missed=outcomes[MISSED], void=outcomes[VOID], verified=verified
     )
@@ -162,7 +162,7 @@ def _settlement(claim: ClaimRow, rows: list[TopicMessage], trusted: list[str]) -
 def _proof(row: TopicMessage) -> Proof:
     """Build a `Proof` from the position and hash of the log entry `row`.
 
-    The proof's status is `pending` until `verify_proofs` has checked it against the log's hash chain.
+    The proof's status is `pending` until `_verify_proofs` has checked it against the log's hash chain.
     """
     first = None if row.chunk_info is None else row.chunk_info.initial_transaction_id
     return Proof(
@@ -209,7 +209,7 @@ class VerifiedProof(Struct, frozen=True):
     consensus_timestamp: str
 
 
-def verify_proofs(ordered_log: OrderedLog) -> Operation[int]:
+def _verify_proofs(ordered_log: OrderedLog) -> Operation[int]:
     """Check that each unverified task claim appears in `ordered_log` at its recorded position.
 
     Return how many claims were confirmed. Entries that cannot be read yet are left for the next run. If a

@@ -15,7 +15,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.times.timestamps import rfc3339_or_none
 from tessera.maintenance import health, migrate_store
 from tessera.maintenance.backup import BaseKeeper, store_restored
-from tessera.maintenance.doctor import contents, diagnosis, late, schema_advice
+from tessera.maintenance.doctor import content_advice, diagnosis, overdue_advice, schema_advice
 from tessera.maintenance.migrate_store import rebuild_search_index
 from tessera.maintenance.models import Advice, BackedUp, Diagnosis, Epoch, Restored, Verified
 from tessera.maintenance.verify import require_sound, verify
@@ -110,7 +110,7 @@ def doctor(url: str, runtime: Runtime) -> Diagnosis:
         times = None
         if all(item.level == "fine" for item in advice):
             times = run_query(database, health.time_figures)
-            advice += [*late(times), *run_query(database, contents)]
+            advice += [*overdue_advice(times), *run_query(database, content_advice)]
     except TesseraError as error:
         fix = "check the URL, TESSERA_D1_SECRET and `wrangler tail`, or choose another store with --store"
         advice = [Advice("database", "act", str(error), fix)]

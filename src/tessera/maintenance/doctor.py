@@ -45,8 +45,8 @@ def doctor(path: str, runtime: Runtime, *, patience_seconds: float = BUSY_SECOND
         if facts.schema == facts.schema_known and not facts.damage:
             try:
                 times = query_file(path, runtime, health.time_figures)
-                advice += [*_check_clock(times), *late(times)]
-                advice += query_file(path, runtime, contents)
+                advice += [*_check_clock(times), *overdue_advice(times)]
+                advice += query_file(path, runtime, content_advice)
             except TesseraError as error:
                 advice.append(Advice("store", "act", error.detail, "run `tessera verify` for details"))
     return diagnosis(path, advice, times, files)
@@ -225,7 +225,7 @@ def _check_clock(times: TimeFigures) -> Iterator[Advice]:
         yield Advice("clock", "fine", "this machine's clock is not behind the store's")
 
 
-def late(times: TimeFigures) -> Iterator[Advice]:
+def overdue_advice(times: TimeFigures) -> Iterator[Advice]:
     """Report each queue's overdue state changes, such as expired leases that have not been ended.
 
     Also reports whether the reaper, the background job that makes these changes, is keeping up.
@@ -248,7 +248,7 @@ def late(times: TimeFigures) -> Iterator[Advice]:
         yield Advice("reaper", "fine", f"the reaper {last_run}, and {state}")
 
 
-def contents(tx: Transaction, runtime: Runtime) -> list[Advice]:
+def content_advice(tx: Transaction, runtime: Runtime) -> list[Advice]:
     """Report the tasks, queues and API keys that need attention, and an incomplete search index."""
     advice = [*_check_waiting_tasks(tx, runtime), *_check_queues(tx)]
     advice += [

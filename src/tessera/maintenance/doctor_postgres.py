@@ -7,7 +7,7 @@ from typing import Final
 
 from tessera.core.runtime import Runtime
 from tessera.maintenance import health
-from tessera.maintenance.doctor import contents, diagnosis, late, schema_advice
+from tessera.maintenance.doctor import content_advice, diagnosis, overdue_advice, schema_advice
 from tessera.maintenance.models import Advice, Diagnosis
 from tessera.storage.postgres.migrate import FINISH_MOVE_HINT, MOVE_IN_PROGRESS
 from tessera.storage.postgres.probe import Facts, probe
@@ -18,7 +18,7 @@ OLD_TRANSACTION_SECONDS: Final = 600  # warn about PostgreSQL transactions older
 
 def doctor(url: str, runtime: Runtime) -> Diagnosis:
     """Check a PostgreSQL store's server settings, connections, schema and queues. Changes nothing."""
-    return diagnose(probe(url, runtime, health.time_figures, contents))
+    return diagnose(probe(url, runtime, health.time_figures, content_advice))
 
 
 def diagnose(facts: Facts) -> Diagnosis:
@@ -32,7 +32,7 @@ def diagnose(facts: Facts) -> Diagnosis:
             *_check_schema(facts),
         ]
     if facts.times is not None:
-        advice += [*late(facts.times), *facts.nouns]
+        advice += [*overdue_advice(facts.times), *facts.nouns]
     return diagnosis(facts.shown, advice, facts.times)
 
 

@@ -210,7 +210,7 @@ class _Reader:
         """Yield what remains of tasks that the retention policy deleted: their ids and result hashes."""
         first = _cursor_number(self._request.after)
         while leaves := self._tx.all("exported_leaves", first=first, limit=PAGE_MAX):
-            found = export_tasks.removed(self._tx, leaves, self._queue_names)
+            found = export_tasks.removed_entries(self._tx, leaves, self._queue_names)
             for row in leaves:
                 first = row.leaf + 1
                 yield str(first), [found[row.leaf]] if row.leaf in found else []

@@ -269,7 +269,7 @@ def note_entry(row: ExportedNote, queue: str, task_id: str | None) -> NoteEntry:
     )
 
 
-def removed(
+def removed_entries(
     tx: Transaction, leaves: Sequence[ExportedLeaf], queues: Mapping[int, str]
 ) -> dict[int, RemovedEntry]:
     """Build the export entries of deleted tasks from their receipts (records of their results).

@@ -33,7 +33,7 @@ RETRY: Final = removed_tasks.RETRY_FACT
 _OWNER_CHARS_MAX: Final = 256  # in an export
 
 
-def plan(tx: Transaction, tasks: Sequence[EndedTask], lineages: Lineages) -> list[Owner]:
+def owners_to_keep(tx: Transaction, tasks: Sequence[EndedTask], lineages: Lineages) -> list[Owner]:
     """Return the owners to store when retention removes `tasks`. Most tasks leave nothing, and have none."""
     owners = list(_outcomes(tx, tasks)) if tasks else []
     for task in tasks:

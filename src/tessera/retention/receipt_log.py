@@ -112,7 +112,7 @@ def receipt_problems(
             if row.leaf != tree.size:
                 yield f"leaf {tree.size}", "is missing"
                 return
-            nodes += [NodeRow(*node) for node in tree.add(entry_of(row))]
+            nodes += [NodeRow(*node) for node in tree.add(_leaf_bytes_of_row(row))]
             while saved_roots and saved_roots[0].size == tree.size:
                 if saved_roots.pop(0).hash != tree.root():
                     yield (
@@ -266,7 +266,7 @@ def _leaf_bytes(task_id: str, fencing_token: int, state: int, at: int, sha256: s
     return f"{task_id} {fencing_token} {STATES[state]} {rfc3339(at)} {sha256 or _NO_RECEIPT}".encode()
 
 
-def entry_of(row: LeafRow) -> bytes:
+def _leaf_bytes_of_row(row: LeafRow) -> bytes:
     """Encode the stored receipt in `row` as the bytes that are hashed into the Merkle tree."""
     sha256 = None if row.sha256 is None else row.sha256.hex()
     return _leaf_bytes(removed_tasks.unpacked(row.task), row.fencing_token, row.state, row.at, sha256)
@@ -313,7 +313,7 @@ class _NodeReader:
         until = min(first + 2**LEVEL_BITS, nodes_in_level)
         if level == 0:
             rows: Sequence[LeafRow] = self._tx.all("receipt_leaves", first=first, until=until)
-            self._cache |= {(0, row.leaf): merkle.leaf_hash(entry_of(row)) for row in rows}
+            self._cache |= {(0, row.leaf): merkle.leaf_hash(_leaf_bytes_of_row(row)) for row in rows}
         else:
             nodes: Sequence[NodeRow] = self._tx.all("receipt_nodes", level=level, first=first, until=until)
             self._cache |= {(level, row.place): row.hash for row in nodes}

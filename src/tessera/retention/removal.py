@@ -136,7 +136,7 @@ def remove_tasks(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
         rollup.count_page(tx, runtime)  # the sweep stays due, and tries again
         return 0
     deletion = TaskDeletion(tx, to_remove, needs.lineages) if to_remove else None
-    kept_owners = owners.plan(tx, to_remove, needs.lineages)
+    kept_owners = owners.owners_to_keep(tx, to_remove, needs.lineages)
     dead_ends = dead_end_removal.find_inputs(tx, [task.task_id for task in to_remove if task.state == DEAD])
     runtime.reach("remove_tasks.read")
 

@@ -16,7 +16,7 @@ from tessera.access.grants import OWNER
 from tessera.api.operations import SURFACE
 from tessera.cli.main import main
 from tessera.cli.monitoring.dashboard import read_dashboard
-from tessera.maintenance.doctor import contents
+from tessera.maintenance.doctor import content_advice
 from tessera.monitoring.alerts.detection import DetectorState, detect
 from tessera.monitoring.alerts.rules_file import Channel, Rule, Rules
 from tessera.queue.limits.waiting import STALLED_SECONDS
@@ -51,7 +51,7 @@ def is_stalled(scene: Scene) -> bool:
     alerts = engine.read(detect, RULES, DetectorState(place=0), True).changes
     reports = {
         "health": scene.store.health().queues[queue].stalled,
-        "doctor": any(f"queue {queue} is stalled" in one.says for one in engine.read(contents)),
+        "doctor": any(f"queue {queue} is stalled" in one.says for one in engine.read(content_advice)),
         "top": any(line.cells[:2] == (queue, "stalled") for line in read_dashboard(scene.store).rows),
         "overview": queue in on_the_overview(scene),
         "alerts": any(change.subject == f"stalled {queue}" for change in alerts),
@@ -110,7 +110,7 @@ def test_a_pause_is_not_a_stall(alone: Scene, paused: dict[str, str]) -> None:
     alone.store.pause_starts("q", 600, **paused)
     alone.world.pass_seconds(599)
     assert not is_stalled(alone)
-    assert any("1 held back" in one.says for one in alone.store._transport._engine.read(contents))
+    assert any("1 held back" in one.says for one in alone.store._transport._engine.read(content_advice))
     alone.world.pass_seconds(1)
     alone.store.reap()
     assert not is_stalled(alone)

@@ -244,14 +244,14 @@ class AppriseTransport:
         accepted = [
             all(
                 sender.notify(body=body, title=title, notify_type=kind, body_format="text")
-                for body in _bodies(service, title, sections)
+                for body in _apprise_bodies(service, title, sections)
             )
             for service, sender in self._services
         ]
         return all(accepted)
 
 
-def _bodies(service: Any, title: str, sections: list[Section]) -> list[str]:
+def _apprise_bodies(service: Any, title: str, sections: list[Section]) -> list[str]:
     """Format an alert for one notification service, such as Slack, and return the texts to send.
 
     A long alert may be split into several texts to fit a chat service's length limit.
@@ -259,7 +259,7 @@ def _bodies(service: Any, title: str, sections: list[Section]) -> list[str]:
     name = str(service.service_name)
     sent_as = service.resolve_format("text")
     if name in HAVE_MENTIONS or sent_as == "markdown":
-        sections = [Section(without_mentions(section.text), section.link) for section in sections]
+        sections = [Section(_without_mentions(section.text), section.link) for section in sections]
     if name not in RENDER_MARKDOWN or sent_as != "text":
         return [
             "\n\n".join(
@@ -267,7 +267,7 @@ def _bodies(service: Any, title: str, sections: list[Section]) -> list[str]:
                 for section in sections
             )
         ]
-    posts = code_block_posts(sections, service.body_maxlen - len(title) - _TITLE_MARGIN_CHARS)
+    posts = _code_block_posts(sections, service.body_maxlen - len(title) - _TITLE_MARGIN_CHARS)
     if service.overflow_mode == "upstream":
         return ["\n".join(posts)]
     return posts[:1] if service.overflow_mode == "truncate" else posts
@@ -297,18 +297,18 @@ async def _run_in_daemon_thread(work: Callable[[], bool]) -> bool:
     return await outcome
 
 
-def without_mentions(text: str) -> str:
+def _without_mentions(text: str) -> str:
     """Put an invisible character after each `@` that would notify a person or a channel."""
     return _MENTION.sub(f"@{_ZERO_WIDTH_SPACE}", text)
 
 
-def code_block_posts(sections: Iterable[Section], chars_max: int) -> list[str]:
+def _code_block_posts(sections: Iterable[Section], chars_max: int) -> list[str]:
     """Format sections as code blocks, in posts of at most `chars_max` characters.
 
     A code block never spans two posts. Links stay outside the blocks, so that they remain clickable.
     """
     posts: list[str] = []
-    for block in _blocks(sections, chars_max - 2 * len(f"{_FENCE}\n")):
+    for block in _code_blocks(sections, chars_max - 2 * len(f"{_FENCE}\n")):
         if posts and len(posts[-1]) + 1 + len(block) <= chars_max:
             posts[-1] += f"\n{block}"
         else:
@@ -316,7 +316,7 @@ def code_block_posts(sections: Iterable[Section], chars_max: int) -> list[str]:
     return posts
 
 
-def _blocks(sections: Iterable[Section], chars_max: int) -> Iterator[str]:
+def _code_blocks(sections: Iterable[Section], chars_max: int) -> Iterator[str]:
     for section in sections:
         text = _INSIDE_FENCE.sub(f"`{_ZERO_WIDTH_SPACE}", section.text)
         for start in range(0, len(text), chars_max):

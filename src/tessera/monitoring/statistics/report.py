@@ -83,7 +83,7 @@ def _report(
     tx: Transaction, caller: Caller, request: AskStatistics, series_durations: Durations
 ) -> Statistics:
     """Build a report. `series_durations` selects the duration histograms to load for each series."""
-    period = period_of(request, tx.now)
+    period = _period_of(request, tx.now)
     by = request.by
     is_table = series_durations != Durations.ALL
     total_durations = Durations.NONE if is_table and by else series_durations
@@ -287,7 +287,7 @@ class Period(NamedTuple):
         return next(span for span in _SPANS if self.step % span == 0)
 
 
-def period_of(request: AskStatistics, now_us: int) -> Period:
+def _period_of(request: AskStatistics, now_us: int) -> Period:
     """Return the time range that a statistics request covers.
 
     Raise `InvalidRequest` if the range is empty, starts too long ago, or has too many time buckets.
@@ -315,7 +315,7 @@ def period_of(request: AskStatistics, now_us: int) -> Period:
     return period
 
 
-def cover(since: int, until: int, level: int = 0) -> list[Period]:
+def _stored_spans(since: int, until: int, level: int = 0) -> list[Period]:
     """Split a time range into runs of whole days, hours and minutes, using the largest units possible.
 
     Statistics are stored at these three resolutions, so this minimizes the rows to read.
@@ -326,8 +326,12 @@ def cover(since: int, until: int, level: int = 0) -> list[Period]:
     first = _round_up(since, span)
     last = until // span * span
     if first >= last:
-        return cover(since, until, level + 1)
-    return [*cover(since, first, level + 1), Period(first, last, span), *cover(last, until, level + 1)]
+        return _stored_spans(since, until, level + 1)
+    return [
+        *_stored_spans(since, first, level + 1),
+        Period(first, last, span),
+        *_stored_spans(last, until, level + 1),
+    ]
 
 
 def _round_up(number: int, step: int) -> int:
@@ -386,7 +390,7 @@ class Selection:
         string.
         """
         totals: defaultdict[Group, Tally] = defaultdict(Tally)
-        for part in cover(since, until):
+        for part in _stored_spans(since, until):
             for row in self._stored(part, part.until - part.since, by, None, durations):
                 totals[getattr(row, by) if by else ""].add(row)
         for minute, groups, tally in self._uncounted_with(durations):

@@ -80,8 +80,8 @@ class Tally(Struct, gc=False):
 
     def compact(self) -> None:
         """Shrink the duration histograms by merging their duplicate bins."""
-        self.waits = compact_histogram(self.waits)
-        self.runs = compact_histogram(self.runs)
+        self.waits = _compact_histogram(self.waits)
+        self.runs = _compact_histogram(self.runs)
 
     def without(self, part: Tally) -> Tally:
         """Return these totals minus `part`.
@@ -96,8 +96,8 @@ class Tally(Struct, gc=False):
             unpriced=max(0, self.unpriced - part.unpriced),
             cost_usd=self.cost_usd - part.cost_usd,
             tokens=self.tokens - part.tokens,
-            waits=subtract_histogram(self.waits, part.waits),
-            runs=subtract_histogram(self.runs, part.runs),
+            waits=_subtract_histogram(self.waits, part.waits),
+            runs=_subtract_histogram(self.runs, part.runs),
         )
 
 
@@ -119,12 +119,12 @@ def histogram_of(durations_us: Iterable[int]) -> str:
     return _encode(counts)
 
 
-def compact_histogram(histogram: str) -> str:
+def _compact_histogram(histogram: str) -> str:
     """Shorten an encoded histogram by adding up the counts of repeated bins."""
     return histogram and _encode(_decode(histogram))
 
 
-def subtract_histogram(histogram: str, part: str) -> str:
+def _subtract_histogram(histogram: str, part: str) -> str:
     """Subtract the histogram `part` from `histogram`, bin by bin."""
     if not histogram:
         return histogram

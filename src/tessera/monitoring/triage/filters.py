@@ -115,7 +115,7 @@ class TaskScan:
         elif self._omits_suspended:
             count -= self._tx.one("count_suspended", **lanes).value
         if self._once:
-            handled = count_handled(self._tx, **lanes)
+            handled = _count_handled(self._tx, **lanes)
             count -= handled.dead.total() + handled.cancelled.total()
         return count
 
@@ -208,7 +208,7 @@ class TaskScan:
             requeued = successors(self._tx, remaining)
             remaining = [row for row in remaining if row.serial not in requeued and not _dismissed(row)]
         if remaining and self._request.worker is not None:
-            by = workers(self._tx, remaining)
+            by = worker_names(self._tx, remaining)
             remaining = [row for row in remaining if self._is_by(row, by.get(row.serial))]
         if remaining and self._words:
             texts = self._texts(remaining)
@@ -269,7 +269,7 @@ class TaskScan:
         return {serial: "\n".join(filter(None, parts)).casefold() for serial, parts in texts.items()}
 
 
-def workers(tx: Transaction, rows: Sequence[TaskRow]) -> dict[int, str]:
+def worker_names(tx: Transaction, rows: Sequence[TaskRow]) -> dict[int, str]:
     """Return the name of each task's worker, keyed by the task's serial (row id).
 
     The worker is the lease holder. For a task without a lease, it is the worker that submitted the last
@@ -311,7 +311,7 @@ def _replaced_tries(tx: Transaction, serials: Collection[int]) -> set[int]:
     return {serial for serial in serials if _shown_try(lineages, serial) != serial}
 
 
-def count_handled(tx: Transaction, **filters: object) -> Handled:
+def _count_handled(tx: Transaction, **filters: object) -> Handled:
     """Count the replaced tries and dismissed tasks. `filters` are the parameters of `handled_tasks`."""
     rows: list[HandledTasks] = tx.all("handled_tasks", limit=TASKS_CHECKED_MAX, **filters)
     hidden = _replaced_tries(tx, [row.undecided for row in rows if row.undecided is not None])
@@ -327,7 +327,7 @@ def count_handled(tx: Transaction, **filters: object) -> Handled:
 
 def all_handled(tx: Transaction, runtime: Runtime, caller: Caller, request: None) -> Handled:
     """Count the replaced tries and dismissed tasks of every queue."""
-    return count_handled(
+    return _count_handled(
         tx, states=json_text(sorted(FAILED)), queues=None, kind=None, effect=None, label=None
     )
 

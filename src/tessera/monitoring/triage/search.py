@@ -19,7 +19,7 @@ from tessera.core.states import DONE, LEASED, STATES
 from tessera.core.text import label_text
 from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
 from tessera.monitoring.triage.causes import causes_of
-from tessera.monitoring.triage.filters import TaskScan, workers
+from tessera.monitoring.triage.filters import TaskScan, worker_names
 from tessera.monitoring.triage.models import (
     AskFailures,
     CountTasks,
@@ -234,7 +234,7 @@ def _summaries(tx: Transaction, caller: Caller, rows: Sequence[TaskRow]) -> list
     if not rows:
         return []
     title_of = titles(tx, caller, rows)
-    worker_of = workers(tx, rows)
+    worker_of = worker_names(tx, rows)
     successor_of = successors(tx, rows)
     held = {row.serial: row.fencing_token for row in rows if row.state == LEASED}
     overview = overview_rows(tx, [row for row in rows if row.serial in held])
