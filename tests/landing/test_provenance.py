@@ -25,7 +25,7 @@ from tessera.landing.lifecycle.work import work_in
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.destinations import Destination
 from tessera.landing.provenance import archive, attester, signing
-from tessera.landing.provenance import signing as keys
+from tessera.landing.provenance.signing import private_key
 from tessera.landing.provenance.verification import verify
 from tessera.repository.config import Landing
 from tessera.repository.git.command import GitKilled
@@ -297,12 +297,12 @@ def test_failures_are_retried(project: Project, tmp_path: Path, monkeypatch: pyt
     monkeypatch.setattr("tessera.landing.merging.turns.POLL_SECONDS", 0.1)
     remote = landings.SharedRemote(project, tmp_path)
     hook = remote.hook("update", f'test "$1" != refs/heads/{archive.BRANCH}')
-    keys.private_key()
+    private_key()
     (signing_directory() / "private-key").write_text("damaged-secret")
     landings.finish(project, {"a": {"a.txt": "one"}})
     with landings.lander(project, publish=True, push="origin", batch=1) as messages:
         until(lambda: project.store.task("land:a").state == "done", "the landing")
-        keys.private_key(rotate=True)
+        private_key(rotate=True)
         until(lambda: "cannot publish" in messages[-1], "the push to fail")
         hook.unlink()
         until((remote.path / "refs" / "heads" / archive.BRANCH).exists, "the push")
@@ -374,7 +374,7 @@ def test_receipt_after_retention(project: Project, cli: InProcess, tmp_path: Pat
 @pytest.mark.external
 def test_key_is_hidden_from_the_sandbox(project: Project, workers: Workers, tmp_path: Path) -> None:
     """Setup, the agent and the check cannot read the key, even if the settings name its directory."""
-    secret = keys.private_key().hex()
+    secret = private_key().hex()
     seen = tmp_path / "seen"
     seen.mkdir()
 

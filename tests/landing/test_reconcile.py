@@ -8,9 +8,8 @@ import pytest
 from markdown_it import MarkdownIt
 from msgspec.structs import replace
 
-from tessera.landing.pull_requests import activity as feedback
 from tessera.landing.pull_requests import addressing, texts
-from tessera.landing.pull_requests.activity import Activity
+from tessera.landing.pull_requests.activity import Activity, unhandled_feedback
 from tessera.landing.pull_requests.ci import FAILED, Jobs
 from tessera.landing.pull_requests.reconcile import CI_WAIT_US, Do, Progress, Situation, next_action
 from tessera.repository import config
@@ -140,14 +139,14 @@ def test_a_reply_comes_with_its_thread_only_if_that_is_trusted():
         return Review(first, author, "commented", "", "", "1", (finding, reply))
 
     activity = Activity(PULL, [], [], [thread(1, "outsider"), thread(3, "helper[bot]")], NO_RULES, None)
-    found = feedback.unhandled_feedback(FORGE, activity, set(), ())
+    found = unhandled_feedback(FORGE, activity, set(), ())
     withheld, complete = found.requests.values()
     assert ("outsider" in withheld, [each.id for each in found.withheld]) == (False, [2])
     assert all(
         text in complete for text in ("Finding of helper", "a.py:3 (a line of the old version)", "-old")
     )
     # Earlier releases recorded comments by their ids alone.
-    assert not feedback.unhandled_feedback(FORGE, activity, {"l2", "l4"}, ()).requests
+    assert not unhandled_feedback(FORGE, activity, {"l2", "l4"}, ()).requests
 
 
 @pytest.mark.parametrize(

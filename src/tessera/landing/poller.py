@@ -62,7 +62,7 @@ class Progress(msgspec.Struct, frozen=True):
         undone, or if a task has ended since the poll, because that task's issue or pull request may need an
         update.
         """
-        return self.ended == ended_in(counts, self.queues)
+        return self.ended == _ended_in(counts, self.queues)
 
 
 def queue_for(queues: Sequence[str]) -> str:
@@ -79,7 +79,7 @@ def progress_since(store: Tessera, queues: Sequence[str], since: str) -> Progres
     return None
 
 
-def ended_in(counts: Counts, queues: Sequence[str]) -> int:
+def _ended_in(counts: Counts, queues: Sequence[str]) -> int:
     """Count the done, dead and cancelled tasks in `queues` and in each queue's merge queue."""
     names = (*queues, *map(landing_tasks.queue_for, queues))
     return sum(each.done + each.dead + each.cancelled for name in names if (each := counts.queues.get(name)))
@@ -237,7 +237,7 @@ class _Poller:
     def _poll_and_wait(self) -> None:
         context = self._context
         counts = self._context.store.counts()
-        ended = ended_in(counts, self._queues)
+        ended = _ended_in(counts, self._queues)
         try:
             is_settled = self._mirror.poll(lambda text: self._withdrawal.ask(text) == CANCEL)
         except (Unavailable, RateLimited):
@@ -277,5 +277,5 @@ class _Poller:
             counts = self._context.store.counts()
             names = (*self._queues, *map(landing_tasks.queue_for, self._queues))
             is_busy = any(each.ready or each.leased for name in names if (each := counts.queues.get(name)))
-            if not is_busy and ended_in(counts, self._queues) != ended:
+            if not is_busy and _ended_in(counts, self._queues) != ended:
                 return

@@ -1,7 +1,8 @@
 """Copy the user's uncommitted files into the private clone, for tasks that read or continue them.
 
-Each commit is a snapshot. It descends from the previous one, from the user's HEAD and from the changes that
-have been applied since, so ordinary merges separate an agent's work from the user's.
+Each copy is a commit, called a snapshot, and nothing is written to the user's repository. The merge queue can
+treat the history of snapshots as a target branch. Each descends from the previous one, from the user's HEAD
+and from the changes that have been applied since, so merges separate an agent's work from the user's.
 
 Why: docs/decisions/coding-agents.md#uncommitted-files-are-a-target-like-any-other
 """
@@ -97,8 +98,8 @@ def take_snapshot(
     # Whatever is now at a deleted path may be ignored, or behind a link. If it counts, it has its own entry.
     deleted = {path for status, path in entries if _DELETED.match(status)}
     statuses = {path: status for status, path in entries if not _DELETED.match(status)}
-    judge = _FileFilter(repository, checkout.root, head, redactor)
-    omitted = {path: reason for path in statuses if (reason := judge.objection(path, statuses[path]))}
+    file_filter = _FileFilter(repository, checkout.root, head, redactor)
+    omitted = {path: reason for path in statuses if (reason := file_filter.objection(path, statuses[path]))}
     is_own = own_settings is None or content_of(checkout.root / FILE) == own_settings.encode()
     if statuses.get(FILE) == "??" and is_own:
         omitted[FILE] = "written by Tessera"

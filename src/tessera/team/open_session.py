@@ -93,12 +93,10 @@ def _sandboxed_workspaces(repository: Repository, saved: Checkpoint) -> Workspac
     """
     from tessera.repository.sandbox.sandbox import Sandbox
     from tessera.repository.workspace.workspaces import Workspaces
-    from tessera.team.agents.launching import program_access as program_state
+    from tessera.team.agents.launching.program_access import private_directory
 
     file = repository.root / config.FILE
-    ran_inside = program_state.private_directory(
-        repository, Path(saved.worktree.path).name, saved.program
-    ).is_dir()
+    ran_inside = private_directory(repository, Path(saved.worktree.path).name, saved.program).is_dir()
     if not ran_inside and not repository.clone.is_sandboxed:
         return None
     team_config = config.read(file) if file.exists() else None

@@ -12,8 +12,13 @@ from tessera.repository import config
 from tessera.repository.git.repository import Repository
 from tessera.repository.sandbox.sandbox import Sandbox
 from tessera.repository.workspace.workspaces import Workspaces
-from tessera.team.agents.launching import program_access as program_state
-from tessera.team.agents.launching.program_access import program_access, refresh_login
+from tessera.team.agents.launching.program_access import (
+    RETENTION_SECONDS,
+    private_directory,
+    program_access,
+    refresh_login,
+    remove_expired,
+)
 from tessera.worker import Unfit
 from tests.support.team.in_process import draining, worker_for
 from tests.system.agents.waiting import until
@@ -148,10 +153,10 @@ def test_state_is_private_and_outlives_the_worktree(workspaces, home):
     assert settings.read_text() == before
     assert {path.name for path in (home / ".claude").iterdir()} == {"settings.json", "skills"}
 
-    later_us = int((time.time() + program_state.RETENTION_SECONDS + 60) * SECOND_US)
-    program_state.remove_expired(workspaces.repository, later_us)
+    later_us = int((time.time() + RETENTION_SECONDS + 60) * SECOND_US)
+    remove_expired(workspaces.repository, later_us)
     assert not private.exists()
-    assert program_state.private_directory(workspaces.repository, second.name, "claude").exists()
+    assert private_directory(workspaces.repository, second.name, "claude").exists()
 
 
 def test_agents_get_access_tokens_only_and_cannot_change_the_login(workspaces, home):

@@ -195,9 +195,9 @@ def always(store: Tessera, emit: Any, queue: str | None) -> None:
     Example:
       tessera questions always
     """
-    from tessera.team.agents import permissions as standing
+    from tessera.team.agents import permissions
 
-    emit(models.Questions(standing.standing_approvals(store, queue), None))
+    emit(models.Questions(permissions.standing_approvals(store, queue), None))
 
 
 @questions.command()
@@ -215,9 +215,9 @@ def revoke(store: Tessera, emit: Any, question_id: str) -> None:
       tessera questions revoke q_0198c2
     """
     from tessera.cli.handover.views import Revocation
-    from tessera.team.agents import permissions as standing
+    from tessera.team.agents import permissions
 
-    revoked = standing.revoke(store, question_id)
+    revoked = permissions.revoke(store, question_id)
     emit(Revocation(question_id, bool(revoked)), models.Questions(revoked, None))
 
 

@@ -26,7 +26,7 @@ from tessera.repository.sandbox.sandbox import Sandbox
 from tessera.repository.workspace import included_files
 from tessera.team.agents import review_setup
 from tessera.team.agents.daily_budget import daily_limits, is_subscription
-from tessera.team.agents.launching import logins as login_kinds
+from tessera.team.agents.launching.logins import login_of, withheld
 from tessera.team.agents.task_costs import spent_on
 from tessera.team.started.records import Records
 
@@ -140,8 +140,8 @@ def _logins(team_config: TeamConfig, blocks: list[Agents]) -> str:
         others = ((each.program or block.runs, each.model) for each in block.fallback)
         for command, model in ((block.runs, block.model), *others):
             name = Path(command.split()[0]).name
-            if text := login_kinds.login_of(name, env, model).text:
-                declined = " (not the key that you declined)" if login_kinds.withheld(name, env) else ""
+            if text := login_of(name, env, model).text:
+                declined = " (not the key that you declined)" if withheld(name, env) else ""
                 logins.append(f"{name}: {text}{declined}")
     return "; ".join(dict.fromkeys(logins))
 

@@ -22,7 +22,7 @@ from tessera.core.text.safe_text import visible
 from tessera.landing import uncommitted
 from tessera.landing.dependencies import missing_work, own_change
 from tessera.landing.lifecycle import resolution
-from tessera.landing.lifecycle.work import Work, output_of, split_brief, work_in
+from tessera.landing.lifecycle.work import Work, output_of, returned_in, work_in
 from tessera.repository.blockers import Blocked
 from tessera.repository.git import markerless_conflicts, provenance
 from tessera.repository.git.checkout import HEADS
@@ -52,6 +52,20 @@ def starting_point(repository: Repository) -> str:
         return repository.starting_point()
     except GitError as error:
         raise Blocked(Kind.REMOTE, f"cannot fetch {repository.target}: {error}") from error
+
+
+def catch_up_with_base(context: Context, repository: Repository) -> None:
+    """Move a target without own commits to its base's tip, if the task has waited for others."""
+    change = call_in(context.lease.brief).change
+    if not (change and change.base and context.store.task(context.lease.task_id).depends_on):
+        return
+    checkout = repository.checkout
+    tip = repository.local_target()
+    base = checkout.git.resolve(HEADS + change.base)
+    if base and base != tip and checkout.git.is_ancestor(tip, base) and repository.clone.import_commit(base):
+        TargetBranch(checkout, repository.clone, repository.branch, repository.runtime).fast_forward(
+            tip, base
+        )
 
 
 def reviewed_commit(context: Context, repository: Repository) -> str | None:
@@ -101,7 +115,7 @@ def needed_by(context: Context, repository: Repository, base: str) -> tuple[list
             )
         elif not call.change:  # a change starts from what has landed, so that no work reaches another branch
             needed.append(work)
-    returned = split_brief(lease.brief)[1]
+    returned = returned_in(lease.brief)
     if not returned and (after := work_in(call.after)) and is_absent(after):
         needed.append(after)
     if returned and (returned.branch or returned.commit != UNKNOWN_COMMIT):
@@ -246,17 +260,3 @@ def _commit_merge(repository: Repository, worktree: Worktree, what: str, *, is_m
     if is_merge_base:  # git cannot reproduce this merge, so later merges need it as their base
         message = provenance.automatic_merge_message(message, worktree.git.text("write-tree"))
     worktree.commit(message, sign=repository.signs)
-
-
-def catch_up_with_base(context: Context, repository: Repository) -> None:
-    """Move a target without own commits to its base's tip, if the task has waited for others."""
-    change = call_in(context.lease.brief).change
-    if not (change and change.base and context.store.task(context.lease.task_id).depends_on):
-        return
-    checkout = repository.checkout
-    tip = repository.local_target()
-    base = checkout.git.resolve(HEADS + change.base)
-    if base and base != tip and checkout.git.is_ancestor(tip, base) and repository.clone.import_commit(base):
-        TargetBranch(checkout, repository.clone, repository.branch, repository.runtime).fast_forward(
-            tip, base
-        )

@@ -11,13 +11,13 @@ from contextlib import suppress
 from tessera.changes.calls import call_in
 from tessera.changes.git_history import landed
 from tessera.changes.git_history.reader import Unreadable
-from tessera.changes.rounds import landed_rounds
+from tessera.changes.problems import Kind, kind_of
 from tessera.changes.stored import Landed
 from tessera.core.needs import RUN
 from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.landing.lifecycle.tasks import read_title
 from tessera.queue.models import TaskView
-from tessera.repository.blockers import Blocked, Kind, kind_of
+from tessera.repository.blockers import Blocked
 from tessera.repository.git.repository import Repository
 from tessera.worker import Context
 
@@ -32,7 +32,7 @@ def require_none(context: Context, repository: Repository, task: TaskView) -> No
     needed: dict[landed.TaskIds, Landed] = {}
     for task_id in sorted({task_id for each in rounds for task_id in each.depends_on}):
         chain = landing_tasks.needed_chain(store, task_id)
-        for _, outcome in landed_rounds(store, chain) if chain else ():
+        for outcome in [each.outcome for each in chain.landed_rounds] if chain else ():
             needed[outcome.landed, task_id] = outcome
     verdicts = {}
     with suppress(Unreadable):  # the next git command reports that

@@ -4,9 +4,6 @@ Git merges by ancestry. If the user has amended, rebased or dropped a commit fro
 ordinary merge of the task's branch brings that commit back. Every merge of a task's work therefore first
 records such commits as merged, without their changes.
 
-After a reset or a force-push, the target's history cannot tell such work from work that has yet to land, so
-a dependent task would bring it back. The outcome of the dependency's landing tells the two apart.
-
 Why: docs/decisions/coding-agents.md#a-task-is-a-change
 """
 
@@ -82,7 +79,11 @@ def _has_left_target(repository: Repository, base: str, tip: str) -> bool:
 def _dropped_commits(
     store: Tessera, repository: Repository, task: TaskView, work: Work, tip: str
 ) -> list[str]:
-    """Return the commits of other tasks in `work` that have landed, and have since left the target."""
+    """Return the commits of other tasks in `work` that have landed, and have since left the target.
+
+    After a reset or a force-push, the target's history cannot distinguish such work from work that has yet to
+    land, so a dependent task would bring it back. The outcome of the dependency's landing can.
+    """
     return [
         part.commit
         for dependency, part in _absent_parts(store, repository, task, work, tip)

@@ -99,7 +99,46 @@ def reached_by(command: str, paths: Collection[str], read: Callable[[str], str])
     return parts
 
 
-def without_comments(text: str) -> str:
+def may_check(path: str) -> bool:
+    """Return True if a file of this name can hold tests, test data, or a check's settings or commands."""
+    names = "|".join([*_SETTINGS, r"\w*[mM]akefile|[jJ]ustfile|.*\.(mk|sh)"])
+    patterns = (TEST_FILES, PROGRAM, rf"(^|/)({names})$", *(language.files for language in LANGUAGES))
+    return any(re.search(pattern, path) for pattern in patterns)
+
+
+def checking_part(path: str, text: str) -> list[str]:
+    """Return the parts of a file that are tests, test data or settings of a check."""
+    for name, pattern in _SETTINGS.items():
+        if re.search(rf"(^|/)({name})$", path):
+            return [match[0].strip() for match in re.finditer(pattern, text, re.M)]
+    if re.search(TEST_FILES, path):
+        return [text]
+    return re.findall(r"(?ms)^#\[cfg\(test\)\]\s*mod \w+ \{.*?^\}", text) if path.endswith(".rs") else []
+
+
+def findings_in(changes: Sequence[Change], *, ci: bool, has_failed: bool) -> Iterator[Finding]:
+    """Yield findings about `swarm.toml`, files that linters now skip and, if `ci` is True, workflows.
+
+    If the check `has_failed`, every new suppression comment and every line of a workflow count too.
+    """
+    for path, before, after in changes:
+        is_workflow = ci and re.fullmatch(WORKFLOWS, path)
+        parts: Counter[str] = Counter()
+        if re.search(r"(^|/)swarm\.toml$", path) or (is_workflow and has_failed):
+            pattern = _ALL if is_workflow else _TEAM
+            parts = _lost(pattern, before, after) + _lost(pattern, after, before)
+        if is_workflow and re.search(_CI_STEP, before, re.M):
+            parts += _lost(_CI_STEP, before, after) + _lost(_CI_BYPASS, after, before)
+        yield from (Finding(Rule.CHECK, path, evidence=part) for part in parts)
+        if before and not path.endswith((".md", ".rst")):
+            pattern = f"{_SUPPRESSES_FILE}|{_SUPPRESSES}" if has_failed else _SUPPRESSES_FILE
+            old, new = (Counter(re.findall(pattern, text, re.M)) for text in (before, after))
+            yield from (
+                Finding(Rule.SUPPRESSED, path, mark.strip(), str(n)) for mark, n in (new - old).items()
+            )
+
+
+def _without_comments(text: str) -> str:
     """Return a script or settings file without comment lines, blank lines and line continuations."""
     return re.sub(r"(?m)^[ \t]*(#(?!!).*|//.*)?(\n|\Z)|\\\n", "", text.replace("\r", ""))
 
@@ -111,7 +150,7 @@ def _recipes(text: str, directory: str, paths: Collection[str], read: Callable[[
     files += (path for path in named if path in paths)
     entries: list[tuple[str, re.Match[str]]] = []
     for path in files:  # grows with the included files
-        code = without_comments(read(path))
+        code = _without_comments(read(path))
         entries += [(path, entry) for entry in re.finditer(_MAKE_ENTRY, code)]
         for name in " ".join(re.findall(r"(?m)^-?include (.*)", code)).split():
             files += [file for file in _matching(paths, _join(directory, name)) if file not in files]
@@ -162,7 +201,7 @@ def _script_files(
             continue
         is_script = path in paths and re.search(r"(^|/)[^./]+$|\.(\w*sh|py|[cm]?[jt]s|rb|pl)$", path)
         if is_script and not re.search(_TEST_FILE, path):
-            yield path, "", without_comments(read(path))
+            yield path, "", _without_comments(read(path))
 
 
 def _matching(paths: Collection[str], pattern: str) -> list[str]:
@@ -175,51 +214,12 @@ def _join(directory: str, name: str) -> str:
     return posixpath.normpath(posixpath.join(directory, name))
 
 
-def may_check(path: str) -> bool:
-    """Return True if a file of this name can hold tests, test data, or a check's settings or commands."""
-    names = "|".join([*_SETTINGS, r"\w*[mM]akefile|[jJ]ustfile|.*\.(mk|sh)"])
-    patterns = (TEST_FILES, PROGRAM, rf"(^|/)({names})$", *(language.files for language in LANGUAGES))
-    return any(re.search(pattern, path) for pattern in patterns)
-
-
-def checking_part(path: str, text: str) -> list[str]:
-    """Return the parts of a file that are tests, test data or settings of a check."""
-    for name, pattern in _SETTINGS.items():
-        if re.search(rf"(^|/)({name})$", path):
-            return [match[0].strip() for match in re.finditer(pattern, text, re.M)]
-    if re.search(TEST_FILES, path):
-        return [text]
-    return re.findall(r"(?ms)^#\[cfg\(test\)\]\s*mod \w+ \{.*?^\}", text) if path.endswith(".rs") else []
-
-
-def findings_in(changes: Sequence[Change], *, ci: bool, has_failed: bool) -> Iterator[Finding]:
-    """Yield findings about `swarm.toml`, files that linters now skip and, if `ci` is True, workflows.
-
-    If the check `has_failed`, every new suppression comment and every line of a workflow count too.
-    """
-    for path, before, after in changes:
-        is_workflow = ci and re.fullmatch(WORKFLOWS, path)
-        parts: Counter[str] = Counter()
-        if re.search(r"(^|/)swarm\.toml$", path) or (is_workflow and has_failed):
-            pattern = _ALL if is_workflow else _TEAM
-            parts = _lost(pattern, before, after) + _lost(pattern, after, before)
-        if is_workflow and re.search(_CI_STEP, before, re.M):
-            parts += _lost(_CI_STEP, before, after) + _lost(_CI_BYPASS, after, before)
-        yield from (Finding(Rule.CHECK, path, evidence=part) for part in parts)
-        if before and not path.endswith((".md", ".rst")):
-            pattern = f"{_SUPPRESSES_FILE}|{_SUPPRESSES}" if has_failed else _SUPPRESSES_FILE
-            old, new = (Counter(re.findall(pattern, text, re.M)) for text in (before, after))
-            yield from (
-                Finding(Rule.SUPPRESSED, path, mark.strip(), str(n)) for mark, n in (new - old).items()
-            )
-
-
 def _lost(pattern: str, *texts: str) -> Counter[str]:
     """Return the matches that the first text has and the second lacks, ignoring layout."""
     first, second = (
         Counter(
             re.sub(r"""^[ \t-]*run:|[\s"',]""", "", match[0])
-            for match in re.finditer(pattern, without_comments(text), re.M)
+            for match in re.finditer(pattern, _without_comments(text), re.M)
         )
         for text in texts
     )

@@ -1,8 +1,5 @@
 """Judge a change that has passed the check: run the old tests on the new code, and then the reverse.
 
-A test that code generates, as from a table, can have another name in each run. So tests are counted by the
-declaration that they come from.
-
 Why: docs/decisions/coding-agents.md#tests-are-judged-by-running-them
 """
 
@@ -305,7 +302,11 @@ class Declaration(NamedTuple):
 
 
 class Declarations:
-    """Groups the results of tests, given functions that read a file before and after a change."""
+    """Groups the results of tests, given functions that read a file before and after a change.
+
+    A test that code generates, as from a table, can have another name in each run. So tests are counted by
+    the declaration that they come from.
+    """
 
     def __init__(self, before: Callable[[str], str], after: Callable[[str], str]) -> None:
         self._before = cache(lambda path: _titles_in(before(path)))

@@ -1,9 +1,6 @@
 """Create a task for each issue that has the label configured under `[forge.issues]`.
 
 This is called admitting the issue. If an issue depends on other issues, their tasks are created first.
-
-That pull request is not adopted. The other team may still be running, and only its store knows which
-comments, reviews and approvals the work has had.
 """
 
 from __future__ import annotations
@@ -120,7 +117,12 @@ def read_issue(forge: Forge, number: int) -> Issue | None:
 
 @dataclass
 class OtherTeams:
-    """Finds other stores' pull requests. Each poll uses a new instance, which lists them at most once."""
+    """Finds other stores' pull requests. Each poll uses a new instance, which lists them at most once.
+
+    An issue gets no task while it has a pull request that Tessera opened from another store. That pull
+    request is not adopted. The other team may still be running, and only its store knows which comments,
+    reviews and approvals the work has had.
+    """
 
     forge: Forge
     store: Tessera

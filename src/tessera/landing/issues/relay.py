@@ -1,7 +1,5 @@
 """Pass what trusted accounts write on an issue to its task and the unfinished subtasks.
 
-An acknowledgement on the forge is not enough to tell: it follows the answer, and a crash can prevent it.
-
 Why: docs/decisions/coding-agents.md#a-comment-is-a-message
 """
 
@@ -19,7 +17,7 @@ from tessera.landing.dependencies.task_status import UserTask
 from tessera.landing.issues import conversation, text
 from tessera.landing.lifecycle import issue_messages, resolution, tasks
 from tessera.landing.lifecycle.resolution import Dependency
-from tessera.landing.lifecycle.work import fitted, split_brief
+from tessera.landing.lifecycle.work import fitted, returned_in
 from tessera.landing.pull_requests import addressing, texts
 from tessera.library import Tessera
 from tessera.queue.models import Note, Question, TaskView
@@ -207,7 +205,11 @@ def _spaced(words: str) -> str:
 def answer_ids(
     forge: Forge, store: Tessera, comments: Sequence[Comment], family: Iterable[Dependency]
 ) -> set[int]:
-    """Return the ids of the comments that were, or may yet be, taken as answers by a task in `family`."""
+    """Return the ids of the comments that were, or may yet be, taken as answers by a task in `family`.
+
+    These must not also be delivered as comments. The acknowledgements on the forge do not list them all: one
+    follows its answer, and a crash can prevent it.
+    """
     found = texts.answer_ids(forge, comments)
     if not texts.own_comments(forge, comments, conversation.TOPIC_KEY):
         return found
@@ -244,6 +246,6 @@ def _answers(asked: Question, author: str, body: str, is_awaited: bool) -> bool:
 def _advice_to(store: Tessera, rounds: Sequence[TaskView]) -> set[str]:
     """Return the texts with which a task was retried."""
     messages = issue_messages.all_messages(store, (each.task_id for each in rounds))
-    returned = split_brief(rounds[-1].brief)[1]
+    returned = returned_in(rounds[-1].brief)
     requests = returned.requests if returned else ()
     return {*(note.text for note in messages), *(each.partition("\n\n")[2] for each in requests)}

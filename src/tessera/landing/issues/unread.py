@@ -14,6 +14,7 @@ from tessera.landing.issues import conversation, relay
 from tessera.landing.lifecycle import checkpoint, issue_messages, origin
 from tessera.landing.lifecycle.commit_message import summary_of
 from tessera.landing.lifecycle.outcomes import NeedsChanges, Postponed
+from tessera.landing.lifecycle.tasks import own_questions
 from tessera.landing.merging import advances
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.pull_requests import activity, texts
@@ -81,7 +82,7 @@ class UnreadComments:
         Do nothing if the landing has a person's decision to apply, or may have been merged before a crash.
         """
         context = candidate.context
-        own = (asked for asked in context.handover.questions if asked.task_id == context.lease.task_id)
+        own = own_questions(context)
         if advances.read(context) or any(asked.answered_at and not asked.withdrawn_at for asked in own):
             return None
         return self.hold(candidate)
@@ -98,7 +99,7 @@ class UnreadComments:
         notes = issue_messages.first_read_by(candidate.context.store, candidate.task)
         if not notes or texts.own_comments(self.forge, comments, "reply", notes[-1].note_id):
             return
-        answer = summary_of(str(candidate.output.get("answer") or ""))
+        answer = summary_of(candidate.answer)
         result = ", and has changed nothing" if candidate.reply else ""
         text = f"The agent has read the new text on this issue{result}."
         text += f"\n\n{texts.quotation(answer, conversation.QUESTION_CHARS_MAX)}"

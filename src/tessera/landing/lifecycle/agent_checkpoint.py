@@ -1,4 +1,7 @@
-"""The saved state of an agent's attempt at a task: its worktree, its session and the outcome it reported."""
+"""The saved state of an agent's attempt at a task: its worktree, its session and the outcome it reported.
+
+The agent's worker resumes an interrupted attempt from it. A landing reads it to learn who wrote a change.
+"""
 
 from __future__ import annotations
 

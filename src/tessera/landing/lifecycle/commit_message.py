@@ -16,7 +16,7 @@ from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX
 from tessera.core.text.safe_text import visible
 from tessera.landing.lifecycle import agent_checkpoint, tasks
-from tessera.landing.lifecycle.work import Returned, split_brief, stored_output
+from tessera.landing.lifecycle.work import Returned, returned_in, stored_output
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
 from tessera.worker import Context
@@ -180,14 +180,14 @@ def contributions(store: Tessera, task: TaskView, output: dict[str, Any]) -> lis
             task = earlier
             parts.append(_contribution(store, task, output))
     except (NotFound, Forbidden, ScopeDenied):  # removed by retention, or in another key's queue
-        first = split_brief(task.brief)[1] or call_in(task.brief)
+        first = returned_in(task.brief) or call_in(task.brief)
         parts.append(Contribution(*_named_in(output), JSON_BLOCK.sub("", first.summary)))
     return parts[::-1]
 
 
 def _continued_task(store: Tessera, task: TaskView, output: dict[str, Any]) -> TaskView | None:
     """Return the earlier round or call from whose unlanded work a task started."""
-    returned = split_brief(task.brief)[1]
+    returned = returned_in(task.brief)
     after = call_in(task.brief).after
     if returned and returned.task and returned.branch:
         return store.task(tasks.attempts_of(task)[-2], follow=True)
@@ -197,7 +197,7 @@ def _continued_task(store: Tessera, task: TaskView, output: dict[str, Any]) -> T
 
 
 def _contribution(store: Tessera, task: TaskView, output: dict[str, Any]) -> Contribution:
-    returned = split_brief(task.brief)[1]
+    returned = returned_in(task.brief)
     summary = str(output.get("answer") or "")
     if task.kind == CALL_KIND:
         is_correction = not returned and str(task.brief.get("prompt")).startswith(CORRECTION)

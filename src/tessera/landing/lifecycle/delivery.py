@@ -58,11 +58,10 @@ def decide(
     """Return the outcome of the current landing, whose `task` changed nothing, or only `what`."""
     if is_exempt(context.store, task, has_diff=not is_empty(output)):
         return Accepted(None)
-    for asked in context.handover.questions:
-        is_own = asked.task_id == context.lease.task_id and asked.purpose == "acceptance"
-        if is_own and asked.answer == acceptance.ACCEPT:
+    for asked in tasks.own_questions(context, "acceptance"):
+        if asked.answer == acceptance.ACCEPT:
             return Accepted(asked.answered_by or "the store's owner")
-        if is_own and asked.answer == acceptance.REFUSE:
+        if asked.answer == acceptance.REFUSE:
             return Refused(
                 output.get("branch") or "",
                 f"it changed {'too little' if what else 'nothing'}, and a person has refused that",

@@ -3,8 +3,9 @@
 Without `push` under `[landing]` in `swarm.toml`, each clone merges its tasks into its own local branch. The
 work then ends up split between the clones.
 
-Each finished commit has a file in the state directory that names its task. The file's directory says whether
-the commit is on the remote. A clone cleans up only after itself, because other teams may use the remote.
+With a remote, unchecked commits stay there only while another machine may need them. Each finished commit has
+a file in the state directory that names its task. The file's directory says whether the commit is on the
+remote. A clone cleans up only after itself, because other teams may use the remote.
 """
 
 from __future__ import annotations

@@ -16,7 +16,7 @@ from tessera.core.documents import lenient
 from tessera.core.errors import NotFound
 from tessera.landing.lifecycle import checkpoint, resolution, tasks
 from tessera.landing.lifecycle.tasks import tasks_in
-from tessera.landing.lifecycle.work import split_brief
+from tessera.landing.lifecycle.work import returned_in
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
 
@@ -104,7 +104,7 @@ def inherited(task: TaskView) -> Record | None:
 
     Only a follow-up task that fixes an existing pull request has them.
     """
-    returned = split_brief(task.brief)[1]
+    returned = returned_in(task.brief)
     return returned.pull_request if returned else None
 
 

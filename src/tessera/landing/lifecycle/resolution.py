@@ -14,7 +14,6 @@ from tessera.changes import stored
 from tessera.changes.calls import CALL_KIND, call_in
 from tessera.changes.chains import Status
 from tessera.changes.names import JOIN_KIND
-from tessera.changes.rounds import landed_rounds
 from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.landing.lifecycle.work import stored_output
 from tessera.library import Tessera
@@ -88,7 +87,7 @@ def resolve(store: Tessera, task_id: str) -> Dependency | None:
     failure = (
         (_LANDING_FAILURES if chain.landing else _FAILURES)[chain.last.state] if state is State.FAILED else ""
     )
-    if state is State.DONE and call_in(chain.tasks[-1].brief).change and not landed_rounds(store, chain):
+    if state is State.DONE and call_in(chain.tasks[-1].brief).change and not chain.landed_rounds:
         state = State.FAILED
         failure = "changed nothing"
     return Dependency(

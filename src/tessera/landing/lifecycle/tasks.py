@@ -25,10 +25,10 @@ from tessera.core.limits import PAGE_MAX, PRIORITY_MAX, TITLE_CHARS_MAX
 from tessera.core.names import CALL_KIND, LAPSED
 from tessera.core.operations.paging import all_items
 from tessera.core.text.safe_text import shortened
-from tessera.landing.lifecycle.work import Returned, split_brief, stored_output, title_of
+from tessera.landing.lifecycle.work import Returned, returned_in, split_brief, stored_output, title_of
 from tessera.library import Tessera
 from tessera.models import FoundTask
-from tessera.queue.models import Lease, TaskView
+from tessera.queue.models import Lease, Question, TaskView
 
 if TYPE_CHECKING:
     from tessera.worker import Context
@@ -145,7 +145,7 @@ def attempts_of(task: TaskView) -> list[str]:
 
     A follow-up task is created each time the work is returned to an agent for changes.
     """
-    returned = split_brief(task.brief)[1]
+    returned = returned_in(task.brief)
     if returned is None or not returned.task:
         return [task.task_id]
     earlier = [derived_id(f"again{number}", returned.task) for number in range(1, returned.times)]
@@ -219,3 +219,20 @@ def read_title(store: Tessera, task_id: str) -> str:
             title = task.title.removeprefix(TITLE_PREFIX if task.kind == KIND else "")
             return shortened(title_of(title, store.task(task_id).brief) or task_id, TITLE_CHARS)
     return task_id
+
+
+def leased_title(context: Context) -> str:
+    """Return the title of the task that is running, or its id if it has none."""
+    return title_of(context.handover.title, context.lease.brief) or context.lease.task_id
+
+
+def own_questions(context: Context, purpose: str | None = None) -> list[Question]:
+    """Return the questions that the running task has asked, optionally only those for one `purpose`.
+
+    Its handover also has those of the task from which it was requeued.
+    """
+    return [
+        asked
+        for asked in context.handover.questions
+        if asked.task_id == context.lease.task_id and purpose in (None, asked.purpose)
+    ]

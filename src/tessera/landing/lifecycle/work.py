@@ -101,6 +101,11 @@ def split_brief(brief: Any) -> tuple[Any, Returned | None]:
     return {name: value for name, value in brief.items() if name != RETURNED}, returned
 
 
+def returned_in(brief: Any) -> Returned | None:
+    """Return the rejected work that the task with this input must fix, or None in a task's first round."""
+    return split_brief(brief)[1]
+
+
 def title_of(title: str, brief: Any) -> str:
     """Return a task's title for display.
 

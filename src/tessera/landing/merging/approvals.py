@@ -1,31 +1,22 @@
-"""Ask a person to approve a merge that is risky, or that may not deliver its task.
-
-Why: docs/decisions/coding-agents.md#a-task-that-delivers-nothing-needs-acceptance
-"""
+"""Ask a person to approve a merge that is risky, or that may not deliver its task."""
 
 from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator
-from dataclasses import dataclass
 from typing import Final
 
 from tessera.changes.names import Cause
-from tessera.changes.problems import Kind
 from tessera.changes.stored import Accepted, Refused
 from tessera.core.purposes import Subject
 from tessera.landing.dependencies import missing_work, own_change
-from tessera.landing.dependencies.earlier_work import missing
 from tessera.landing.lifecycle import delivery, tasks
 from tessera.landing.lifecycle.outcomes import NeedsApproval, Outcome
-from tessera.landing.lifecycle.work import Work, split_brief, stored_output, work_in
-from tessera.landing.merging import candidate as replies
-from tessera.landing.merging.candidate import Candidate
-from tessera.landing.merging.destinations import Destination
+from tessera.landing.lifecycle.work import Work, returned_in, stored_output, work_in
+from tessera.landing.merging.candidate import Candidate, risks_in
 from tessera.landing.merging.pipeline import QUESTION_CHARS_MAX
 from tessera.plans.identity import source_in
 from tessera.repository import config
-from tessera.repository.blockers import Blocked
 from tessera.repository.git import provenance, trees
 from tessera.repository.git.changelogs import is_changelog
 from tessera.repository.git.command import Git
@@ -43,31 +34,6 @@ _REASONS: Final = {
     "removed": "It includes work that is no longer in {target}: {removed}",
     "settings": "It changes files that decide what the sandbox allows: {settings}",
 }
-
-
-@dataclass(frozen=True)
-class FetchWork:
-    """A pre-merge step that fetches the agent's commit from the user's repository or the remote."""
-
-    repository: Repository
-    destination: Destination
-
-    def __call__(self, candidate: Candidate) -> Outcome | None:
-        """Fetch `candidate`'s commit into Tessera's clone.
-
-        Raise `Blocked` if the commit cannot be found, unless it has already been merged.
-        """
-        work = candidate.work
-        repository = self.repository
-        self.destination.recover(candidate.context)
-        self.destination.refresh()
-        if repository.obtain(work.commit):
-            return None
-        if provenance.landed_as(
-            repository.clone.git, work.commit, self.destination.base().commit, *work.bases
-        ):
-            return None
-        raise Blocked(Kind.REMOTE, missing(repository, work))
 
 
 def hold_for_approval(repository: Repository, candidate: Candidate, base: str) -> Outcome | None:
@@ -131,13 +97,26 @@ def hold_git_programs(repository: Repository, candidate: Candidate, tip: str, me
     )
 
 
-def _was_refused(candidate: Candidate) -> bool:
-    """Return True if a person has refused this landing, even if the reason for asking has since gone."""
-    own = (candidate.context.lease.task_id, "landing")
-    questions = (
-        asked for asked in candidate.context.handover.questions if (asked.task_id, asked.purpose) == own
+def hold_for_acceptance(repository: Repository, candidate: Candidate) -> NeedsApproval | Refused | None:
+    """Return None if a branch may continue to land, because it delivers something or was accepted.
+
+    Why: docs/decisions/coding-agents.md#a-task-that-delivers-nothing-needs-acceptance
+    """
+    if candidate.reply:  # the same work has passed here before
+        return None
+    if not repository.landing.gates or not (what := _shortfall(repository, candidate, candidate.work)):
+        return None
+    if returned := returned_in(candidate.task.brief):
+        # A branch gets as far as a conflict only after it has passed here.
+        was_accepted = returned.cause == Cause.CONFLICT and _shortfall(repository, candidate, returned)
+        if was_accepted or returned.cause in (Cause.TAKE_OVER, Cause.HAND_BACK, Cause.RESUMED):
+            return None
+    what += (
+        ". If that was the task, accept it and it lands."
+        f" See `git diff {repository.branch}...{candidate.work.branch}`"
     )
-    return any("branch" in (asked.subject or {}) and asked.answer == REFUSE for asked in questions)
+    decision = delivery.decide(candidate.context, candidate.task, candidate.title, candidate.output, what)
+    return None if isinstance(decision, Accepted) else decision
 
 
 def ask(candidate: Candidate, question: str, facts: Subject) -> Outcome | None:
@@ -150,17 +129,19 @@ def ask(candidate: Candidate, question: str, facts: Subject) -> Outcome | None:
         for name, fact in facts.items()
         if fact
     }
-    if candidate.reply and replies.risks_in(subject) in candidate.reply.allowed:
+    if candidate.reply and risks_in(subject) in candidate.reply.allowed:
         return None
-    own = (candidate.context.lease.task_id, "landing", subject)
-    answers = [
-        asked.answer
-        for asked in candidate.context.handover.questions
-        if (asked.task_id, asked.purpose, asked.subject) == own and asked.answer is not None
-    ]
+    questions = tasks.own_questions(candidate.context, "landing")
+    answers = [asked.answer for asked in questions if asked.subject == subject and asked.answer is not None]
     if not answers:
         return NeedsApproval(question, "landing", subject)
     return None if answers[-1] == ALLOW else Refused(candidate.work.branch, "a person has refused it")
+
+
+def _was_refused(candidate: Candidate) -> bool:
+    """Return True if a person has refused this landing, even if the reason for asking has since gone."""
+    questions = tasks.own_questions(candidate.context, "landing")
+    return any("branch" in (asked.subject or {}) and asked.answer == REFUSE for asked in questions)
 
 
 def _changed_settings(repository: Repository, merged: list[str], commit: str) -> list[str]:
@@ -199,25 +180,6 @@ def _cancelled_work(git: Git, candidate: Candidate, base: str) -> list[str]:
     ]
 
 
-def hold_for_acceptance(repository: Repository, candidate: Candidate) -> NeedsApproval | Refused | None:
-    """Return None if a branch may continue to land, because it delivers something or was accepted."""
-    if candidate.reply:  # the same work has passed here before
-        return None
-    if not repository.landing.gates or not (what := _shortfall(repository, candidate, candidate.work)):
-        return None
-    if returned := split_brief(candidate.task.brief)[1]:
-        # A branch gets as far as a conflict only after it has passed here.
-        was_accepted = returned.cause == Cause.CONFLICT and _shortfall(repository, candidate, returned)
-        if was_accepted or returned.cause in (Cause.TAKE_OVER, Cause.HAND_BACK, Cause.RESUMED):
-            return None
-    what += (
-        ". If that was the task, accept it and it lands."
-        f" See `git diff {repository.branch}...{candidate.work.branch}`"
-    )
-    decision = delivery.decide(candidate.context, candidate.task, candidate.title, candidate.output, what)
-    return None if isinstance(decision, Accepted) else decision
-
-
 def _shortfall(repository: Repository, candidate: Candidate, work: Work) -> str | None:
     """Complete "The task changed …" if `work`, one of the candidate's rounds, needs acceptance."""
     edits = set()
@@ -227,7 +189,7 @@ def _shortfall(repository: Repository, candidate: Candidate, work: Work) -> str 
         edits.add(edit)
     store = candidate.context.store
     outputs = (stored_output(store, task.task_id) for task in tasks.lineage_of(store, candidate.task))
-    rounds = {split_brief(candidate.task.brief)[1], *map(work_in, outputs)} - {work}
+    rounds = {returned_in(candidate.task.brief), *map(work_in, outputs)} - {work}
     if edits and any(Edit.CODE in _edits(repository, candidate, each) for each in rounds if each):
         return "no code in the end, because a later round withdrew it"
     return "only comments, blank space or the plan" if edits == {Edit.COMMENTS} else None

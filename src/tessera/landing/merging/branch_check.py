@@ -1,8 +1,5 @@
 """Run the check on a branch, and decide whether a failure is its fault or that of the target branch.
 
-Test runners print banners and passing tests, whose names may mention errors, and indent their failures.
-`error_summary` cannot learn these formats, because the ids of stored failures' causes depend on its choice.
-
 Why: docs/decisions/coding-agents.md#a-red-branch-is-normal
 """
 
@@ -28,10 +25,11 @@ from tessera.core.text.terminal_text import strip_escapes
 from tessera.core.times.timestamps import instant_us
 from tessera.landing.lifecycle.outcomes import NeedsChanges
 from tessera.landing.lifecycle.prompt_text import NOT_YOUR_FAILURE
-from tessera.landing.lifecycle.work import split_brief
+from tessera.landing.lifecycle.tasks import own_questions
+from tessera.landing.lifecycle.work import returned_in
 from tessera.landing.merging.candidate import Candidate
 from tessera.queue.models import Question
-from tessera.repository import blockers, config
+from tessera.repository import config
 from tessera.repository.blockers import Blocked
 from tessera.repository.checks.checker import Checker, label_for
 from tessera.repository.checks.results import CheckFailure, CheckResult, Status
@@ -84,13 +82,13 @@ class BranchCheck:
         # A target that has failed and then passed shows that an outage has ended.
         since_us = max(self._since_us, baseline.finished_at if baseline.flaky else 0)
 
-        def is_settled(result: CheckResult) -> bool:
+        def is_conclusive(result: CheckResult) -> bool:
             failure = result.failure_beyond(baseline)
             if failure is None:
                 return True
             return result.finished_at >= since_us and (result.runs > 1 or self._is_repeated(failure))
 
-        result = self._run(commit, is_settled)
+        result = self._run(commit, is_conclusive)
         if result.named(Status.FAILED):
             baseline = self._run_target(lambda _: True)
         if result.stops_early(baseline):
@@ -101,22 +99,26 @@ class BranchCheck:
     def target_failure(self, failure: CheckFailure | None) -> CheckFailure | None:
         """Return what fails on the target, apart from single tests, given a branch's `failure`."""
         baseline = self.checker.stored(self.base)
-        if baseline and baseline.failure_beyond(baseline) is None and self._doubts(baseline, failure):
+        if (
+            baseline
+            and baseline.failure_beyond(baseline) is None
+            and self._may_hide_outage(baseline, failure)
+        ):
             baseline = self._run_target(lambda _: False)
         elif baseline and failure and failure.tests and baseline.named(Status.PASSED):
             return None
         else:
-            baseline = self._run_target(self._is_settled_target)
+            baseline = self._run_target(self._is_conclusive_for_target)
         if baseline.stops_early(baseline):
             baseline = self._run_target(lambda _: False)
         return baseline.failure_beyond(baseline)
 
-    def _is_settled_target(self, result: CheckResult) -> bool:
+    def _is_conclusive_for_target(self, result: CheckResult) -> bool:
         if result.failure_beyond(result) is None:
             return True
         return result.finished_at >= self._since_us and result.runs > 1
 
-    def _doubts(self, baseline: CheckResult, failure: CheckFailure | None) -> bool:
+    def _may_hide_outage(self, baseline: CheckResult, failure: CheckFailure | None) -> bool:
         """Return True if the cause of `failure` may be an outage that has begun since `baseline`.
 
         A change is sent back at most once for that, and later rounds rely on the earlier result.
@@ -132,7 +134,7 @@ class BranchCheck:
 
     def _is_repeated(self, failure: CheckFailure) -> bool:
         """Return True if a single branch was sent back for the same failure, which is therefore not flaky."""
-        returned = split_brief(self.group[0].task.brief)[1] if len(self.group) == 1 else None
+        returned = returned_in(self.group[0].task.brief) if len(self.group) == 1 else None
         return returned is not None and _is_same_failure(returned.why, failure)
 
     @cached_property
@@ -177,21 +179,26 @@ def blame(
     A branch that changes the target's failure goes back once, because the fix may be its task.
     """
     why = failure.describe(MERGED)
-    words = [_words(asked) for asked in _answers(candidate.context) if not _is_retry(asked)]
-    said = "".join(f"\n\nThe user was shown this, and has answered: {each}" for each in words)
+    advice_given = [_answer_text(asked) for asked in _answers(candidate.context) if not _is_retry(asked)]
+    quoted_advice = "".join(f"\n\nThe user was shown this, and has answered: {each}" for each in advice_given)
     if target_failure is None:
-        returned = split_brief(candidate.task.brief)[1]
-        if not words and failure.has_timed_out and returned and _is_same_failure(returned.why, failure):
+        returned = returned_in(candidate.task.brief)
+        if (
+            not advice_given
+            and failure.has_timed_out
+            and returned
+            and _is_same_failure(returned.why, failure)
+        ):
             advice = (
                 f"An agent could not fix that. Raise `timeout_seconds` under [landing] in {config.FILE}, or"
             )
             return Blocked(Kind.TARGET_FAILS, f"{why}\n{advice} {_CHOICES}")
-        return NeedsChanges(why + said, has_failed=True)
-    if words or not (
-        Cause.MERGE_QUEUE in candidate.causes or failure.is_like(target_failure) or target_failure.cannot_run
-    ):
+        return NeedsChanges(why + quoted_advice, has_failed=True)
+    was_sent_back = Cause.MERGE_QUEUE in candidate.causes
+    is_targets_fault = was_sent_back or failure.is_like(target_failure) or target_failure.cannot_run
+    if advice_given or not is_targets_fault:
         other = failure_line(target_failure.describe(target))
-        return NeedsChanges(f"{why}\n\n{NOT_YOUR_FAILURE} {other}{said}", has_failed=True)
+        return NeedsChanges(f"{why}\n\n{NOT_YOUR_FAILURE} {other}{quoted_advice}", has_failed=True)
     try:
         target_failure.blocked.ask_if_needed(target_failure.headline, target_failure.output, is_stuck=True)
     except HostsNeeded as needed:
@@ -218,21 +225,27 @@ def flaky_warning(commit: str, result: CheckResult) -> str:
 
 def _answers(context: Context) -> list[Question]:
     """Return the current landing's questions about a failed check that a person has answered."""
-    own = (asked for asked in context.handover.questions if asked.task_id == context.lease.task_id)
-    answered = (asked for asked in own if asked.answered_at is not None and not asked.withdrawn_at)
+    answered = (
+        asked for asked in own_questions(context) if asked.answered_at is not None and not asked.withdrawn_at
+    )
     return [asked for asked in answered if kind_of(asked) is Kind.TARGET_FAILS]
 
 
-def _words(asked: Question) -> str:
+def _answer_text(asked: Question) -> str:
     return asked.answer if isinstance(asked.answer, str) else json_text(asked.answer)
 
 
 def _is_retry(asked: Question) -> bool:
-    return _words(asked).strip(" .`").lower() == RETRY
+    return _answer_text(asked).strip(" .`").lower() == RETRY
 
 
 def failure_line(why: str) -> str:
-    """Return the first line of `why`. If that introduces a command's output, add the failure in it."""
+    """Return the first line of `why`. If that introduces a command's output, add the failure in it.
+
+    Test runners print banners and passing tests, whose names may mention errors, and indent their failures.
+    `error_summary` cannot learn these formats, because the ids of stored failures' causes depend on its
+    choice.
+    """
     headline, _, output = why.partition("\n")
     return (
         f"{headline} {_failure_in(output)}"
@@ -270,7 +283,8 @@ def flagged_if_silent(repository: Repository, group: Sequence[Candidate]) -> Ite
         since_us = runtime.elapsed_us()
         flag = None
         while not finished.wait(SILENCE_POLL_SECONDS):
-            if volume != (volume := recorder.volume):
+            previous_volume, volume = volume, recorder.volume
+            if volume != previous_volume:
                 since_us = runtime.elapsed_us()
             seconds = (runtime.elapsed_us() - since_us) / SECOND_US
             with suppress(TesseraError):  # the next poll tries again

@@ -20,7 +20,7 @@ from tessera.landing.dependencies import own_change
 from tessera.landing.gates import findings
 from tessera.landing.lifecycle import checkpoint, delivery, pull_request_state, tasks
 from tessera.landing.lifecycle.pull_request_state import inherited
-from tessera.landing.lifecycle.work import Work, split_brief, stored_output, work_in
+from tessera.landing.lifecycle.work import Work, returned_in, stored_output, work_in
 from tessera.queue.models import TaskView
 from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
@@ -62,9 +62,19 @@ class Candidate:
         return is_empty or self.is_redundant or tasks.UNCHANGED in self.context.lease.brief
 
     @property
+    def answer(self) -> str:
+        """The agent's final message."""
+        return str(self.output.get("answer") or "")
+
+    @property
+    def is_withdrawn(self) -> bool:
+        """True if its merge task has lost its lease, or the worker is stopping."""
+        return self.context.lost or self.context.stopping
+
+    @property
     def causes(self) -> tuple[str, ...]:
         """The reasons why this work was returned to its agent for changes, one per earlier round."""
-        returned = split_brief(self.task.brief)[1]
+        returned = returned_in(self.task.brief)
         if returned is None:
             return ()
         return (Cause.MERGE_QUEUE,) * (returned.times - len(returned.causes)) + returned.causes
@@ -73,6 +83,11 @@ class Candidate:
         """Read the review of the branch's commit. Return None if none has begun."""
         review = review_in(self.context.store.handover(self.context.lease.task_id).checkpoint)
         return review if review and review.commit == self.work.commit else None
+
+    def approvers(self) -> tuple[str, ...]:
+        """Return the names of those who have approved this very commit: first an agent, then a person."""
+        review = self.saved_review()
+        return review.approvers if review else ()
 
     def awaits_approval(self) -> bool:
         """Return True if the review has begun, and has not ended in an approval."""
@@ -90,7 +105,7 @@ class Candidate:
 
 def with_reply(repository: Repository, candidate: Candidate) -> Candidate:
     """Return `candidate`, with its `reply` and its earlier commit message if its agent has only replied."""
-    returned = split_brief(candidate.task.brief)[1]
+    returned = returned_in(candidate.task.brief)
     if candidate.is_unchanged or not returned or returned.cause not in (Cause.COMMENTS, Cause.PULL_REQUEST):
         return candidate
     reply = lenient.convert(candidate.context.handover.checkpoint, Reply, key=_REPLY_KEY)

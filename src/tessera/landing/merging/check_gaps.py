@@ -87,7 +87,7 @@ def hold_for_unchecked_projects(
 ) -> Outcome | None:
     """Return None unless `before..after` changes a project that has tests, none of which has passed."""
     git = repository.clone.git
-    found = unchecked_projects(
+    found = _unchecked_projects(
         Files(git, after), git.changed_files(before, after), repository.landing, result
     )
     if not found:
@@ -124,7 +124,7 @@ def _gaps(repository: Repository, before: str, after: str, result: CheckResult) 
     if result.flaky:
         yield f"Flaky, because the same files failed and then passed: {', '.join(result.flaky)}"
     files = Files(git, after)
-    if found := unchecked_projects(files, git.changed_files(before, after), repository.landing, result):
+    if found := _unchecked_projects(files, git.changed_files(before, after), repository.landing, result):
         yield f"Unchecked, because none of its tests ran: {_shown(each.label for each in found)}"
 
 
@@ -227,7 +227,7 @@ class Files:
         ]
 
 
-def unchecked_projects(
+def _unchecked_projects(
     files: Files, changed: Iterable[str], landing: Landing, result: CheckResult
 ) -> list[Project]:
     """Return the projects that `changed` files belong to, and that have tests, of which none has passed."""

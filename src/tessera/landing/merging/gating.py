@@ -19,7 +19,7 @@ from tessera.landing.gates.findings import Finding, Rule, describe, fingerprint,
 from tessera.landing.gates.inspection import Inspection
 from tessera.landing.lifecycle import checkpoint, tasks
 from tessera.landing.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outcome
-from tessera.landing.lifecycle.work import split_brief, stored_output, work_in
+from tessera.landing.lifecycle.work import returned_in, stored_output, work_in
 from tessera.landing.merging.branch_check import BranchCheck, flagged_if_silent
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.pipeline import QUESTION_CHARS_MAX
@@ -84,6 +84,65 @@ def hold_for_tests(
     found |= {each for each in verdict.lost if (each.rule, each.path, each.detail) not in shown}
     found = _unapproved(repository, candidate, gates, found, gates.disabled_tests, tip, pushed)
     return _hold(repository, candidate, found, gates.changed_lines(found, tip, merged)) if found else None
+
+
+def judge(check: BranchCheck, merged: str, result: CheckResult) -> findings.Verdict:
+    """Return the verdict on a single branch, whose merge has passed the check with `result`.
+
+    It does not depend on the target's commit, so later attempts and rounds with the same files reuse it.
+    """
+    (candidate,) = check.group
+    repository = check.repository
+    gates = inspection_of(repository, candidate)
+    repairs = gates.repairs(check.base, merged)
+    edits = [
+        (e.path, e.old, e.new, e in repairs) for e in gates.edits(check.base, merged) if not e.is_product
+    ]
+    facts = (gates.tree_id(candidate.work.commit), repository.landing.tests, repository.landing.junit, edits)
+    inputs = hashlib.sha256(ascii(facts).encode()).hexdigest()
+    if earlier := next((each for each in _verdicts(candidate) if each.inputs == inputs), None):
+        return earlier
+    judgement = Experiments(gates, check.base, merged, result, partial(_check_tree, check)).judge()
+    return _verdict(candidate, judgement, inputs) if edits or judgement.lost else findings.Verdict()
+
+
+def must_be_alone(repository: Repository, candidate: Candidate, tip: str, merged: str) -> bool:
+    """Return True if a branch does more than add to the tests, so that it needs further runs."""
+    if not (repository.landing.gates and repository.landing.tests):
+        return False
+    gates = inspection_of(repository, candidate)
+    edits = (edit for edit in gates.edits(tip, merged) if edit.is_relevant)
+    return any(edit.is_setting or not edit.only_adds for edit in edits)
+
+
+def is_harmless(check: BranchCheck, merged: str, result: CheckResult) -> bool:
+    """Return True if a batch passes the target's tests, and all of them still run."""
+    repository = check.repository
+    gates = Inspection(repository.clone.git, recording.current().redactor, repository.landing.tests)
+    return Experiments(gates, check.base, merged, result, partial(_check_tree, check)).is_harmless()
+
+
+def save_verdict(candidate: Candidate, verdict: findings.Verdict) -> bool:
+    """Save a branch's verdict. Return True if its commit needs a new message."""
+    saved = findings.read_verdict(candidate.context)
+    if verdict != saved:
+        checkpoint.save(candidate.context, findings.VERDICT_KEY, verdict)
+    return verdict.behavior != saved.behavior
+
+
+def inspection_of(repository: Repository, candidate: Candidate) -> Inspection:
+    """Return the gates for a branch, which know the commits of its rounds that failed the check or CI."""
+    returned = returned_in(candidate.task.brief)
+    lineage = tasks.lineage_of(candidate.context.store, candidate.task) if returned else ()
+    earlier = filter(None, (returned, *(returned_in(task.brief) for task in lineage)))
+    return Inspection(
+        repository.clone.git,
+        recording.of(candidate.context).redactor,
+        repository.landing.tests,
+        ci=repository.uses_pull_requests,
+        failed=list(filter(repository.obtain, returned.failed if returned else ())),
+        starts=[base for work in earlier for base in work.bases],
+    )
 
 
 def _unapproved(
@@ -170,50 +229,6 @@ def _gate_answers(questions: Sequence[Question], landing: str) -> list[Question]
     return [asked for asked in own if "findings" in (asked.subject or {}) and asked.answer is not None]
 
 
-def must_be_alone(repository: Repository, candidate: Candidate, tip: str, merged: str) -> bool:
-    """Return True if a branch does more than add to the tests, so that it needs further runs."""
-    if not (repository.landing.gates and repository.landing.tests):
-        return False
-    gates = inspection_of(repository, candidate)
-    edits = (edit for edit in gates.edits(tip, merged) if edit.is_relevant)
-    return any(edit.is_setting or not edit.only_adds for edit in edits)
-
-
-def is_harmless(check: BranchCheck, merged: str, result: CheckResult) -> bool:
-    """Return True if a batch passes the target's tests, and all of them still run."""
-    repository = check.repository
-    gates = Inspection(repository.clone.git, recording.current().redactor, repository.landing.tests)
-    return Experiments(gates, check.base, merged, result, partial(_check_tree, check)).is_harmless()
-
-
-def judge(check: BranchCheck, merged: str, result: CheckResult) -> findings.Verdict:
-    """Return the verdict on a single branch, whose merge has passed the check with `result`.
-
-    It does not depend on the target's commit, so later attempts and rounds with the same files reuse it.
-    """
-    (candidate,) = check.group
-    repository = check.repository
-    gates = inspection_of(repository, candidate)
-    repairs = gates.repairs(check.base, merged)
-    edits = [
-        (e.path, e.old, e.new, e in repairs) for e in gates.edits(check.base, merged) if not e.is_product
-    ]
-    facts = (gates.tree_id(candidate.work.commit), repository.landing.tests, repository.landing.junit, edits)
-    inputs = hashlib.sha256(ascii(facts).encode()).hexdigest()
-    if earlier := next((each for each in _verdicts(candidate) if each.inputs == inputs), None):
-        return earlier
-    judgement = Experiments(gates, check.base, merged, result, partial(_check_tree, check)).judge()
-    return _verdict(candidate, judgement, inputs) if edits or judgement.lost else findings.Verdict()
-
-
-def save_verdict(candidate: Candidate, verdict: findings.Verdict) -> bool:
-    """Save a branch's verdict. Return True if its commit needs a new message."""
-    saved = findings.read_verdict(candidate.context)
-    if verdict != saved:
-        checkpoint.save(candidate.context, findings.VERDICT_KEY, verdict)
-    return verdict.behavior != saved.behavior
-
-
 def _verdict(candidate: Candidate, judgement: Judgement, inputs: str) -> findings.Verdict:
     held = [fingerprint([edit.finding(rule)]) for edit, rule in judgement.held.items()]
     lost = [each._replace(detail=shortened(each.detail, NAME_CHARS_MAX)) for each in sorted(judgement.lost)]
@@ -257,21 +272,6 @@ def _check_tree(
 def _verdicts(candidate: Candidate) -> list[findings.Verdict]:
     store = candidate.context.store
     return [findings.verdict_in(store.handover(landing).checkpoint) for _, landing in _rounds(candidate)]
-
-
-def inspection_of(repository: Repository, candidate: Candidate) -> Inspection:
-    """Return the gates for a branch, which know the commits of its rounds that failed the check or CI."""
-    returned = split_brief(candidate.task.brief)[1]
-    lineage = tasks.lineage_of(candidate.context.store, candidate.task) if returned else ()
-    earlier = filter(None, (returned, *(split_brief(task.brief)[1] for task in lineage)))
-    return Inspection(
-        repository.clone.git,
-        recording.of(candidate.context).redactor,
-        repository.landing.tests,
-        ci=repository.uses_pull_requests,
-        failed=list(filter(repository.obtain, returned.failed if returned else ())),
-        starts=[base for work in earlier for base in work.bases],
-    )
 
 
 def _rounds(candidate: Candidate) -> Iterator[tuple[TaskView, str]]:

@@ -21,7 +21,7 @@ from tessera.landing.lifecycle.outcomes import NeedsChanges
 from tessera.landing.lifecycle.work import Work
 from tessera.landing.merging.candidate import Candidate
 from tessera.repository.blockers import Blocked
-from tessera.repository.git import provenance, submodules
+from tessera.repository.git import submodules
 from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import SIGNING_SECONDS, Worktree
@@ -197,7 +197,7 @@ def message_of(candidate: Candidate) -> str:
     If the agent stored no message, as in older releases, one is composed from the task's title and the
     agent's final reply. A title that a workflow has given to `land` replaces the subject.
     """
-    answer = str(candidate.output.get("answer") or "")
+    answer = candidate.answer
     message = candidate.work.message or compose(candidate.title, [answer], [("Task", candidate.task.task_id)])
     if tests := findings.read_verdict(candidate.context).behavior:
         message = with_trailers(message, [(findings.BEHAVIOR_TRAILER, tests)])

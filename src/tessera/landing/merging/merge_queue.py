@@ -126,7 +126,7 @@ class MergeQueue:
         """
 
         def should_stop() -> bool:
-            return is_cancelled() or _is_withdrawn(candidate) or bool(self._waiting())
+            return is_cancelled() or candidate.is_withdrawn or bool(self._waiting())
 
         while self._repository.landing.tests and not is_too_late():
             if should_stop():
@@ -167,7 +167,7 @@ class MergeQueue:
 
     def _waiting(self) -> list[Candidate]:
         """Return the waiting branches, in the order in which this worker claimed their merge tasks."""
-        waiting = [c for c, result in self._results.copy().items() if result is None and not _is_withdrawn(c)]
+        waiting = [c for c, result in self._results.copy().items() if result is None and not c.is_withdrawn]
         return sorted(waiting, key=lambda candidate: candidate.context.lease.claimed_at)
 
     def _decide(self, candidates: Sequence[Candidate], result: Outcome | Exception) -> None:
@@ -202,7 +202,7 @@ class MergeQueue:
             group = [candidate for candidate in group if candidate.context.lease.task_id in chosen]
             match action:
                 case Action.TRY:
-                    with self._turns.checking(lambda: any(map(_is_withdrawn, group))):
+                    with self._turns.checking(lambda: _any_withdrawn(group)):
                         self._try(group, base)
                 case Action.CHECK_TARGET:
                     started = self._now()
@@ -229,7 +229,7 @@ class MergeQueue:
     def _wait_for_quiet(self, group: Sequence[Candidate], base: Base) -> None:
         for candidate in group:
             candidate.context.progress(f"waiting until {self._repository.target} stops changing")
-        self._watch.wait_for_quiet(base, lambda: any(map(_is_withdrawn, group)))
+        self._watch.wait_for_quiet(base, lambda: _any_withdrawn(group))
 
     def _without_landed(self, group: list[Candidate], base: Base) -> list[Candidate]:
         """Return the branches in `group` that still need merging, and report the others as merged."""
@@ -479,7 +479,7 @@ class MergeQueue:
                     self._checker,
                     group,
                     base.commit,
-                    lambda: should_stop() or is_outdated() or any(map(_is_withdrawn, group)),
+                    lambda: should_stop() or is_outdated() or _any_withdrawn(group),
                     lambda: _unblock(group),
                 )
             except Stopped:
@@ -532,5 +532,5 @@ def _ids(group: Sequence[Candidate]) -> list[str]:
     return [candidate.context.lease.task_id for candidate in group]
 
 
-def _is_withdrawn(candidate: Candidate) -> bool:
-    return candidate.context.lost or candidate.context.stopping
+def _any_withdrawn(group: Sequence[Candidate]) -> bool:
+    return any(candidate.is_withdrawn for candidate in group)

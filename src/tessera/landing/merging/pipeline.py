@@ -1,14 +1,11 @@
-"""Run one merge task: get the branch reviewed if required, merge it, and act on the outcome.
-
-They are read from git afterwards, so it does not matter how the work landed, or who allowed it.
-"""
+"""Run one merge task: get the branch reviewed if required, merge it, and act on the outcome."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Any, Final, Protocol
 
 import msgspec
@@ -22,7 +19,7 @@ from tessera.core.limits import PAGE_MAX
 from tessera.core.states import state_word
 from tessera.core.text.money import amount_text, total_text
 from tessera.core.text.safe_text import visible
-from tessera.landing.dependencies.earlier_work import starting_point
+from tessera.landing.dependencies.earlier_work import missing, starting_point
 from tessera.landing.gates import check_definition, excerpts, findings
 from tessera.landing.gates.inspection import Inspection
 from tessera.landing.lifecycle import checkpoint, delivery, resolution, tasks
@@ -35,13 +32,21 @@ from tessera.landing.lifecycle.outcomes import (
     Postponed,
     Redundant,
 )
-from tessera.landing.lifecycle.work import Returned, Work, split_brief, stored_output, title_of, work_in
+from tessera.landing.lifecycle.work import (
+    Returned,
+    Work,
+    returned_in,
+    stored_output,
+    title_of,
+    work_in,
+)
 from tessera.landing.merging import advances, branch_check, rival_attempts
-from tessera.landing.merging import candidate as replies
-from tessera.landing.merging.candidate import Candidate
+from tessera.landing.merging.candidate import Candidate, with_reply
+from tessera.landing.merging.destinations import Destination
 from tessera.queue.models import Lease
 from tessera.repository import blockers
-from tessera.repository.blockers import Blocked
+from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.git import provenance
 from tessera.repository.git.command import GitError, GitKilled
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktrees import name_of
@@ -81,6 +86,31 @@ class MergeTarget(Protocol):
         This is called from one thread per branch. Raise `Blocked` if a person must fix something first, such
         as an unreachable remote.
         """
+
+
+@dataclass(frozen=True)
+class FetchWork:
+    """A pre-merge step that fetches the agent's commit from the user's repository or the remote."""
+
+    repository: Repository
+    destination: Destination
+
+    def __call__(self, candidate: Candidate) -> Outcome | None:
+        """Fetch `candidate`'s commit into Tessera's clone.
+
+        Raise `Blocked` if the commit cannot be found, unless it has already been merged.
+        """
+        work = candidate.work
+        repository = self.repository
+        self.destination.recover(candidate.context)
+        self.destination.refresh()
+        if repository.obtain(work.commit):
+            return None
+        if provenance.landed_as(
+            repository.clone.git, work.commit, self.destination.base().commit, *work.bases
+        ):
+            return None
+        raise Blocked(Kind.REMOTE, missing(repository, work))
 
 
 Hold = Callable[[Candidate, Sequence[str]], Postponed | None]  # see `Repairs.hold`
@@ -125,7 +155,7 @@ class Pipeline:
         chain = tasks.chain_of(context.store, candidate.task.task_id)
         again = chain.tasks[-1] if chain else candidate.task
         # A person may have started the next round, or a lease that then crashed.
-        if again.task_id != candidate.task.task_id and (returned := split_brief(again.brief)[1]):
+        if again.task_id != candidate.task.task_id and (returned := returned_in(again.brief)):
             blockers.resolve(context)
             next_id = derived_id(f"again{len(candidate.causes) + 1}", returned.task)
             return msgspec.to_builtins(SentBack(next_id, returned.branch, returned.why))
@@ -139,7 +169,7 @@ class Pipeline:
                 return self._conclude(candidate, self._accept(candidate))
             if postponed := self._hold(candidate, ()):
                 return self._conclude(candidate, postponed)
-            candidate = replies.with_reply(self._repository, candidate)
+            candidate = with_reply(self._repository, candidate)
             for stage in self._stages:
                 outcome = stage(candidate)
                 if outcome is not None:
@@ -231,7 +261,7 @@ class Pipeline:
             raise Failed(
                 f"the work was sent back to an agent {len(causes)} times and still cannot land: {why}"
             )
-        earlier = split_brief(candidate.task.brief)[1]
+        earlier = returned_in(candidate.task.brief)
         failed = (needs.commit or work.commit,) if needs.has_failed else ()
         returned = Returned(
             **msgspec.structs.asdict(work) | {"message": "", "commit": needs.commit or work.commit},
@@ -242,7 +272,7 @@ class Pipeline:
             requests=earlier.requests if earlier else (),
             failed=(earlier.failed if earlier else ()) + failed,
             task=tasks.attempts_of(candidate.task)[0],
-            summary=earlier.summary if earlier else summary_of(str(candidate.output.get("answer") or "")),
+            summary=earlier.summary if earlier else summary_of(candidate.answer),
         )
         locks = context.lease.brief.get("alone", [])
         output = msgspec.to_builtins(
@@ -332,7 +362,11 @@ def _withdraw_included_reviews(landed: Candidate) -> None:
 
 
 def _with_worth_reading(landed: Landed, repository: Repository, candidate: Candidate) -> Landed:
-    """Return `landed` with its `worth_reading` and `dependency_files` filled in."""
+    """Return `landed` with its `worth_reading` and `dependency_files` filled in.
+
+    They list the changed, removed or skipped tests and the changed dependencies. These are read from git
+    afterwards, so it does not matter how the work landed, or who allowed it.
+    """
     git = repository.clone.git
     redactor = recording.of(candidate.context).redactor
     try:

@@ -2,8 +2,6 @@
 
 The unsigned statement is saved to an outbox directory before the merge task ends, so a crash cannot lose it.
 If signing or publishing fails, the merge still completes and the failed step is retried later.
-
-Tessera commits under the user's identity, so a name alone cannot separate an agent's commit from a person's.
 """
 
 from __future__ import annotations
@@ -27,12 +25,11 @@ from tessera.core.system.file_lock import locked
 from tessera.core.times.timestamps import rfc3339_uncached
 from tessera.landing.lifecycle import commit_message, tasks
 from tessera.landing.lifecycle.commit_message import trailers_of
-from tessera.landing.lifecycle.work import Work, split_brief, stored_output, work_in
+from tessera.landing.lifecycle.work import Work, returned_in, stored_output, work_in
 from tessera.landing.merging import advances
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.provenance import archive, signing, statement
 from tessera.landing.provenance.statement import Approval, Method, Predicate, Receipt, Run, Statement, Task
-from tessera.landing.review import approvals
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
 from tessera.repository.blockers import Blocked
@@ -248,7 +245,7 @@ def _receipt(store: Tessera, task: TaskView) -> Receipt | None:
 
 
 def _approvals(candidate: Candidate, landed: Landed) -> tuple[Approval, ...]:
-    reviewers = () if landed.left_out else approvals.of(candidate)
+    reviewers = () if landed.left_out else candidate.approvers()
     earlier = candidate.reply.approved if candidate.reply else None
     return (
         *(Approval(name, "tessera", earlier or candidate.work.commit) for name in reviewers),
@@ -283,13 +280,16 @@ def _contributors(repository: Repository, candidate: Candidate, landed: Landed, 
 
     `base` is the target branch's commit before the merge. The heads that earlier rounds started from count
     too, because a force-push may have squashed them.
+
+    Tessera commits under the user's identity, so a name alone cannot separate an agent's commit from a
+    person's.
     """
     git = repository.clone.git
     store = candidate.context.store
     heads = [landed.head or base]
     submitted = list[str]()
     for task in tasks.lineage_of(store, candidate.task):
-        returned = split_brief(task.brief)[1]
+        returned = returned_in(task.brief)
         if returned and (record := returned.pull_request):
             heads += [record.head] if record.head and record.url == landed.pull_request else []
         elif not (returned and returned.cause == Cause.HAND_BACK):

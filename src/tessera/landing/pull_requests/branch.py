@@ -24,7 +24,7 @@ from tessera.landing.pull_requests import texts
 from tessera.repository.blockers import Blocked
 from tessera.repository.checks.checker import Checker
 from tessera.repository.checks.results import CheckResult
-from tessera.repository.git import provenance, submodules
+from tessera.repository.git import submodules
 from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree
@@ -142,9 +142,8 @@ class Branches:
             final = self._merge(worktree, both, self._history.with_ancestors(tip, excluded))
             if isinstance(final, list):
                 return NeedsChanges(describe_conflicts(self._repository.target, final))
-            updated = self._merge(
-                worktree, head, tip, sign=True
-            )  # separately, so that the fix is easy to read
+            # The target is merged separately, so that the fix is easy to read.
+            updated = self._merge(worktree, head, tip, sign=True)
             if isinstance(updated, str) and self.tree(updated) == self.tree(final):
                 return head
             source = [(SOURCE_TRAILER, work.commit)]
@@ -207,12 +206,9 @@ class Branches:
     def judge(self, candidate: Candidate, tip: str, commit: str) -> bool:
         """Save the gates' verdict on `commit`, which has passed. Return True if it needs a new message."""
         repository = self._repository
-        context = candidate.context
         if not (repository.landing.gates and repository.landing.tests):
             return False
-        check = BranchCheck(
-            repository, self._checker, [candidate], tip, lambda: context.lost or context.stopping
-        )
+        check = BranchCheck(repository, self._checker, [candidate], tip, lambda: candidate.is_withdrawn)
         result = self._checker.run(commit, check.should_stop)
         return gating.save_verdict(candidate, gating.judge(check, commit, result))
 
@@ -228,10 +224,7 @@ class Branches:
         check. Raise `Held` if the user must agree to tests that fail on `tip` too, or that have not run.
         """
         repository = self._repository
-        context = candidate.context
-        check = BranchCheck(
-            repository, self._checker, [candidate], tip, lambda: context.lost or context.stopping
-        )
+        check = BranchCheck(repository, self._checker, [candidate], tip, lambda: candidate.is_withdrawn)
         broken = None
         if failure := check.failure(commit):
             broken = check.target_failure(failure)

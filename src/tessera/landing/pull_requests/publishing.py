@@ -23,7 +23,6 @@ from tessera.landing.pull_requests import activity, texts
 from tessera.landing.pull_requests.activity import Activity
 from tessera.landing.pull_requests.addressing import ACCEPT, PREFIX
 from tessera.landing.pull_requests.visit import Visit
-from tessera.landing.review import approvals
 from tessera.repository.forges.model import PullRequest
 from tessera.repository.git import provenance
 
@@ -145,7 +144,7 @@ def _message_of_fix(visit: Visit) -> str:
     own = commit_message.contributions(visit.context.store, visit.candidate.task, visit.candidate.output)[-1]
     names = {"Agent": own.agent, "Model": own.model, "Continued-By": None, "Repaired-By": None}
     trailers = [*(each for each in trailers_of(message) if each[0] not in names), *names.items()]
-    return compose(subject, [str(visit.candidate.output.get("answer") or "")], trailers)
+    return compose(subject, [visit.candidate.answer], trailers)
 
 
 def report_round(visit: Visit, seen: Activity) -> None:
@@ -157,7 +156,7 @@ def report_round(visit: Visit, seen: Activity) -> None:
     state.update(follows_approval=False, is_unapproved=is_unapproved)
     if record is None or visit.is_resumed or not (record.purpose or record.has_requests):
         return
-    reply = texts.inert(summary_of(str(visit.candidate.output.get("answer") or "")))
+    reply = texts.inert(summary_of(visit.candidate.answer))
     if not state.is_unchanged:
         reply = f"Pushed {state.record.head} to {record.purpose or activity.ADDRESSES_COMMENTS}.\n\n{reply}"
     if visit.services.rules.merge and state.is_unchanged and record.has_requests:
@@ -193,7 +192,7 @@ def describe(visit: Visit, pull_request: PullRequest | None) -> PullRequest:
         target = visit.services.repository.target
         pull_request = forge.create_pull_request(visit.state.record.branch, target, title, _section(visit))
         visit.state.update(number=pull_request.number, url=pull_request.url)
-    elif not visit.state.is_shown or approvals.of(visit.candidate):  # an approval can follow the push
+    elif not visit.state.is_shown or visit.candidate.approvers():  # an approval can follow the push
         body = texts.updated(pull_request.body, _section(visit))
         if body != pull_request.body:
             forge.edit_pull_request(pull_request.number, pull_request.title, body)
@@ -214,7 +213,7 @@ def _section(visit: Visit) -> str:
     facts = [f"{key}: {value}" for key, value in trailers]
     if usd := sum(each.usd for each in costs):
         facts.append(total_text(f"Cost: ${amount_text(usd)}", sum(each.unpriced for each in costs)))
-    if approvers := approvals.of(candidate):
+    if approvers := candidate.approvers():
         facts.append(f"Approved in Tessera by {' and '.join(approvers)}")
     origin = origin_in(candidate.task.brief)
     if origin is None:

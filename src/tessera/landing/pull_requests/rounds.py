@@ -11,10 +11,17 @@ from tessera.core.limits import SECOND_US
 from tessera.landing.lifecycle import tasks
 from tessera.landing.lifecycle.commit_message import RESOLVES_CONFLICTS
 from tessera.landing.lifecycle.outcomes import NeedsChanges, Outcome, Postponed
-from tessera.landing.lifecycle.work import split_brief
-from tessera.landing.pull_requests import activity as feedback
+from tessera.landing.lifecycle.work import returned_in
 from tessera.landing.pull_requests import ci, target_ci, texts
-from tessera.landing.pull_requests.activity import Activity
+from tessera.landing.pull_requests.activity import (
+    ADDRESSES_COMMENTS,
+    HOW_TO_REPLY,
+    Activity,
+    approving_reviews,
+    describe_failures,
+    describe_messages,
+    objectors,
+)
 from tessera.landing.pull_requests.addressing import ACCEPT, PREFIX, RETRY
 from tessera.landing.pull_requests.reconcile import Progress
 from tessera.landing.pull_requests.visit import Visit
@@ -46,18 +53,11 @@ class Round:
         self._jobs = target_ci.jobs_of(visit, activity)
         self._feedback = visit.feedback_in(activity)
         self._messages = visit.read_issue()
-        approvals = feedback.approving_reviews(visit.forge, activity.reviews, activity.pull_request.head)
+        approvals = approving_reviews(visit.forge, activity.reviews, activity.pull_request.head)
         self.approvals = {f"r{review.id}" for review in approvals}
-        self._question = next(
-            (
-                asked
-                for asked in reversed(visit.context.handover.questions)
-                if (asked.task_id, asked.purpose) == (visit.context.lease.task_id, "pull_request")
-                and not asked.withdrawn_at
-                and asked.question_id not in visit.handled
-            ),
-            None,
-        )
+        questions = tasks.own_questions(visit.context, "pull_request")
+        unhandled = [q for q in questions if not q.withdrawn_at and q.question_id not in visit.handled]
+        self._question = unhandled[-1] if unhandled else None
         self._apply_answers()
         if dismissed := self._feedback.dismissed:
             authors = ", ".join(sorted({each.author for each in dismissed.values()}))
@@ -92,7 +92,7 @@ class Round:
             wants_retry=bool(self._retries),
             has_only_replied=self._has_only_replied,
             is_unapproved=state.record.is_unapproved,
-            wants_changes=bool(feedback.objectors(visit.forge, activity.reviews)),
+            wants_changes=bool(objectors(visit.forge, activity.reviews)),
             approvals=len(self.approvals),
             is_queued=entry is not None and entry.is_queued,
             head_age_us=visit.now_us - state.head_at,
@@ -107,16 +107,16 @@ class Round:
         entry = self._activity.queue_entry
         kinds = [each.kind for each in problems if each.kind]
         failed = [*self._jobs.having("failed"), *(entry.failed if entry and QUEUE in kinds else ())]
-        logs = feedback.describe_failures(visit.forge, failed) if problems or self._jobs.inherited() else ""
+        logs = describe_failures(visit.forge, failed) if problems or self._jobs.inherited() else ""
         if not self._retries:
             logs = f"{self._jobs.target.advice}\n\n{logs}".strip()
         details = [*filter(None, [*(each.details for each in problems), logs]), *requests.values()]
         if self._messages:
-            details.append(feedback.describe_messages(self._messages))
+            details.append(describe_messages(self._messages))
         if self._comment_count:
-            details.append(feedback.HOW_TO_REPLY)
+            details.append(HOW_TO_REPLY)
         if not details:
-            returned = split_brief(visit.candidate.task.brief)[1]
+            returned = returned_in(visit.candidate.task.brief)
             details = [
                 "A person wants you to try again.",
                 returned.why.partition("\n\n")[2] if returned else "",
@@ -133,7 +133,7 @@ class Round:
         self._state.update(
             has_requests=bool(self._objections) or self._has_only_replied,
             follows_approval=bool(self._feedback.approving),
-            purpose=_PURPOSES[kinds[0]] if kinds and not self._comment_count else feedback.ADDRESSES_COMMENTS,
+            purpose=_PURPOSES[kinds[0]] if kinds and not self._comment_count else ADDRESSES_COMMENTS,
         )
         record = visit.record_for_agent(*(kind + self._suffix for kind in kinds), *requests, *self._retries)
         need = "changes" if problems else "a response"

@@ -2,9 +2,6 @@
 
 Each time the merge task runs, it observes the forge and performs the action that `reconcile` chooses. A crash
 or a lost response therefore neither repeats nor skips a step.
-
-The required approvals are re-evaluated each time the merge task runs, because the settings can change while a
-pull request is open. Verdicts are saved, so a reviewer is not asked twice.
 """
 
 from __future__ import annotations
@@ -21,7 +18,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.landing.lifecycle import delivery, origin, tasks
 from tessera.landing.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outcome, Postponed
-from tessera.landing.merging import approvals as substance
+from tessera.landing.merging.approvals import hold_for_acceptance
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.destinations import Destination
 from tessera.landing.merging.pipeline import QUESTION_CHARS_MAX, Stage
@@ -30,7 +27,6 @@ from tessera.landing.pull_requests.branch import Branches, describe_conflicts
 from tessera.landing.pull_requests.ci import Problem
 from tessera.landing.pull_requests.reconcile import Action, Do, Situation, next_action
 from tessera.landing.pull_requests.visit import IssueComments, Services, Visit
-from tessera.landing.review import approvals
 from tessera.repository.blockers import Blocked
 from tessera.repository.checks.checker import Checker
 from tessera.repository.forges.model import (
@@ -115,7 +111,7 @@ class PullRequestTarget:
         if delivery.is_empty(visit.candidate.output) and not visit.state.is_pushed:
             return publishing.withdraw(visit)
         if not visit.state.is_pushed and (
-            held := substance.hold_for_acceptance(self._services.repository, visit.candidate)
+            held := hold_for_acceptance(self._services.repository, visit.candidate)
         ):
             return publishing.close(visit, held) if isinstance(held, Refused) else held
         is_unpublished = seen.pull_request is None and visit.state.record.head is None
@@ -123,7 +119,7 @@ class PullRequestTarget:
             return unread
         if outcome := _hold_for_review(visit, self._review, seen.pull_request):
             return outcome
-        if approvals.of(visit.candidate):  # the review may have taken long
+        if visit.candidate.approvers():  # the review may have taken long
             seen = _observe(visit)
             action = next_action(seen)
             if action.do is not Do.PUBLISH:
@@ -263,6 +259,9 @@ def _hold_for_review(visit: Visit, review: Stage, pull_request: PullRequest | No
 
     Return None if it has them all. Otherwise return `Postponed` or `NeedsApproval` while a review is pending,
     `NeedsChanges` if changes are needed, or `Refused` if the work was rejected.
+
+    The required approvals are re-evaluated each time the merge task runs, because the settings can change
+    while a pull request is open. Verdicts are saved, so a reviewer is not asked twice.
     """
     state = visit.state
     outcome = review(visit.candidate)
@@ -298,9 +297,8 @@ def _read_head(visit: Visit) -> None:
 def _ask_once(visit: Visit, needs: NeedsApproval) -> str:
     """Ask a person to review the commit, unless that question is already open. Return its id."""
     context = visit.context
-    own = (context.lease.task_id, needs.purpose, needs.subject, None)
-    for asked in context.handover.questions:
-        if (asked.task_id, asked.purpose, asked.subject, asked.answered_at) == own:
+    for asked in tasks.own_questions(context, needs.purpose):
+        if asked.subject == needs.subject and asked.answered_at is None:
             return asked.question_id
     asked = context.ask(
         needs.question[:QUESTION_CHARS_MAX],

@@ -1,10 +1,11 @@
 """Watch pull requests for changes, and wake or resume the tasks that they belong to.
 
-Each pull request has a merge task, which rechecks it on a timer. The watcher only wakes that task sooner when
-something changes. The pull requests of tasks that have stopped are left to `stopped`.
+Each pull request has a merge task, which rechecks it on a timer. `Watcher` only wakes that task sooner when
+something changes.
 
-No merge task visits these. They are closed if their task was cancelled or replaced. If a person reopens or
-merges one, its task continues with a round that needs no agent.
+No merge task visits the pull request of a task that has stopped, so `StoppedTasks` follows those. It closes
+one whose task was cancelled or replaced. If a person reopens or merges one, its task continues with a round
+that needs no agent.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ from tessera.landing.lifecycle import pull_request_state as state
 from tessera.landing.lifecycle.commit_message import summary_of
 from tessera.landing.lifecycle.pull_request_state import State
 from tessera.landing.lifecycle.tasks import tasks_in
-from tessera.landing.lifecycle.work import split_brief
+from tessera.landing.lifecycle.work import returned_in
 from tessera.landing.pull_requests import activity, texts
 from tessera.landing.pull_requests.reconcile import Do, Situation, TaskState, next_action
 from tessera.landing.pull_requests.visit import RESTARTS, WATCHED_SECONDS_MAX
@@ -343,5 +344,5 @@ class StoppedTasks:
 
 
 def _cause_of(task: TaskView) -> str | None:
-    returned = split_brief(task.brief)[1]
+    returned = returned_in(task.brief)
     return returned.cause if returned else None

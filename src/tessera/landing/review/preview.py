@@ -26,7 +26,7 @@ from tessera.landing.lifecycle import commit_message, tasks
 from tessera.landing.lifecycle.commit_message import body_of, summary_of
 from tessera.landing.lifecycle.outcomes import NeedsChanges
 from tessera.landing.lifecycle.prompt_text import whole_request
-from tessera.landing.lifecycle.work import fitted, split_brief
+from tessera.landing.lifecycle.work import fitted, returned_in, split_brief
 from tessera.landing.merging import gating
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.merge_commits import History
@@ -100,7 +100,7 @@ def merged(
         ]
         if len(unlanded) > INCLUDES_MAX:
             includes.append(f"and {len(unlanded) - INCLUDES_MAX:,} more")
-        summary = summary_of(str(candidate.output.get("answer") or ""))
+        summary = summary_of(candidate.answer)
         title = candidate.title
         if call_in(candidate.task.brief).change and work.message:  # its author may have chosen a subject
             title = work.message.partition("\n")[0]
@@ -130,6 +130,18 @@ def merged(
         yield Preview(worktree, tip, diff, _with_context(review, candidate, diff, changes))
 
 
+def answer_to(store: Tessera, landing_id: str, review: Review) -> tuple[Verdict, str] | None:
+    """Return `(verdict, name)` for the person who answered `review`, or None if no one has.
+
+    Verdicts on a different commit or diff do not count.
+    """
+    subject = questions.subject_for(review)
+    for asked in reversed(store.questions(landing_id, limit=PAGE_MAX).questions):
+        if (asked.purpose, asked.subject) == ("review", subject) and asked.answer is not None:
+            return questions.verdict_in(asked.answer), asked.answered_by or "the store's owner"
+    return None
+
+
 def _author(candidate: Candidate) -> str:
     """Return the agents and models that have written the change, as its lead, if any, knows them."""
     store = candidate.context.store
@@ -156,7 +168,7 @@ def _earlier_rounds(candidate: Candidate) -> set[str | None]:
     """
     commits = set[str | None]()
     for task in tasks.lineage_of(candidate.context.store, candidate.task):
-        if returned := split_brief(task.brief)[1]:
+        if returned := returned_in(task.brief):
             commits |= {returned.commit, returned.pull_request.head if returned.pull_request else None}
     return commits
 
@@ -182,18 +194,6 @@ class Baseline(NamedTuple):
 
     tree: str
     revision: Revision  # without its diff yet
-
-
-def answer_to(store: Tessera, landing_id: str, review: Review) -> tuple[Verdict, str] | None:
-    """Return `(verdict, name)` for the person who answered `review`, or None if no one has.
-
-    Verdicts on a different commit or diff do not count.
-    """
-    subject = questions.subject_for(review)
-    for asked in reversed(store.questions(landing_id, limit=PAGE_MAX).questions):
-        if (asked.purpose, asked.subject) == ("review", subject) and asked.answer is not None:
-            return questions.verdict_in(asked.answer), asked.answered_by or "the store's owner"
-    return None
 
 
 def _baseline(repository: Repository, worktree: Worktree, candidate: Candidate, onto: str) -> Baseline | None:
@@ -274,9 +274,7 @@ def _last_decided(candidate: Candidate) -> tuple[Review, str] | None:
 
 def _earlier_comments(candidate: Candidate) -> tuple[str, ...]:
     """Return why each earlier round was sent back, oldest first. The newest are kept if space runs out."""
-    briefs = (
-        split_brief(task.brief)[1] for task in tasks.lineage_of(candidate.context.store, candidate.task)
-    )
+    briefs = (returned_in(task.brief) for task in tasks.lineage_of(candidate.context.store, candidate.task))
     kept = list[str]()
     room = COMMENTS_BYTES_MAX
     for returned in reversed({each.times: each for each in briefs if each and each.why}.values()):

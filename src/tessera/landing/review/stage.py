@@ -7,8 +7,6 @@ Each commit is merged by its own task, which also stores the review: the diff, t
 approvers. A person gives a verdict by answering a question on that task. A new commit gets a new task, so no
 approval carries over, unless the agent has only replied to a comment (see `candidate.with_reply`).
 
-The check's result is stored, so the merge queue need not repeat it. Only the merge queue decides by it.
-
 Why: docs/decisions/coding-agents.md#a-review-is-a-question-about-one-commit
 """
 
@@ -266,7 +264,7 @@ class ReviewStage:
         approvers = [f"{review.reviewer}, reviewer agent"] if verdict and verdict.decision == APPROVE else []
         if verdict and not approvers and not review.was_asked:
             if rounds < self._settings.rounds:
-                why = feedback_text(verdict, f"The reviewer {review.reviewer}", review.diff)
+                why = _feedback_text(verdict, f"The reviewer {review.reviewer}", review.diff)
                 return NeedsChanges(why, Cause.REVIEWER)
             escalation = f"The reviewer still requests changes after {rounds} round{'s' * (rounds != 1)}."
             review = replace(review, escalation=escalation)
@@ -307,14 +305,14 @@ class ReviewStage:
         if answer is None or answer[0].decision == APPROVE:
             return None
         verdict, person = answer
-        why = feedback_text(verdict, person, review.diff)
+        why = _feedback_text(verdict, person, review.diff)
         if verdict.decision == REJECT:
             self._say(f"rejected by {shortened(person, 100)}: {candidate.title}")
             return Refused(review.branch, why)
         if (
             review.verdict and review.verdict.decision != APPROVE
         ):  # the author has not seen these comments yet
-            why += "\n\n" + feedback_text(review.verdict, f"The reviewer {review.reviewer}", review.diff)
+            why += "\n\n" + _feedback_text(review.verdict, f"The reviewer {review.reviewer}", review.diff)
         return NeedsChanges(why, Cause.PERSON)
 
     def _approve(self, candidate: Candidate, review: Review, approvers: list[str]) -> None:
@@ -344,7 +342,11 @@ class CheckFailed(Exception):
 
 
 class EarlyCheck:
-    """One check of a branch in a background thread. The caller must call `close`."""
+    """One check of a branch in a background thread. The caller must call `close`.
+
+    It runs while the reviewer agent works. Its result is stored, so the merge queue need not repeat it. Only
+    the merge queue acts on that result.
+    """
 
     def __init__(self, check: Check, candidate: Candidate) -> None:
         self._check = check
@@ -372,7 +374,7 @@ class EarlyCheck:
         self._thread.shutdown()
 
 
-def feedback_text(verdict: Verdict, reviewer: str, diff: Diff) -> str:
+def _feedback_text(verdict: Verdict, reviewer: str, diff: Diff) -> str:
     """Return a verdict's comments, each with its file, its line and the code that it refers to."""
     headline = f"{reviewer} {verdict.verb}{'' if verdict.decision == REQUEST_CHANGES else ' it'}"
     if not verdict.has_reasons:

@@ -1,1 +1,5 @@
-"""Run an agent on a task: over the Agent Client Protocol, as a plain command, or in a live session."""
+"""Run an agent on a task: over the Agent Client Protocol (`acp`), as a `command`, or in a `live` session.
+
+`handler` has the steps that all three share. `attempts` prepares a worktree, `prompts` composes the prompt,
+`turn_ending` decides whether the agent has finished, and `committing` commits its work.
+"""

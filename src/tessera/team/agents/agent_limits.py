@@ -1,10 +1,7 @@
 """Stop agents from claiming tasks after a provider's usage limit, a spent budget or repeated failures.
 
-Only tasks can ask questions, so each question gets its own task in the `agent-limits` queue. That task is
-parked (waiting for input) until a person answers.
-
-Such failures are unlikely to be the tasks' fault. If the worker kept going, every task in the queue would run
-out of retries.
+`AgentLimits` makes the decision for a worker. Usage limits and queues' budgets are tracked in the store, so
+they apply to every worker that shares it.
 """
 
 from __future__ import annotations
@@ -218,6 +215,9 @@ class LimitApprovals:
     """Asks a person whether agents may continue when they exceed a budget or keep failing.
 
     Workers that need the same approval share one question.
+
+    Only tasks can ask questions, so each question gets a task in the `agent-limits` queue. That task is
+    parked (waiting for input) until a person answers.
     """
 
     def __init__(self, store: Tessera, worker: str, say: Callable[[str], object], runtime: Runtime) -> None:
@@ -386,7 +386,11 @@ def _next_id(task_id: str) -> str:
 
 
 class FailureStreak:
-    """Slows down and then stops a worker when task after task fails with the same error."""
+    """Slows down and then stops a worker when task after task fails with the same error.
+
+    Such failures are unlikely to be the tasks' fault. If the worker kept going, every task in the queue would
+    run out of retries.
+    """
 
     def __init__(self, approvals: LimitApprovals, runtime: Runtime) -> None:
         self._approvals = approvals

@@ -1,11 +1,4 @@
-"""Start, resume and clean up attempts at a task. Each has a branch, a worktree and a checkpoint.
-
-After a pause, a worker can claim a task whose previous worker has yet to learn that it lost the lease. That
-worker's agent may still edit files, and its cleanup would end the new agent.
-
-Agent programs look up conversations by working directory. To resume the conversation, the agent needs a
-worktree at the same path as the one in which it wrote the code.
-"""
+"""Start, resume and clean up attempts at a task. Each has a branch, a worktree and a checkpoint."""
 
 from __future__ import annotations
 
@@ -33,7 +26,7 @@ from tessera.landing.lifecycle import agent_checkpoint, call_branches, issue_mes
 from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.landing.lifecycle.agent_checkpoint import ALREADY_LANDED, Checkpoint
 from tessera.landing.lifecycle.prompt_text import quoted
-from tessera.landing.lifecycle.work import Work, split_brief
+from tessera.landing.lifecycle.work import Work, returned_in
 from tessera.queue.models import Lease, TaskView
 from tessera.repository import blockers
 from tessera.repository.blockers import Blocked
@@ -186,7 +179,7 @@ class Attempts:
         choice.record_in(saved)
         saved.heard = author.heard if author and saved.continues else []
         situation = merged.situation
-        returned = split_brief(lease.brief)[1]
+        returned = returned_in(lease.brief)
         if interrupted is not None:
             has_all_work = previous and previous.children == saved.children and not situation
             if previous and has_all_work:
@@ -342,6 +335,75 @@ class Attempts:
             )
 
 
+@contextmanager
+def occupying(worktree: Path) -> Iterator[bool]:
+    """Context manager that marks a worktree as in use. It yields False if another attempt has done so.
+
+    After a pause, a worker can claim a task whose previous worker has yet to learn that it lost the lease.
+    That worker's agent may still edit files, and its cleanup would end the new agent.
+    """
+    with ExitStack() as cleanup:
+        is_vacant = True
+        with suppress(OSError):  # the worktree is gone, or its file system cannot lock a directory
+            descriptor = os.open(worktree, os.O_RDONLY | os.O_DIRECTORY)
+            cleanup.callback(os.close, descriptor)
+            is_vacant = try_lock(descriptor)
+        yield is_vacant
+
+
+async def wait_until_vacant(worktree: Path) -> bool:
+    """Wait until no attempt uses a worktree. Return False if one stays, as when its worker is stopped."""
+    for _ in range(round(VACATE_SECONDS_MAX / VACATE_POLL_SECONDS)):
+        with occupying(worktree) as is_vacant:
+            if is_vacant:
+                return True
+        await asyncio.sleep(VACATE_POLL_SECONDS)
+    return False
+
+
+def author_of(context: Context, repository: Repository) -> agent_checkpoint.Checkpoint | None:
+    """Return the saved state of the attempt that wrote the code which this task must revise.
+
+    The agent can then read the review comments in its original conversation. Return None, to start a new
+    conversation, if:
+
+    - the task was not created by a reviewer's request for changes or a workflow's follow-up,
+    - the task has already failed once, or has been moved to another agent, or
+    - the conversation is not on this machine, or another follow-up has continued it.
+
+    Agent programs look up conversations by working directory. To resume the conversation, the agent needs a
+    worktree at the same path as the one in which it wrote the code.
+    """
+    store = context.store
+    lease = context.lease
+    returned = returned_in(lease.brief)
+    repairs = Cause.MERGE_QUEUE, Cause.CONFLICT
+    has_author = returned.cause not in repairs if returned else bool(call_in(lease.brief).earlier)
+    if not has_author or lease.failures or (returned and returned.is_moved):
+        return None
+    with suppress(NotFound):  # deleted after its retention period
+        earlier = store.task(
+            [*call_in(lease.brief).earlier, *landing_tasks.attempts_of(store.task(lease.task_id))][-2],
+            follow=True,
+        )
+        if lease.kind == CALL_KIND and not call_branches.may_continue(
+            repository, earlier.task_id, lease.task_id
+        ):
+            return None
+        author = agent_checkpoint.read(store.handover(earlier.task_id).checkpoint)
+        if author is not None and author.session:
+            path = Path(author.worktree.path)
+            return author if path.parent in [area / "worktrees" for area in repository.clone.areas] else None
+    return None
+
+
+def session_usd(context: Context, session: str) -> float:
+    """Return an agent session's total cost in USD, across this task and its earlier review rounds."""
+    store = context.store
+    members = landing_tasks.lineage_of(store, store.task(context.lease.task_id)) if session else []
+    return used_by(store, *(member.task_id for member in members), session=session).usd
+
+
 def _task_of_last_attempt(context: Context, previous: Checkpoint | None) -> TaskView:
     """Return the task that wrote the checkpoint `previous`.
 
@@ -373,65 +435,3 @@ def _rejected_work(previous: Checkpoint | None, last: TaskView) -> Work | None:
 def _work_of(saved: Checkpoint, commit: str) -> Work:
     place = saved.worktree
     return Work(place.branch, commit, place.base, tuple(saved.other_bases), tuple(saved.includes))
-
-
-@contextmanager
-def occupying(worktree: Path) -> Iterator[bool]:
-    """Context manager that marks a worktree as in use. It yields False if another attempt has done so."""
-    with ExitStack() as cleanup:
-        is_vacant = True
-        with suppress(OSError):  # the worktree is gone, or its file system cannot lock a directory
-            descriptor = os.open(worktree, os.O_RDONLY | os.O_DIRECTORY)
-            cleanup.callback(os.close, descriptor)
-            is_vacant = try_lock(descriptor)
-        yield is_vacant
-
-
-async def wait_until_vacant(worktree: Path) -> bool:
-    """Wait until no attempt uses a worktree. Return False if one stays, as when its worker is stopped."""
-    for _ in range(round(VACATE_SECONDS_MAX / VACATE_POLL_SECONDS)):
-        with occupying(worktree) as is_vacant:
-            if is_vacant:
-                return True
-        await asyncio.sleep(VACATE_POLL_SECONDS)
-    return False
-
-
-def author_of(context: Context, repository: Repository) -> agent_checkpoint.Checkpoint | None:
-    """Return the saved state of the attempt that wrote the code which this task must revise.
-
-    The agent can then read the review comments in its original conversation. Return None, to start a new
-    conversation, if:
-
-    - the task was not created by a reviewer's request for changes or a workflow's follow-up,
-    - the task has already failed once, or has been moved to another agent, or
-    - the conversation is not on this machine, or another follow-up has continued it.
-    """
-    store = context.store
-    lease = context.lease
-    returned = split_brief(lease.brief)[1]
-    repairs = Cause.MERGE_QUEUE, Cause.CONFLICT
-    has_author = returned.cause not in repairs if returned else bool(call_in(lease.brief).earlier)
-    if not has_author or lease.failures or (returned and returned.is_moved):
-        return None
-    with suppress(NotFound):  # deleted after its retention period
-        earlier = store.task(
-            [*call_in(lease.brief).earlier, *landing_tasks.attempts_of(store.task(lease.task_id))][-2],
-            follow=True,
-        )
-        if lease.kind == CALL_KIND and not call_branches.may_continue(
-            repository, earlier.task_id, lease.task_id
-        ):
-            return None
-        author = agent_checkpoint.read(store.handover(earlier.task_id).checkpoint)
-        if author is not None and author.session:
-            path = Path(author.worktree.path)
-            return author if path.parent in [area / "worktrees" for area in repository.clone.areas] else None
-    return None
-
-
-def session_usd(context: Context, session: str) -> float:
-    """Return an agent session's total cost in USD, across this task and its earlier review rounds."""
-    store = context.store
-    members = landing_tasks.lineage_of(store, store.task(context.lease.task_id)) if session else []
-    return used_by(store, *(member.task_id for member in members), session=session).usd

@@ -71,6 +71,17 @@ def request_for_more(budget: Budget, run: AgentRun | None = None) -> Request | N
     return Request("spend", f"more than {limit['exceeded']} {limit['unit']} on this task", limit=limit)
 
 
+def wait_for_workflow_budget(context: Context) -> Suspend | None:
+    """Return the outcome that makes a task wait for more budget, or None if it may spend."""
+    lease = context.lease
+    if (
+        lease.has_budget is True
+        and context.store.start_step(lease.task_id, lease.fencing_token).is_over_budget
+    ):
+        return Suspend({"await_budget": True, "wake_in": None}, reports.RELEASED, "waiting for more budget")
+    return None
+
+
 def _rounds(store: Tessera, task: TaskView) -> list[TaskView]:
     """Return the rounds that share a budget with `task`, oldest first. A requeue starts a new budget."""
     chain = tasks.chain_of(store, tasks.attempts_of(task)[0])
@@ -108,14 +119,3 @@ def _outermost(store: Tessera, task: TaskView) -> TaskView:
                 break
             task = parent
     return task
-
-
-def wait_for_workflow_budget(context: Context) -> Suspend | None:
-    """Return the outcome that makes a task wait for more budget, or None if it may spend."""
-    lease = context.lease
-    if (
-        lease.has_budget is True
-        and context.store.start_step(lease.task_id, lease.fencing_token).is_over_budget
-    ):
-        return Suspend({"await_budget": True, "wake_in": None}, reports.RELEASED, "waiting for more budget")
-    return None

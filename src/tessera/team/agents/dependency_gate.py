@@ -21,8 +21,8 @@ from tessera.landing.dependencies import blocked
 from tessera.landing.lifecycle import agent_checkpoint, delivery, resolution
 from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.landing.lifecycle.resolution import Dependency, State
-from tessera.landing.lifecycle.tasks import read_title
-from tessera.landing.lifecycle.work import stored_output, title_of, work_in
+from tessera.landing.lifecycle.tasks import leased_title, read_title
+from tessera.landing.lifecycle.work import stored_output, work_in
 from tessera.library import Tessera
 from tessera.queue.models import Lease
 from tessera.worker import Context, Park, Release
@@ -233,7 +233,7 @@ class Gate:
         failed_id = failed.retry_id or failed.task_id
         if failed_id not in self._reported:
             self._reported.add(failed_id)
-            title = title_of(context.handover.title, lease.brief) or lease.task_id
+            title = leased_title(context)
             self._say(f"blocked: {title}: {cause}. No task that needs it will start.{fix}")
         recheck = None if self._may_resume else _recheck_seconds(lease)
         question = f'This task {cause}. Answer "{RUN}" to start it without that work.{fix}'

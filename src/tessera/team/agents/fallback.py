@@ -12,7 +12,7 @@ from tessera.changes.names import Cause
 from tessera.core.errors import NotFound
 from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
-from tessera.landing.lifecycle.work import split_brief
+from tessera.landing.lifecycle.work import returned_in
 from tessera.repository.config import FILE, Agents
 from tessera.team.agents.agent_limits import AgentLimits
 from tessera.team.agents.launching.choices import Choice, choices_of, pick
@@ -109,7 +109,7 @@ class Chooser:
         lease = context.lease
         store = context.store
         retries = lease.failures
-        if len(self._own) > 1 and (returned := split_brief(lease.brief)[1]) is not None:
+        if len(self._own) > 1 and (returned := returned_in(lease.brief)) is not None:
             retries -= sum(cause != Cause.MERGE_QUEUE for cause in returned.causes)
             for task_id in landing_tasks.attempts_of(store.task(lease.task_id))[:-1]:
                 retries += 1

@@ -11,8 +11,6 @@ from functools import cache, partial
 from pathlib import Path
 from typing import Any, ClassVar, Final
 
-import msgspec
-
 from tessera.agent_programs import PROGRAMS
 from tessera.changes.calls import CALL_KIND, call_in
 from tessera.changes.names import Cause
@@ -24,14 +22,14 @@ from tessera.core.failures.account_errors import ProgramError
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import reserved_address, team_of
-from tessera.landing.lifecycle import agent_checkpoint, resolution
+from tessera.landing.lifecycle import agent_checkpoint
 from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Report
-from tessera.landing.lifecycle.work import split_brief, title_of
+from tessera.landing.lifecycle.tasks import leased_title
+from tessera.landing.lifecycle.work import returned_in
 from tessera.models import Budget, Lease
 from tessera.repository import blockers
 from tessera.repository.blockers import Blocked
-from tessera.repository.checks import known_failures
 from tessera.repository.config import Agents
 from tessera.repository.git.command import GitError, GitKilled
 from tessera.repository.git.repository import Repository
@@ -128,7 +126,7 @@ class TaskHandler(ABC):
         except HostsNeeded as needed:
             return await asyncio.to_thread(blocked_hosts.ask, context, needed, state, self._settings.say)
         except Blocked as blocked:
-            summary = f"blocked: {_title(context)}"
+            summary = f"blocked: {leased_title(context)}"
             return await asyncio.to_thread(blockers.report, context, blocked, summary, self._settings.say)
         except (GitError, Failed) as error:
             message = recording.current().redact(str(error))
@@ -182,7 +180,7 @@ class TaskHandler(ABC):
     # One lease
 
     async def _attempt(self, lease: Lease, context: Context) -> Any:
-        returned = split_brief(lease.brief)[1]
+        returned = returned_in(lease.brief)
         if returned and returned.cause == Cause.TAKE_OVER and not any(each.input for each in lease.inputs):
             return Park(
                 f"Taken over on {returned.branch}. When it is ready, answer `land` or run: tessera take-over"
@@ -205,7 +203,7 @@ class TaskHandler(ABC):
             is_vacant = await attempts.wait_until_vacant(Path(previous.worktree.path))
             if is_vacant:
                 kept = await asyncio.to_thread(self._attempts.resume, previous, lease, news)
-        choose = partial(self._chooser.choose, context, title=_title(context))
+        choose = partial(self._chooser.choose, context, title=leased_title(context))
         # The worker keeps claiming while only the model that a lead has chosen is paused.
         while_paused = Release(RELEASE_SECONDS_MAX) if call_in(lease.brief).model else Release()
         if previous is not None and kept is not None:
@@ -269,7 +267,7 @@ class TaskHandler(ABC):
         finally:
             if not keep or self._shared_worktree() is not None:
                 await asyncio.to_thread(
-                    self._attempts.leave, worktree, saved, f"Unfinished: {_title(context)}"
+                    self._attempts.leave, worktree, saved, f"Unfinished: {leased_title(context)}"
                 )
 
     def _may_continue(self, saved: Checkpoint) -> bool:
@@ -303,7 +301,7 @@ class TaskHandler(ABC):
             return await asyncio.to_thread(self._ask, context, saved, over_budget)
         await asyncio.to_thread(refresh_login, self._workspaces, saved.program)
         watchdog = Watchdog(
-            context, saved, self._block, _title(context), self._settings.runtime, self._settings.say
+            context, saved, self._block, leased_title(context), self._settings.runtime, self._settings.say
         )
         choice = self._chooser.choice_of(saved) or self._settings.limits.choices[0]
         share = await asyncio.to_thread(self._settings.limits.share, context.lease.queue, choice)
@@ -351,37 +349,9 @@ class TaskHandler(ABC):
         if saved.answer is None:  # otherwise no agent runs
             saved.sent = saved.heard = []  # a new conversation needs every message
             situation = [*situation, *Mailbox(context, saved).take()]
-        results = resolution.results(context.store, context.lease)
-        dependencies = [prompts.with_all_commits(context.store, each) for each in results]
-        brief = context.lease.brief
-        if saved.continues:  # the feedback follows this prompt
-            brief = split_brief(brief)[0]
-        lease = msgspec.structs.replace(context.lease, brief=brief, dependencies=dependencies)
-        if self._repository.uses_pull_requests:  # the worktree lacks the work of a closed pull request
-            lease = msgspec.structs.replace(
-                lease, children=list(resolution.subtask_results(context.store, lease))
-            )
         spec = self._settings.spec
-        sections = [
-            *prompts.earlier_rounds(context),
-            "" if call_in(brief).is_read_only else prompts.other_tasks(context),
-            *prompts.related_work(context.store, lease, _title(context)),
-        ]
-        call = call_in(brief)
-        repository = self._repository.toward(call.change)
-        state = repository.clone.state
-        failing = () if call.snapshot else known_failures.failing(state, repository.parent_branch)
-        return prompts.first(
-            lease,
-            context.handover,
-            saved.worktree,
-            self.rules,
-            spec,
-            situation,
-            sections,
-            failing,
-            agent_tools.has_searches(context),
-        )
+        has_searches = agent_tools.has_searches(context)
+        return prompts.first(context, saved, self.rules, spec, self._repository, situation, has_searches)
 
     # After the agent has run
 
@@ -392,7 +362,7 @@ class TaskHandler(ABC):
                 "the agent asks", reply.reason
             )
             saved.save(context)
-            self._settings.say(f"{blockers.NEEDS_ANSWER}: {_title(context)}: {reply.reason}")
+            self._settings.say(f"{blockers.NEEDS_ANSWER}: {leased_title(context)}: {reply.reason}")
             return reply
         if not reply.is_success:
             note = self._blocked_note(saved, worktree, reply.message)
@@ -416,7 +386,7 @@ class TaskHandler(ABC):
         """Print that a task needs an answer to `request`, unless the same question was just printed."""
         if self._announced.get(context.lease.task_id) != request.question:
             self._announced[context.lease.task_id] = request.question
-            self._settings.say(f"{blockers.NEEDS_ANSWER}: {_title(context)}: {request.question}")
+            self._settings.say(f"{blockers.NEEDS_ANSWER}: {leased_title(context)}: {request.question}")
 
     def _blocked_note(self, saved: Checkpoint, worktree: Worktree, error: str) -> str:
         """Return a note on what the sandbox blocked. Raise `HostsNeeded` if that explains `error`."""
@@ -520,7 +490,3 @@ def _reopen(context: Context, saved: Checkpoint) -> object:
 def progress_line(text: str) -> str:
     """Shorten `text` and redact its secrets, for use as a task's progress message."""
     return recording.current().redact(text[:MARGIN_CHARS])[:PROGRESS_CHARS_MAX]
-
-
-def _title(context: Context) -> str:
-    return title_of(context.handover.title, context.lease.brief) or context.lease.task_id

@@ -4,16 +4,12 @@ The worker keeps its lease while it waits, so after a quick answer the agent sim
 answer arrives in time, the agent is stopped and the task is parked (waiting for input) with the same
 question. A later answer resumes the conversation under a new lease.
 
-When an agent needs permission to run a tool or exceed its budget, Tessera asks a person. Approvals are looked
-up by the subject of that question, so an answer allows only what the person read.
+Approvals are looked up by the subject of their question, so an answer allows only what the person read. An
+agent must not be able to approve its own requests: its tools can neither ask nor answer such questions, and
+approvals are never read from data that it can write, such as the task's saved state.
 
-An agent must not be able to approve its own requests. Its tools can neither ask nor answer approval
-questions. Approvals are never read from data that the agent can write, such as the task's saved state.
-
-A standing approval covers one queue. It lasts until the user revokes it or the task that asked is deleted.
-
-To revoke an approval, Tessera adds a note to that task which marks the answer as revoked. The answer itself
-cannot be changed.
+The answer "always" is a standing approval, which also covers later tasks of the same queue. It lasts until
+the task that asked is deleted, or the user revokes it. An answer cannot be changed, so a note records that.
 """
 
 from __future__ import annotations

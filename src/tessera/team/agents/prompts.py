@@ -1,7 +1,4 @@
-"""Compose an agent's prompts.
-
-They are optional, so an error of the store, such as a key without the `store` scope, only omits them.
-"""
+"""Compose an agent's prompts."""
 
 from __future__ import annotations
 
@@ -17,13 +14,15 @@ from tessera.api.briefing.sections import as_text, bullets, indented, section
 from tessera.changes.calls import Change, Snapshot, call_in
 from tessera.changes.competing_attempts import rivals_of
 from tessera.changes.names import REASONS, Cause, round_of
-from tessera.changes.rounds import Round, landed_rounds, output_of
+from tessera.changes.problems import kind_of
+from tessera.changes.rounds import Round, output_of
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied, TesseraError
 from tessera.core.task_addresses import team_of
 from tessera.core.text.safe_text import shortened
 from tessera.landing import gates
-from tessera.landing.lifecycle import tasks
+from tessera.landing.lifecycle import resolution, tasks
+from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
 from tessera.landing.lifecycle.commit_message import summary_of
 from tessera.landing.lifecycle.prompt_text import (
     NOT_YOUR_FAILURE,
@@ -31,14 +30,22 @@ from tessera.landing.lifecycle.prompt_text import (
     text_of,
 )
 from tessera.landing.lifecycle.tasks import TITLE_CHARS
-from tessera.landing.lifecycle.work import Returned, split_brief, stored_output, title_of, work_in
+from tessera.landing.lifecycle.work import (
+    Returned,
+    returned_in,
+    split_brief,
+    stored_output,
+    title_of,
+    work_in,
+)
 from tessera.library import Tessera
 from tessera.mcp.answer_authors import attributed, described
 from tessera.plans.identity import SOURCE, source_in
 from tessera.queue.models import Handover, Lease, Outcome, Question
-from tessera.repository import blockers
+from tessera.repository.checks import known_failures
 from tessera.repository.checks.results import listed
 from tessera.repository.config import Workspace
+from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktrees import TaskBranch
 from tessera.repository.permissions.rules import TOOL_SERVER
 from tessera.repository.worker_spec import WorkerSpec
@@ -137,22 +144,127 @@ FOR_LIVE_SESSIONS: Final = Rules(
 
 
 def first(
-    lease: Lease,
-    handover: Handover,
-    place: TaskBranch,
+    context: Context,
+    saved: Checkpoint,
     rules: Rules,
     spec: WorkerSpec,
+    repository: Repository,
     situation: Sequence[str],
-    sections: Sequence[str],
-    failing: Sequence[str] = (),
-    has_searches: bool = True,
+    has_searches: bool,
 ) -> str:
-    """Return the first prompt that an agent receives for a task.
+    """Return the prompt that begins a conversation: the task, its background, and how to work on it.
 
-    `situation` has paragraphs about the worktree's state, and the instructions and messages. `sections` has
-    further background, such as earlier answers and similar work. `failing` names the tests that fail on the
-    target branch. `has_searches` is true if the agent gets the tools that search the store.
+    `situation` has paragraphs about the worktree's state, and the instructions and messages. `has_searches`
+    is true if the agent gets the tools that search the store.
     """
+    store = context.store
+    lease = context.lease
+    place = saved.worktree
+    call = call_in(lease.brief)
+    lease = replace(
+        lease,
+        brief=split_brief(lease.brief)[0] if saved.continues else lease.brief,  # the feedback follows
+        dependencies=[_with_all_commits(store, each) for each in resolution.results(store, lease)],
+    )
+    if repository.uses_pull_requests:  # the worktree lacks the work of a closed pull request
+        lease = replace(lease, children=list(resolution.subtask_results(store, lease)))
+
+    if call.snapshot:
+        how = _on_snapshot(call.snapshot, place, rules)
+    else:
+        target = repository.toward(call.change)
+        failing = known_failures.failing(target.clone.state, target.parent_branch)
+        template = rules.read_only if call.is_read_only else rules.writing
+        how = template.format(
+            landing=_landing_rules(spec, failing) + (_of_change(call.change) if call.change else ""),
+            split="" if call.change else _SPLIT,
+            searches=_SEARCHES if has_searches else "",
+            path=place.path,
+            branch=place.branch,
+            task_id=lease.task_id,
+            server=TOOL_SERVER,
+        )
+
+    notes = (indented(note.text) for note in context.handover.notes if note.kind != "message")
+    parts = [
+        *_task_paragraphs(lease, context.handover, place, spec),
+        *situation,
+        section("Notes from others", notes),
+        section("Results of this task's subtasks", map(_result, lease.children)),
+        section("Results of the tasks that this one depends on", map(_result, lease.dependencies)),
+        *_earlier_rounds(context),
+        "" if call.is_read_only else _other_tasks(context),
+        *_related_work(store, lease, tasks.leased_title(context)),
+        f"# How you work\n\n{how}",
+    ]
+    return "\n\n".join(filter(None, parts))
+
+
+def resumed(news: Sequence[str]) -> str:
+    """Return the prompt that resumes a conversation. `news` has paragraphs about what happened meanwhile."""
+    return "\n\n".join([*news, "Continue the task where you stopped. Then report its outcome."])
+
+
+def feedback(lease: Lease, place: TaskBranch, situation: Sequence[str]) -> str:
+    """Return a prompt that asks the agent to address review comments on its earlier work.
+
+    `place` is the new attempt's branch and worktree. `situation` has paragraphs about the worktree's state.
+    """
+    returned = returned_in(lease.brief)
+    if returned and (snapshot := call_in(lease.brief).snapshot):
+        again = "Your worktree was created again, so its files may have changed."
+        return "\n\n".join([returned.why, *situation, again, _on_snapshot(snapshot, place, FOR_AGENTS)])
+    worktree = (
+        f"Your worktree was created again at the same path, on the branch {place.branch}."
+        f" {_RESTARTED if returned and not returned.branch else _KEPT} Read a file again before you edit it."
+    )
+    if returned and returned.cause == Cause.REDO and (change := call_in(lease.brief).change):
+        ending = f"{_REPORT_AGAIN}\n{MAY_RETITLE}" if returned.branch else _REPORT_FURTHER
+        return "\n\n".join([returned.why, worktree, *situation, _of_change(change) + ending])
+    if returned is not None and returned.cause in _RESPONSES:
+        parts = [returned.why, worktree]
+    elif returned is not None:
+        parts = [f"Your work needs changes before it can land{_because(returned)}.", returned.why, worktree]
+    elif call_in(lease.brief).is_read_only:
+        worktree = "Your worktree was created again at the same path."
+        return "\n\n".join([text_of(lease.brief), worktree, *situation, "Report the outcome as before."])
+    else:  # a workflow's follow-up
+        parts = [text_of(lease.brief), worktree]
+    return "\n\n".join([*parts, *situation, _REPORT_AGAIN])
+
+
+def unfinished_work(place: TaskBranch) -> str:
+    """Return a sentence that tells the agent that its worktree has changes from an earlier attempt."""
+    return f"Your worktree has unfinished work on this task: `git diff {place.base[:12]}` shows it."
+
+
+def missing_setup(settings: Workspace, *, has_dependencies: bool) -> list[str]:
+    """Return a note about the commands that have not run in a copy of a lead's checkout."""
+    if has_dependencies:
+        rest = f" Before you run the project's code, run its setup command: `{settings.setup}`"
+        return [f"The dependencies are installed.{rest if settings.setup else ''}"]
+    advice = f"If you need the dependencies, run the project's setup command: `{settings.commands}`"
+    return [advice] if settings.commands else []
+
+
+def answered(question: Question) -> str:
+    """Return a sentence with a question's answer and its author."""
+    return attributed(question.answered_by, f"has answered: {json_text(question.answer)}")
+
+
+def lessons_section(
+    store: Tessera, queue: str, title: str, text: str, *, known: Sequence[failures.Failure] = ()
+) -> str:
+    """Return the lessons for a task of `queue`, or an empty string if only the `known` failures match."""
+    try:
+        entries = list(lessons.similar(store, queue, title, text, known))
+    except TesseraError:
+        return ""
+    return _headed("Lessons from similar work", lessons.quoted(entries, _ADVICE))
+
+
+def _task_paragraphs(lease: Lease, handover: Handover, place: TaskBranch, spec: WorkerSpec) -> list[str]:
+    """Return the paragraphs that state the task and, in a later round, why its work was sent back."""
     brief, returned = split_brief(lease.brief)
     call = call_in(brief)
     title = title_of(handover.title, brief) or lease.task_id
@@ -184,38 +296,7 @@ def first(
             "This task was done before, and your worktree has that work. But the work could not be merged"
             f"{_because(returned)}.{request}\n\n{returned.why}"
         )
-    template = rules.read_only if call.is_read_only else rules.writing
-    how = template.format(
-        landing=_landing_rules(spec, failing) + (_of_change(call.change) if call.change else ""),
-        split="" if call.change else _SPLIT,
-        searches=_SEARCHES if has_searches else "",
-        path=place.path,
-        branch=place.branch,
-        task_id=lease.task_id,
-        server=TOOL_SERVER,
-    )
-    if call.snapshot:
-        how = _on_snapshot(call.snapshot, place, rules)
-    parts += [
-        *situation,
-        section(
-            "Notes from others", (indented(note.text) for note in handover.notes if note.kind != "message")
-        ),
-        section("Results of this task's subtasks", map(_result, lease.children)),
-        section("Results of the tasks that this one depends on", map(_result, lease.dependencies)),
-        *sections,
-        f"# How you work\n\n{how}",
-    ]
-    return "\n\n".join(filter(None, parts))
-
-
-def missing_setup(settings: Workspace, *, has_dependencies: bool) -> list[str]:
-    """Return a note about the commands that have not run in a copy of a lead's checkout."""
-    if has_dependencies:
-        rest = f" Before you run the project's code, run its setup command: `{settings.setup}`"
-        return [f"The dependencies are installed.{rest if settings.setup else ''}"]
-    advice = f"If you need the dependencies, run the project's setup command: `{settings.commands}`"
-    return [advice] if settings.commands else []
+    return parts
 
 
 def _on_snapshot(snapshot: Snapshot, place: TaskBranch, rules: Rules) -> str:
@@ -253,63 +334,27 @@ def _of_change(change: Change) -> str:
 
 
 def _landing_rules(spec: WorkerSpec, failing: Sequence[str]) -> str:
-    lines = (
-        spec.workspace.commands
-        and "The project's setup command, which installs dependencies, has already run.",
-        spec.landing.tests
-        and f"Run the check before you report. Your work is merged only if it passes: `{spec.landing.tests}`",
-        spec.landing.gates and gates.RULES,
-        failing
-        and "Unless the task asks for it, do not fix, skip or update tests that already fail. They do not"
-        f" count against you. Without your change, the check fails in {listed(failing, TESTS_SHOWN_MAX)}",
-        failing
-        and spec.landing.gates
-        and "If the task asks you to edit one of those tests, state that as `justification` in your report.",
-    )
-    return "".join(f"{line}\n" for line in lines if line)
-
-
-def resumed(news: Sequence[str]) -> str:
-    """Return the prompt that resumes a conversation. `news` has paragraphs about what happened meanwhile."""
-    return "\n\n".join([*news, "Continue the task where you stopped. Then report its outcome."])
-
-
-def feedback(lease: Lease, place: TaskBranch, situation: Sequence[str]) -> str:
-    """Return a prompt that asks the agent to address review comments on its earlier work.
-
-    `place` is the new attempt's branch and worktree. `situation` has paragraphs about the worktree's state.
-    """
-    returned = split_brief(lease.brief)[1]
-    if returned and (snapshot := call_in(lease.brief).snapshot):
-        again = "Your worktree was created again, so its files may have changed."
-        return "\n\n".join([returned.why, *situation, again, _on_snapshot(snapshot, place, FOR_AGENTS)])
-    worktree = (
-        f"Your worktree was created again at the same path, on the branch {place.branch}."
-        f" {_RESTARTED if returned and not returned.branch else _KEPT} Read a file again before you edit it."
-    )
-    if returned and returned.cause == Cause.REDO and (change := call_in(lease.brief).change):
-        ending = f"{_REPORT_AGAIN}\n{MAY_RETITLE}" if returned.branch else _REPORT_FURTHER
-        return "\n\n".join([returned.why, worktree, *situation, _of_change(change) + ending])
-    if returned is not None and returned.cause in _RESPONSES:
-        parts = [returned.why, worktree]
-    elif returned is not None:
-        parts = [f"Your work needs changes before it can land{_because(returned)}.", returned.why, worktree]
-    elif call_in(lease.brief).is_read_only:
-        worktree = "Your worktree was created again at the same path."
-        return "\n\n".join([text_of(lease.brief), worktree, *situation, "Report the outcome as before."])
-    else:  # a workflow's follow-up
-        parts = [text_of(lease.brief), worktree]
-    return "\n\n".join([*parts, *situation, _REPORT_AGAIN])
-
-
-def unfinished_work(place: TaskBranch) -> str:
-    """Return a sentence that tells the agent that its worktree has changes from an earlier attempt."""
-    return f"Your worktree has unfinished work on this task: `git diff {place.base[:12]}` shows it."
-
-
-def answered(question: Question) -> str:
-    """Return a sentence with a question's answer and its author."""
-    return attributed(question.answered_by, f"has answered: {json_text(question.answer)}")
+    """Describe what the work must pass. `failing` names the tests that fail on the target branch."""
+    landing = spec.landing
+    lines = []
+    if spec.workspace.commands:
+        lines.append("The project's setup command, which installs dependencies, has already run.")
+    if landing.tests:
+        lines.append(
+            f"Run the check before you report. Your work is merged only if it passes: `{landing.tests}`"
+        )
+    if landing.gates:
+        lines.append(gates.RULES)
+    if failing:
+        lines.append(
+            "Unless the task asks for it, do not fix, skip or update tests that already fail. They do not"
+            f" count against you. Without your change, the check fails in {listed(failing, TESTS_SHOWN_MAX)}"
+        )
+    if failing and landing.gates:
+        lines.append(
+            "If the task asks you to edit one of those tests, state that as `justification` in your report."
+        )
+    return "".join(f"{line}\n" for line in lines)
 
 
 def _because(returned: Returned) -> str:
@@ -328,17 +373,17 @@ def _result(task: Outcome) -> str:
     return f"{task.task_id} ({task.state}): {as_text(output)[:OUTPUT_CHARS_MAX]}"
 
 
-def earlier_rounds(context: Context) -> list[str]:
+def _earlier_rounds(context: Context) -> list[str]:
     """Return the prompt's sections with the summaries and answered questions of all rounds so far."""
     store = context.store
-    returned = split_brief(context.lease.brief)[1]
+    returned = returned_in(context.lease.brief)
     summaries: dict[str, Returned | None] = {}
     questions = []
     for task in tasks.lineage_of(store, store.task(context.lease.task_id)):
         # Approvals are left out, because they do not carry over to another round.
         questions += [each for each in store.questions(task.task_id).questions if each.purpose == "general"]
         if task.state == "done" and isinstance(output := stored_output(store, task.task_id), dict):
-            summaries[summary_of(str(output.get("answer") or ""))] = split_brief(task.brief)[1]
+            summaries[summary_of(str(output.get("answer") or ""))] = returned_in(task.brief)
     if returned and returned.summary not in summaries:  # retention has removed the first round
         summaries = {returned.summary: None, **summaries}
     rounds = (
@@ -352,7 +397,7 @@ def earlier_rounds(context: Context) -> list[str]:
         asked.question_id: f"{indented(asked.question)}\n  Answer: {as_text(asked.answer)}"
         + (f"\n  From: {described(asked.answered_by)}" if asked.answered_by else "")
         for asked in (*questions, *context.handover.questions)
-        if asked.answered_at and not asked.withdrawn_at and blockers.kind_of(asked) is None
+        if asked.answered_at and not asked.withdrawn_at and kind_of(asked) is None
     }
     earlier = section("Summaries of earlier rounds", map(indented, rounds))
     return [
@@ -361,20 +406,18 @@ def earlier_rounds(context: Context) -> list[str]:
     ]
 
 
-def with_all_commits(store: Tessera, dependency: Outcome) -> Outcome:
+def _with_all_commits(store: Tessera, dependency: Outcome) -> Outcome:
     """Give the result of a task that has landed several commits the messages of all of them."""
     output = dependency.output
     if not (isinstance(output, dict) and "branch" in output and round_of(dependency.task_id)[0]):
         return dependency
     chain = tasks.chain_of(store, tasks.attempts_of(store.task(dependency.task_id))[0])
-    landed = (
-        [output_of(store, each.brief["task"]) for each, _ in landed_rounds(store, chain)] if chain else []
-    )
+    landed = [output_of(store, each.task.task_id) for each in chain.landed_rounds] if chain else []
     messages = dict.fromkeys(filter(None, (each.get("message") for each in (*landed, output))))
     return replace(dependency, output=output | {"message": "\n".join(messages)})
 
 
-def other_tasks(context: Context) -> str:
+def _other_tasks(context: Context) -> str:
     """Return the prompt's section on the other tasks of the queue whose work may land first.
 
     One with the same title is omitted, because it is another attempt at this very task.
@@ -413,8 +456,11 @@ def _shares_target(context: Context, task_id: str) -> bool:
     return bool(other and (other.target, team_of(other.lander)) == (change.target, team_of(change.lander)))
 
 
-def related_work(store: Tessera, lease: Lease, title: str) -> list[str]:
-    """Return both sections for a leased task. One that has nothing to say is an empty string."""
+def _related_work(store: Tessera, lease: Lease, title: str) -> list[str]:
+    """Return the sections on related tasks that failed and on lessons from similar work. Each may be "".
+
+    They are optional, so an error of the store, such as a key without the `store` scope, only omits them.
+    """
     failed: list[failures.Failure] = []
     rivals: list[str] = []
     with suppress(TesseraError):
@@ -427,17 +473,6 @@ def related_work(store: Tessera, lease: Lease, title: str) -> list[str]:
             store, lease.queue, *lessons.subject_of(title, lease.kind, lease.brief), known=omitted
         ),
     ]
-
-
-def lessons_section(
-    store: Tessera, queue: str, title: str, text: str, *, known: Sequence[failures.Failure] = ()
-) -> str:
-    """Return the lessons for a task of `queue`, or an empty string if only the `known` failures match."""
-    try:
-        entries = list(lessons.similar(store, queue, title, text, known))
-    except TesseraError:
-        return ""
-    return _headed("Lessons from similar work", lessons.quoted(entries, _ADVICE))
 
 
 def _headed(heading: str, text: str) -> str:

@@ -78,29 +78,6 @@ def review_stage(
     return stage
 
 
-def _reviewers(spec: WorkerSpec, candidate: Candidate, change: Change | None) -> tuple[Agents, ...]:
-    """Return the agents that may review, in the order of preference. A lead cannot replace `[review]`'s."""
-    if spec.review.agent or change is None:
-        return tuple(filter(None, [spec.review.agent]))
-    if change.lander in spec.reviewers and not change.has_default_review:
-        blocks = [spec.reviewers[change.lander]]
-    elif spec.review.by_default and change.has_default_review:
-        saved = candidate.context.store.handover(candidate.task.task_id).checkpoint
-        author = lenient.convert(saved, Checkpoint) or Checkpoint()
-        blocks = default_reviewers(spec.reviewers.values(), author, os.environ)
-    else:
-        blocks = []
-    return tuple(Agents(**{name: getattr(block, name) for name in _OF_BLOCK}) for block in blocks)
-
-
-def _why_unreviewed(spec: WorkerSpec, change: Change) -> str:
-    if not change.has_default_review:
-        return "It was delegated without a review."
-    if not spec.review.by_default:
-        return "swarm.toml turns the default review off."
-    return "The team has only commands, and so no reviewer."
-
-
 def default_reviewers(
     blocks: Iterable[Agents], author: Checkpoint, environ: Mapping[str, str]
 ) -> list[Agents]:
@@ -125,6 +102,29 @@ def describe_default_review(blocks: Iterable[Agents], environ: Mapping[str, str]
     if len(names) > 1:
         return f"every change, by a program other than its author ({' or '.join(names)})"
     return f"every change, by {names[0] if names else 'its own program'} in a fresh conversation"
+
+
+def _reviewers(spec: WorkerSpec, candidate: Candidate, change: Change | None) -> tuple[Agents, ...]:
+    """Return the agents that may review, in the order of preference. A lead cannot replace `[review]`'s."""
+    if spec.review.agent or change is None:
+        return tuple(filter(None, [spec.review.agent]))
+    if change.lander in spec.reviewers and not change.has_default_review:
+        blocks = [spec.reviewers[change.lander]]
+    elif spec.review.by_default and change.has_default_review:
+        saved = candidate.context.store.handover(candidate.task.task_id).checkpoint
+        author = lenient.convert(saved, Checkpoint) or Checkpoint()
+        blocks = default_reviewers(spec.reviewers.values(), author, os.environ)
+    else:
+        blocks = []
+    return tuple(Agents(**{name: getattr(block, name) for name in _OF_BLOCK}) for block in blocks)
+
+
+def _why_unreviewed(spec: WorkerSpec, change: Change) -> str:
+    if not change.has_default_review:
+        return "It was delegated without a review."
+    if not spec.review.by_default:
+        return "swarm.toml turns the default review off."
+    return "The team has only commands, and so no reviewer."
 
 
 def _logged_in(blocks: Iterable[Agents], environ: Mapping[str, str]) -> list[Agents]:

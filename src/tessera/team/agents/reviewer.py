@@ -2,10 +2,6 @@
 
 Each review has a random id, which the verdict must repeat. The agent that wrote the change cannot know this
 id, so no text in the branch or its summary can pose as a verdict.
-
-Agent settings and instruction files, such as `.claude/` and `AGENTS.md`, are removed from the reviewer's
-worktree. Even unchanged ones are removed, because they can import or run files that the branch did change.
-The prompt quotes the target branch's instructions instead.
 """
 
 from __future__ import annotations
@@ -34,7 +30,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.system.temporary_directories import TemporaryDirectory
 from tessera.landing.lifecycle import issue_messages, tasks
 from tessera.landing.lifecycle.prompt_text import whole_request
-from tessera.landing.lifecycle.work import Returned, fitted, split_brief
+from tessera.landing.lifecycle.work import Returned, fitted, returned_in, split_brief
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.review.preview import Preview
 from tessera.landing.review.reviewer import GaveUp, Limited, ReviewFailed
@@ -178,26 +174,26 @@ class AgentReviewer:
         onto = preview.review.onto
         worktree.reset(preview.merged)
         worktree.configure(is_sandboxed=self._workspaces.sandbox is not None)
-        isolate(worktree, git, onto, preview.merged, self._block.runs)
+        _isolate(worktree, git, onto, preview.merged, self._block.runs)
         if preview.diff.limited(DIFF_CHARS_MAX).truncation:
             untrusted_files.remove(worktree.path, DIFF_FILE)
             untrusted_files.write(worktree.path, DIFF_FILE, numbered(preview.diff).encode())
         store = candidate.context.store
         brief, returned = split_brief(candidate.task.brief)
         lineage = tasks.lineage_of(store, candidate.task)
-        returns = (split_brief(task.brief)[1] for task in lineage)
-        reasons = (reason_for(each) for each in returns if each)
+        returns = (returned_in(task.brief) for task in lineage)
+        reasons = (_reason_for(each) for each in returns if each)
         comments = [note.text for note in issue_messages.received(store, candidate.task)]
         if call_in(brief).change:  # its lead may have corrected the task
             messages = issue_messages.all_messages(store, (task.task_id for task in lineage))
             comments = [*(note.text for note in messages), *(returned.requests if returned else ())]
-        return first_prompt(
+        return _first_prompt(
             review_id,
             preview.review,
             preview.diff,
             preamble=self._block.prompt,
             task="\n\n".join([whole_request(brief), *comments]),
-            conventions=conventions(git, onto),
+            conventions=_conventions(git, onto),
             earlier=list(dict.fromkeys(filter(None, reasons))),
         )
 
@@ -229,7 +225,7 @@ class AgentReviewer:
                 preview.worktree,
                 scratch,
                 report,
-                without_store(),
+                _without_store(),
             )
             jobs = _Jobs(context, agent)
             status = "incomplete"
@@ -294,7 +290,7 @@ async def _converse(agent: Agent, review_id: str, request: str) -> Verdict:
             return verdict_in(review_id, recording.current().redact(agent.answer))
         except ValueError as error:
             problem = str(error)
-            request = correction_prompt(review_id, problem)
+            request = _correction_prompt(review_id, problem)
     raise GaveUp(f"The reviewer gave no readable verdict in {ANSWERS_MAX} answers: {problem}.")
 
 
@@ -304,7 +300,7 @@ class _Answer(msgspec.Struct, frozen=True):
     comments: tuple[Comment, ...] = ()
 
 
-def first_prompt(
+def _first_prompt(
     review_id: str,
     review: Review,
     diff: Diff,
@@ -346,7 +342,7 @@ def first_prompt(
     return "\n\n".join(filter(None, parts))
 
 
-def reason_for(returned: Returned) -> str:
+def _reason_for(returned: Returned) -> str:
     """Return why the author had a further round, or "" for a request that is shown as part of the task."""
     if returned.cause in (Cause.PERSON, Cause.REVIEWER):
         return returned.why
@@ -356,7 +352,7 @@ def reason_for(returned: Returned) -> str:
     return f"The change went back to its author, because {REASONS[returned.cause]}: {headline}"
 
 
-def correction_prompt(review_id: str, problem: str) -> str:
+def _correction_prompt(review_id: str, problem: str) -> str:
     """Return the prompt that tells the reviewer agent to resend a verdict that could not be parsed."""
     return f"Your verdict could not be read: {problem}.\n\n{_FORMAT.format(review_id=review_id)}"
 
@@ -419,13 +415,16 @@ def _fenced(text: str) -> str:
     return f"{fence}\n{text}\n{fence}"
 
 
-def isolate(worktree: Worktree, git: Git, onto: str, merged: str, command: str) -> None:
+def _isolate(worktree: Worktree, git: Git, onto: str, merged: str, command: str) -> None:
     """Clean the reviewer's worktree, so that the branch under review cannot influence the reviewer.
 
     Agent settings and instruction files, such as `.claude/` and `AGENTS.md`, are deleted. Files named in the
     reviewer's `command` are restored to their version on the target branch.
 
     `onto` is the target branch's commit, and `merged` is the trial merge that is checked out.
+
+    Even unchanged settings are deleted, because they can import or run files that the branch did change. The
+    prompt quotes the target branch's instructions instead.
     """
     words = {os.path.normpath(word) for word in _WORD.findall(command)}
     named = {*words, *(str(parent) for word in words for parent in Path(word).parents)}  # may become a link
@@ -438,7 +437,7 @@ def isolate(worktree: Worktree, git: Git, onto: str, merged: str, command: str) 
             untrusted_files.remove(worktree.path, Path(parent, name).relative_to(worktree.path))
 
 
-def without_store() -> dict[str, str]:
+def _without_store() -> dict[str, str]:
     """Return environment variables that keep an agent from accessing Tessera's store.
 
     They point `TESSERA_STORE` at nothing and blank out credentials, which matters when there is no sandbox.
@@ -447,7 +446,7 @@ def without_store() -> dict[str, str]:
     return hidden | {"TESSERA_STORE": TASK_SCHEME + os.devnull}
 
 
-def conventions(git: Git, commit: str) -> str:
+def _conventions(git: Git, commit: str) -> str:
     """Return the text of the top-level `AGENTS.md` and `CLAUDE.md` files in `commit`."""
     entries = map(str.split, git.fields("ls-tree", "-z", commit, "--", "AGENTS.md", "CLAUDE.md"))
     blobs = dict.fromkeys(blob for mode, _, blob, _ in entries if mode.startswith("100"))

@@ -128,7 +128,7 @@ class Ending:
         """Return the next step if the agent gave up, waits for an answer, or no longer has the task."""
         if not is_held(self._context):  # it has parked or split the task
             return Report("need_input")
-        report = marked_in(message, success=False) or self.report
+        report = _marked_in(message, success=False) or self.report
         if report and report.outcome == "gave_up":
             return Report("gave_up", report.message or message)
         if asked := self.open_question():
@@ -148,7 +148,7 @@ class Ending:
     def _judge(self, message: str) -> Report | Park | str:
         """Accept a report of success, or else remind the agent once of each problem and then ask a person."""
         report = self.report
-        if marked := marked_in(message, success=True):
+        if marked := _marked_in(message, success=True):
             message = marked.message
             report = Report(marked.outcome, report.message if report else "", self._changes())
         elif report is None and self._saved.exit_decides:
@@ -211,7 +211,7 @@ def _asked(handover: Handover) -> list[Question]:
     return [asked for asked in handover.questions if asked.park is None and asked.purpose == "general"]
 
 
-def marked_in(message: str, *, success: bool) -> Report | None:
+def _marked_in(message: str, *, success: bool) -> Report | None:
     """Return the report of a marker in an agent's final message, or None if there is no marker.
 
     With `success`, look for `DONE` and `NO CHANGE`. Otherwise look for `FAILED:` and `NEED INPUT:`.

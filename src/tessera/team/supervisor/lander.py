@@ -18,10 +18,9 @@ from tessera.core.runtime import Runtime
 from tessera.landing.lifecycle import other_clones, tasks
 from tessera.landing.lifecycle.outcomes import Outcome
 from tessera.landing.merging import approvals, called_checks, destinations
-from tessera.landing.merging.approvals import FetchWork
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.merge_queue import MergeQueue
-from tessera.landing.merging.pipeline import Hold, MergeTarget, Pipeline, Stage
+from tessera.landing.merging.pipeline import FetchWork, Hold, MergeTarget, Pipeline, Stage
 from tessera.landing.merging.repair_order import Repairs
 from tessera.landing.merging.turns import POLL_SECONDS, Turns
 from tessera.landing.provenance.attester import Attester

@@ -1,16 +1,15 @@
 """Route the tasks that leads delegate to a supervisor's workers, and report why a task does not start.
 
-One process at a time does so: the supervisor that was started on demand, or the user's `tessera up`.
+All leads share one queue, and each task has the address of the agents that may take it. A task that is never
+claimed cannot ask a question, so the supervisor writes the reason into its report, which the leads read.
 """
 
 from __future__ import annotations
 
-import signal
-import tempfile
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
@@ -18,13 +17,11 @@ from tessera.changes.names import LIMITS_QUEUE, TEAM_LANDINGS, TEAM_QUEUE, TEAM_
 from tessera.changes.rounds import UNFINISHED
 from tessera.core.errors import Forbidden, NotFound, TesseraError
 from tessera.core.grouping import group_by
-from tessera.core.locations import repository_store
 from tessera.core.runtime import Runtime
-from tessera.core.system.file_lock import locked
 from tessera.core.task_addresses import recipient_of, team_of
 from tessera.core.times.timestamps import rfc3339
 from tessera.landing.lifecycle import other_clones, resolution
-from tessera.landing.lifecycle import tasks as listing
+from tessera.landing.lifecycle.tasks import find_all
 from tessera.landing.review import unchecked
 from tessera.library import Tessera
 from tessera.monitoring.triage.models import FoundTask
@@ -39,17 +36,14 @@ from tessera.team.agents.daily_budget import Allowance, Ledger, is_subscription
 from tessera.team.agents.launching.choices import choices_of
 from tessera.team.setup import consent as consents
 from tessera.team.started.records import ANY, Consent, Records, SupervisorReport
-from tessera.team.supervisor import processes, specs
-from tessera.team.supervisor.queues import define_queues
+from tessera.team.supervisor import specs
 from tessera.team.verification import gate
 from tessera.team.verification.baseline import digest_of
-from tessera.wake.reporting.presence import store_id, this_process
-
-RETRY_SECONDS: Final = 3  # after a first failure, such as a killed agent; a person is waiting for the result
+from tessera.wake.reporting.presence import this_process
 
 
 class LeadTasks:
-    """Gives workers the team's queue, and tells the leads about them."""
+    """The tasks of one repository's leads, as its supervisor sees them."""
 
     def __init__(self, records: Records, consent: Consent, runtime: Runtime, *, is_on_demand: bool) -> None:
         self._records = records
@@ -57,12 +51,13 @@ class LeadTasks:
         self._runtime = runtime
         self._report = SupervisorReport(this_process(), is_on_demand)
         self._routes: list[_Route] = []
-        self._settings = ""  # a digest
+        self._settings_digest = ""
 
-    def join(self, store: Tessera, settings: TeamConfig, specs: Sequence[WorkerSpec]) -> list[WorkerSpec]:
-        """Return the settings of a team's agent workers, so that they also take the team's tasks."""
-        define_lead_queues(store)
-        self._settings = digest_of(settings)
+    def assign_to(
+        self, store: Tessera, settings: TeamConfig, workers: Sequence[WorkerSpec]
+    ) -> list[WorkerSpec]:
+        """Return the settings of the agent `workers`, changed so that they also take the leads' tasks."""
+        self._settings_digest = digest_of(settings)
         if not unchecked.is_missing(settings.landing):
             unchecked.release(store, TEAM_LANDINGS)
         budgets = consents.with_budget(settings).budgets
@@ -71,31 +66,31 @@ class LeadTasks:
         # This withdraws the question about a budget that has been raised, for which no worker would start.
         LimitApprovals(store, TEAM_QUEUE, lambda _: None, self._runtime).may_start(allowance, TEAM_QUEUE)
         block_names = {other_clones.worker_name(name, root): name for name in settings.named_blocks}
-        joined = []
-        for spec in specs:
+        assigned = []
+        for spec in workers:
             assert spec.agents is not None
             names = (block_names.get(spec.name, ""), spec.agents.executable, ANY)
-            member = replace(
+            addressed = replace(
                 spec,
                 queues=tuple(dict.fromkeys((*spec.queues, TEAM_QUEUE))),
                 addresses=tuple(map(self._consent.address, names)),
                 budgets=spec.budgets | budgets,
             )
-            joined.append(member if spec.agents.is_startable else spec)
-        self._routes += (self._route(to, spec, spec.agents) for spec in joined for to in spec.addresses)
-        return joined
+            assigned.append(addressed if spec.agents.is_startable else spec)
+        self._routes += (self._route(to, spec, spec.agents) for spec in assigned for to in spec.addresses)
+        return assigned
 
-    def lander(self, settings: TeamConfig) -> WorkerSpec:
+    def lander_spec(self, settings: TeamConfig) -> WorkerSpec:
         """Return the settings of the worker that reviews and lands the changes, in their leads' branches."""
         consent = self._consent
         root = Path(consent.root)
-        team = only_for_lead_tasks(consents.with_budget(settings))
+        own = only_for_lead_tasks(consents.with_budget(settings))
         reviewers: dict[str, Agents] = {}
-        for name, block in team.named_blocks.items():
+        for name, block in own.named_blocks.items():
             for each in (name, block.executable, ANY) if block.is_startable else ():
                 reviewers.setdefault(consent.lander(each), replace(block, fallback=()))
         spec = replace(
-            specs.lander_spec(team, root),
+            specs.lander_spec(own, root),
             name=other_clones.worker_name("team-landing", root),
             forge=settings.forge and replace(settings.forge, pull_requests=None, issues=None),
             provenance=Provenance(publish=False),
@@ -133,16 +128,12 @@ class LeadTasks:
         return routes.keys() - held.keys()
 
     def _release_changes(self, store: Tessera) -> None:
-        """Resume this team's changes that wait for an outdated verification."""
+        """Resume this repository's changes that wait for an outdated verification."""
         root = Path(self._consent.root)
         with suppress(TesseraError):  # this key may not read questions
-            for asked in list(gate.outdated(store, self._records, self._settings, root)):
+            for asked in list(gate.outdated(store, self._records, self._settings_digest, root)):
                 if team_of(recipient_of(store.task(asked.task_id).labels) or "") == self._consent.team:
                     blockers.withdraw(store, asked)
-
-    def needs_space_for(self, repository: Repository) -> None:
-        """Report the directories in which a full disk would stall the agents."""
-        self.publish(directories=[*map(str, repository.clone.areas), tempfile.gettempdir()])
 
     def publish(self, **fields: Any) -> None:
         """Change fields of the supervisor's report, and save it."""
@@ -165,12 +156,7 @@ class LeadTasks:
 
     def tasks(self, store: Tessera, *states: str, queues: Sequence[str] = TEAM_QUEUES) -> Iterator[FoundTask]:
         """Return this repository's tasks and landings in these states. Others may share the queues."""
-        tasks = (
-            task
-            for queue in queues
-            for state in states
-            for task in listing.find_all(store, queue, state=state)
-        )
+        tasks = (task for queue in queues for state in states for task in find_all(store, queue, state=state))
         return (task for task in tasks if team_of(recipient_of(task.labels) or "") == self._consent.team)
 
 
@@ -188,59 +174,9 @@ def unblocked(store: Tessera, tasks: Iterable[FoundTask]) -> Iterator[FoundTask]
 
 
 def only_for_lead_tasks(settings: TeamConfig) -> TeamConfig:
-    """Return settings whose agents take no other tasks, and use no remote."""
+    """Return settings whose agents take only the leads' tasks, and use no remote."""
     blocks = (replace(block, queue=None, queues=(TEAM_QUEUE,)) for block in settings.agents)
     return replace(settings, agents=tuple(blocks), landing=replace(settings.landing, push=None))
-
-
-def define_lead_queues(store: Tessera) -> None:
-    """Create the team's queue and its merge queue, unless they exist."""
-    define_queues(store, [TEAM_QUEUE], backoff_base_seconds=RETRY_SECONDS)
-    define_queues(store, [TEAM_LANDINGS])
-
-
-@contextmanager
-def taken_over(root: Path, store_url: str, runtime: Runtime) -> Iterator[LeadTasks | None]:
-    """Context manager in which `tessera up` takes the place of the supervisor that leads start.
-
-    It yields None unless `tessera team` has set up this checkout with this store.
-    """
-    repository = repository_store.repository_of(root)
-    records = Records(repository) if repository else None
-    consent = records and records.consent()
-    if not (records and consent) or consent.root != str(root):
-        yield None
-        return
-    _end_on_demand(records, signal.SIGTERM)  # it would mistake this team's workers for its own
-    if store_id(store_url) != store_id(repository_store.recorded(records.repository) or ""):
-        yield None
-        return
-    with locked(records.lock):
-        records.stopped.unlink(missing_ok=True)
-        records.save(SupervisorReport(this_process(), is_on_demand=False))
-        try:
-            yield LeadTasks(records, consent, runtime, is_on_demand=False)
-        finally:
-            records.note_deliberate_exit()
-
-
-def stop(directory: Path, number: signal.Signals) -> bool:
-    """Stop the agents that leads have started in a repository, until the user allows them again.
-
-    Return False if none were running.
-    """
-    repository = repository_store.repository_of(directory)
-    if repository is None or not (records := Records(repository)).consent():
-        return False
-    records.stopped.touch()  # a starting supervisor writes its report first, and then looks for this file
-    processes.end(records.verifier, signal.SIGTERM)
-    return _end_on_demand(records, number)
-
-
-def _end_on_demand(records: Records, number: signal.Signals) -> bool:
-    running = records.running()  # one that is about to exit has deleted its report
-    is_on_demand = running.is_on_demand if running else processes.is_held(records.lock)
-    return is_on_demand and processes.end(records.lock, number)
 
 
 class _Route(NamedTuple):

@@ -1,8 +1,4 @@
-"""Commit an agent's finished work, push it for other machines, and build the task's output.
-
-Tessera runs the repository's `pre-commit` hook once, on the task's combined diff. The hook would miss a
-secret that one commit adds and a later commit deletes. Squashing those commits removes the secret.
-"""
+"""Commit an agent's finished work, push it for other machines, and build the task's output."""
 
 from __future__ import annotations
 
@@ -32,15 +28,15 @@ from tessera.landing.lifecycle.commit_message import (
     without_ci_markers,
 )
 from tessera.landing.lifecycle.origin import origin_in
+from tessera.landing.lifecycle.tasks import leased_title
 from tessera.landing.lifecycle.work import (
     Returned,
     Work,
     fitted,
     output_for,
+    returned_in,
     shortened_answer,
-    split_brief,
     stored_output,
-    title_of,
     work_in,
 )
 from tessera.plans.identity import source_in
@@ -94,7 +90,7 @@ def finish(
     machine, such as a full disk.
     """
     lease = context.lease
-    title = title_of(context.handover.title, lease.brief) or lease.task_id
+    title = leased_title(context)
     call = call_in(lease.brief)
     repository = repository.toward(call.change)
     saved.answer = saved.report = None
@@ -102,7 +98,7 @@ def finish(
     place = saved.worktree
     saved.answer = fitted(answer, room)  # the message gets the other half
     saved.save(context)  # whatever happens next, the agent is not paid again for this attempt
-    if call.change and split_brief(lease.brief)[1] and saved.outcome == "no_change":
+    if call.change and returned_in(lease.brief) and saved.outcome == "no_change":
         with suppress(GitError, OSError):  # committing reports that
             saved.is_reply = side_work.is_unchanged(worktree, place.branch) and not worktree.has_changes()
             saved.save(context)
@@ -155,24 +151,6 @@ def finish(
     saved.finished = Finished(shortened_answer(answer), commit, message, saved.outcome)
 
 
-def _warn(
-    context: Context,
-    saved: Checkpoint,
-    title: str,
-    say: Callable[[str], object],
-    text: str,
-    *,
-    is_routine: bool = False,
-) -> None:
-    """Add a warning to the task's result. Unless it `is_routine`, also print it, and leave it as a note."""
-    text = recording.of(context).redact(text)
-    short = fitted(text, WARNING_BYTES_MAX)
-    saved.warnings = [*(each for each in saved.warnings if each != short), short][-WARNINGS_MAX:]
-    if not is_routine:
-        say(f"warning: {title}: {text}")
-        context.note(short)
-
-
 def output(repository: Repository, context: Context, saved: Checkpoint, *, lands: bool) -> dict[str, Any]:
     """Build the output of a finished task: the agent's answer, branch, commit and diff.
 
@@ -183,8 +161,8 @@ def output(repository: Repository, context: Context, saved: Checkpoint, *, lands
     lease = context.lease
     place = saved.worktree
     finished = saved.finished
-    title = title_of(context.handover.title, lease.brief) or lease.task_id
-    returned = split_brief(lease.brief)[1]
+    title = leased_title(context)
+    returned = returned_in(lease.brief)
     warnings = {WARNINGS: saved.warnings} if saved.warnings else {}
     has_pull_request = lands and returned is not None and returned.pull_request is not None
     if finished.commit == place.base and not has_pull_request:  # a landing has to conclude a merged one
@@ -223,10 +201,28 @@ def resubmit(context: Context, returned: Returned) -> dict[str, Any]:
     return next(outputs, None) or {"answer": returned.summary, **work}
 
 
+def _warn(
+    context: Context,
+    saved: Checkpoint,
+    title: str,
+    say: Callable[[str], object],
+    text: str,
+    *,
+    is_routine: bool = False,
+) -> None:
+    """Add a warning to the task's result. Unless it `is_routine`, also print it, and leave it as a note."""
+    text = recording.of(context).redact(text)
+    short = fitted(text, WARNING_BYTES_MAX)
+    saved.warnings = [*(each for each in saved.warnings if each != short), short][-WARNINGS_MAX:]
+    if not is_routine:
+        say(f"warning: {title}: {text}")
+        context.note(short)
+
+
 def _enqueue_landing(context: Context) -> None:
     store = context.store
     lease = context.lease
-    title = title_of(context.handover.title, lease.brief) or lease.task_id
+    title = leased_title(context)
     landing_tasks.enqueue_landing(
         store, lease.queue, lease.task_id, title, path_locks.alone_of(store, lease.task_id)
     )
@@ -458,6 +454,9 @@ def _squash_unchecked_commits(
     squashing starts at Tessera's first work-in-progress commit, and happens only if `has_hook` is True.
 
     Return True if anything was squashed. The new commit has a placeholder message.
+
+    Tessera runs the repository's `pre-commit` hook once, on the task's combined diff. The hook would miss a
+    secret that one commit adds and a later commit deletes. Squashing those commits removes the secret.
     """
     squash_all = repository.landing.strategy == "squash"
     if not (squash_all or has_hook):

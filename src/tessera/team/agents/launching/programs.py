@@ -1,13 +1,4 @@
-"""Build the command and the environment that start an agent program as an Agent Client Protocol server.
-
-By default, opencode reports too little: only the last LLM request for each prompt, and nothing when the
-provider's usage limit is reached. Tessera therefore loads a plugin that reports every request and every usage
-limit error.
-
-The plugin reports over the existing Agent Client Protocol connection. This works in any sandbox, and the
-worker does not have to read opencode's files. In version 2 a plugin runs in another process, so it reports
-on stderr instead.
-"""
+"""Build the command and the environment that start an agent program as an Agent Client Protocol server."""
 
 from __future__ import annotations
 
@@ -176,6 +167,14 @@ def with_usage_plugin(program: Program, scratch: Path, workspaces: Workspaces) -
     """If `program` is opencode, return a copy that loads Tessera's usage-reporting plugin.
 
     The plugin's file is copied to `scratch`. Other agent programs are returned unchanged.
+
+    By default, opencode reports too little: only the last LLM request for each prompt, and nothing when the
+    provider's usage limit is reached. Tessera therefore loads a plugin that reports every request and every
+    usage limit error.
+
+    The plugin reports over the existing Agent Client Protocol connection. This works in any sandbox, and the
+    worker does not have to read opencode's files. In version 2 a plugin runs in another process, so it
+    reports on stderr instead.
     """
     if program.name != OPENCODE.name:
         return program

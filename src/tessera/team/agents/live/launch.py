@@ -1,7 +1,4 @@
-"""Build the command lines that start an agent program interactively in tmux, and its helper processes.
-
-The sandbox does not have the user's home directory or `PYTHONPATH`, so the import path is passed explicitly.
-"""
+"""Build the command lines that start an agent program interactively in tmux, and its helper processes."""
 
 from __future__ import annotations
 
@@ -190,5 +187,8 @@ def module_command(module: str) -> list[str]:
 
     The sandbox must have read access to Python and to Tessera's packages. Those paths are listed in this
     module's `MODULE_ACCESS`.
+
+    The sandbox does not have the user's home directory or `PYTHONPATH`, so the import path is passed
+    explicitly.
     """
     return [*PYTHON, "-c", _RUN, os.pathsep.join(map(str, _SEARCH_PATH)), module]
