@@ -55,7 +55,7 @@ def measure(directory: Path, text_of: Callable[[int], str], items: int) -> str:
         store.define_queue("tasks")
         for run in ("store", "store again"):
             start = time.process_time()
-            plan = importer.read(path)
+            plan = importer.read_plan(path)
             planned = tasks.of(plan, "tasks")
             read_at = time.process_time()
             storing.store(store, plan, planned, "tasks")

@@ -30,7 +30,7 @@ def task_id(store: Tessera, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> 
     Path("plan.md").write_text("- [ ] Job\n")
     store.define_queue("tasks")
     landing_tasks.define_queue_for(store, "tasks")
-    (task,) = planned = tasks.of(plan := importer.read(Path("plan.md")), "tasks")
+    (task,) = planned = tasks.of(plan := importer.read_plan(Path("plan.md")), "tasks")
     storing.store(store, plan, planned, "tasks")
     landing_tasks.enqueue_landing(store, "tasks", task.task_id, "Job", ())
     finish(store, "tasks", {})

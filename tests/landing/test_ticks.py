@@ -118,7 +118,7 @@ def test_a_parent_that_changes_nothing_is_ticked_after_its_part(
     project: Project, workers: Workers, check: str
 ) -> None:
     project.commit("PLAN.md", "- [ ] Login\n  - [ ] Form")
-    plan = importer.read(project.path / "PLAN.md")
+    plan = importer.read_plan(project.path / "PLAN.md")
     storing.store(project.store, plan, tasks.of(plan, "fixes"), "fixes")
 
     workers.work({"tick": True}, command="touch form")
@@ -135,7 +135,7 @@ def test_a_parent_that_changes_nothing_is_ticked_after_its_part(
 
 def test_a_task_is_ticked_after_a_requeue_and_a_send_back(project: Project, workers: Workers) -> None:
     project.commit("PLAN.md", "- [ ] Alpha")
-    (task,) = planned = tasks.of(plan := importer.read(project.path / "PLAN.md"), "fixes")
+    (task,) = planned = tasks.of(plan := importer.read_plan(project.path / "PLAN.md"), "fixes")
     storing.store(project.store, plan, planned, "fixes")
     workers.work(command="false")
     project.store.requeue(task.task_id)
@@ -161,7 +161,7 @@ def test_only_landed_work_is_ticked_and_only_on_request(project: Project) -> Non
 
 
 def sources_in(file: Path, format: str | None = None, encoding: str | None = None) -> list[identity.Source]:
-    sources = identity.sources_of(importer.read(file, format, encoding))
+    sources = identity.sources_of(importer.read_plan(file, format, encoding))
     return [source for item, source in sources.items() if item.is_open]
 
 

@@ -23,7 +23,7 @@ class Lists:
 
     def up(self, text: str, name: str = "plan.md") -> dict[str, int]:
         (self.directory / name).write_text(text)
-        plan = importer.read(self.directory / name)
+        plan = importer.read_plan(self.directory / name)
         counts = self.counts = storing.store(self.store, plan, tasks.of(plan, "q"), "q")
         self.warnings = preview.warnings(plan)
         return {status.name.lower(): count for status, count in counts.totals.items()}

@@ -198,9 +198,11 @@ def test_a_long_background_leaves_room_for_that_of_the_phase():
 
 
 def test_an_unnumbered_section_between_tasks_is_named():
-    (warning,) = preview.warnings(importer.parse("## Task 1\n## Clean up\n## Task 2\n## Risks", "plan.md"))
+    (warning,) = preview.warnings(
+        importer.parse_plan("## Task 1\n## Clean up\n## Task 2\n## Risks", "plan.md")
+    )
     assert "plan.md:2: 'Clean up' is background" in warning
-    plan = importer.parse("## Phase 1\n- [ ] A\n## Phase 2\nLater.", "plan.md")
+    plan = importer.parse_plan("## Phase 1\n- [ ] A\n## Phase 2\nLater.", "plan.md")
     assert "'Phase 2' has no checkbox" in preview.warnings(plan)[0]
 
 
@@ -270,7 +272,7 @@ def test_a_plain_checklist_never_asks(text):
 
 
 def test_any_file_can_be_one_task():
-    plan = importer.parse(CURSOR, "plan.md", "whole")
+    plan = importer.parse_plan(CURSOR, "plan.md", "whole")
     assert [(item.title, item.body) for item in plan.items] == [("Export", CURSOR.strip())]
     assert read('{"a": 1}', "a.json", "whole") == ['{"a": 1}']
 
@@ -290,5 +292,5 @@ def test_errors_name_the_line(text, format, message):
 
 
 def test_the_preview_prints_emoji_but_no_hidden_joiner():
-    plan = importer.parse("- [ ] Greet 👩\u200d💻 a\u200db", "plan.md")
+    plan = importer.parse_plan("- [ ] Greet 👩\u200d💻 a\u200db", "plan.md")
     assert "Greet 👩\u200d💻 a\\u200db" in preview.tree(plan, tasks.of(plan, "q"))

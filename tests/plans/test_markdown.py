@@ -140,7 +140,7 @@ def test_documents_are_refused() -> None:
     essay = "# Design\n\n" + "It is slow. We know why.\n\n" * 40
     for text in (essay, essay + "- a cause\n"):
         with pytest.raises(InvalidRequest, match=r"plan\.md:1: this looks like a document"):
-            doubts.settled(importer.parse(text, "plan.md"))
+            doubts.settled(importer.parse_plan(text, "plan.md"))
     assert len(markdown.read(essay + "- a cause\n", "plan.md", "bullets").items) == 1
 
 

@@ -53,7 +53,7 @@ BOARD = {
     ],
 )
 def test_tasks_and_order(text: str, expected: list[str]) -> None:
-    plan = importer.parse(text, "plan")
+    plan = importer.parse_plan(text, "plan")
     planned = tasks.of(plan, "q")
     titles = {task.task_id: task.item.title for task in planned}
     assert [
@@ -75,7 +75,7 @@ def test_tasks_and_order(text: str, expected: list[str]) -> None:
     ],
 )
 def test_concurrency_is_stated(text: str, sequential: bool, is_concurrent: bool, is_warned: bool) -> None:
-    plan = importer.parse(text, "plan.md")
+    plan = importer.parse_plan(text, "plan.md")
     plan.is_sequential |= sequential
     planned = tasks.of(plan, "q")
     assert preview.summary("plan.md", plan, planned).endswith("2 may run at the same time") == is_concurrent
@@ -95,6 +95,6 @@ def test_backlog_dependencies(tmp_path: Path) -> None:
         (tmp_path / folder / f"task-{number}.md").write_text(
             f"---\nid: task-{number}\ntitle: Job {number}\nstatus: {status}\ndependencies: [{after}]\n---\n"
         )
-    plan = importer.read(tmp_path)
+    plan = importer.read_plan(tmp_path)
     assert [task.item.title for task in tasks.of(plan, "q")] == ["Job 2"]
     assert preview.warnings(plan) == []

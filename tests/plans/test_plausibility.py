@@ -55,7 +55,9 @@ def test_an_implausible_reading_stops(text, cause):
 @pytest.mark.costly
 @pytest.mark.parametrize("layout", ["Fix module {}. Keep its API.\n", "- test {}\n", "- [ ] Port {}.py\n"])
 def test_a_long_tidy_list_runs_unasked(layout):
-    plan = importer.parse("# Fix a lint rule\n" + "".join(map(layout.format, range(10_000))), "tasks.txt")
+    plan = importer.parse_plan(
+        "# Fix a lint rule\n" + "".join(map(layout.format, range(10_000))), "tasks.txt"
+    )
     assert (len(plan.items), plan.doubts, plan.remarks) == (10_000, [], [])
 
 
@@ -65,7 +67,7 @@ def test_a_checklist_beside_phases_without_checkboxes_stops():
 
 
 def test_a_rare_oddity_is_a_warning_and_a_stated_order_is_not_doubted():
-    plan = importer.parse("Fix it\n" * 30 + "KeyError: on start\n", "TODO")
+    plan = importer.parse_plan("Fix it\n" * 30 + "KeyError: on start\n", "TODO")
     assert (plan.doubts, len(preview.warnings(plan))) == ([], 1)
     for order in ("parallel", "sequential"):
         assert len(read(f"<!-- {order} -->\n### Add a database\n{DATABASE}")) == 4
@@ -99,17 +101,19 @@ def test_a_merged_item_is_in_the_instructions_and_is_ticked():
         "Add a panel\n\nThe panel can:\n1. Rename a room\n2. Lock a room",
         "Add sounds",
     )
-    source = next(iter(identity.sources_of(importer.parse(COMMIT, "plan.md"), "plan.md").values()))
+    source = next(iter(identity.sources_of(importer.parse_plan(COMMIT, "plan.md"), "plan.md").values()))
     assert ticking.ticked(COMMIT.encode(), source, lambda _: True).decode() == COMMIT.replace("[ ]", "[x]", 2)
 
 
 def test_a_section_whose_boxes_run_has_no_warning():
-    plan = importer.parse("### 1.1 Index\n- [ ] A\n### 1.2 Phase 1 Testing\n- [ ] B\n", "plan.md")
+    plan = importer.parse_plan("### 1.1 Index\n- [ ] A\n### 1.2 Phase 1 Testing\n- [ ] B\n", "plan.md")
     assert (len(tasks.of(plan, "q")), preview.warnings(plan)) == (2, [])
 
 
 def test_a_wrapped_title_is_joined():
-    plan = importer.parse("- Export as\n  text and\n  CSV.\n  Soon.\n- Import\n  See the wiki\n", "plan.md")
+    plan = importer.parse_plan(
+        "- Export as\n  text and\n  CSV.\n  Soon.\n- Import\n  See the wiki\n", "plan.md"
+    )
     assert [task.request["title"] for task in tasks.of(plan, "q")] == ["Export as text and CSV.", "Import"]
 
 
@@ -151,5 +155,5 @@ _LINES = st.tuples(
 @given(st.lists(_LINES, min_size=4, max_size=12))
 def test_a_plan_that_states_no_dependency_has_no_cycle(lines):
     text = "\n".join(marker + title.format(number) for marker, title, number in lines)
-    plan = importer.parse(text, "plan.md")
+    plan = importer.parse_plan(text, "plan.md")
     assert len(graph.steps_of(plan)) == sum(each.is_open for each in plan.items)

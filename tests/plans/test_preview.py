@@ -36,7 +36,7 @@ def test_dry_run_needs_nothing_but_uses_a_store(tmp_path: Path, monkeypatch: pyt
 
     with tessera.open("tessera.db") as store:
         store.define_queue("tasks")
-        plan = importer.read(Path("plan.md"))
+        plan = importer.read_plan(Path("plan.md"))
         storing.store(store, plan, tasks.of(plan, "tasks")[:1], "tasks")
         lease = store.claim("tasks", worker="w")
         assert lease
@@ -54,29 +54,29 @@ def test_dry_run_needs_nothing_but_uses_a_store(tmp_path: Path, monkeypatch: pyt
 @pytest.mark.parametrize(("encoding", "end"), [("utf-8-sig", "\r\n"), ("utf-16", "\r"), ("cp1252", "\n")])
 def test_encodings_and_line_ends(tmp_path: Path, encoding: str, end: str) -> None:
     (path := tmp_path / "plan.md").write_bytes(PLAN.replace("\n", end).encode(encoding))
-    assert importer.read(path, encoding=None if encoding.startswith("utf") else encoding).text == PLAN
+    assert importer.read_plan(path, encoding=None if encoding.startswith("utf") else encoding).text == PLAN
 
 
 def test_pasted_text() -> None:
-    plan = importer.parse("-\xa0[\xa0]\xa0Menu\n- [ ] Soup\n\n\x1b[32m- [ ] Sign\x1b[0m\n", "plan.md")
+    plan = importer.parse_plan("-\xa0[\xa0]\xa0Menu\n- [ ] Soup\n\n\x1b[32m- [ ] Sign\x1b[0m\n", "plan.md")
     assert [item.title for item in plan.items][:2] == ["Menu", "Soup"]
     assert any("plan.md:4: Terminal color codes" in warning for warning in preview.warnings(plan))
 
 
 def test_unreadable_plans_are_refused(tmp_path: Path) -> None:
     with pytest.raises(InvalidRequest, match="has no Markdown files"):
-        importer.read(tmp_path)
+        importer.read_plan(tmp_path)
     with pytest.raises(InvalidRequest, match="larger than 16 MiB"):
-        importer.read(Path("/dev/zero"))  # like a pipe, it has no size and does not end
+        importer.read_plan(Path("/dev/zero"))  # like a pipe, it has no size and does not end
     with pytest.raises(InvalidRequest, match="more than 200,000 lines"):
-        importer.parse("a\n" * 200_001, "plan.txt")
+        importer.parse_plan("a\n" * 200_001, "plan.txt")
     (path := tmp_path / "plan.md").write_bytes(PLAN.encode("cp1252"))
     with pytest.raises(InvalidRequest, match="not UTF-8 in line 1"):
-        importer.read(path)
+        importer.read_plan(path)
     with pytest.raises(InvalidRequest, match=r"not a known format\. Use one of: "):
-        importer.read(path, "novel")
+        importer.read_plan(path, "novel")
     with pytest.raises(InvalidRequest, match="is not a text encoding"):
-        importer.read(path, encoding="hex")
+        importer.read_plan(path, encoding="hex")
 
 
 @pytest.mark.costly

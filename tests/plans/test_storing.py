@@ -80,7 +80,7 @@ def test_removing_items_with_one_title_repeats_no_task(lists: Lists) -> None:
 
 def test_an_id_is_recognized_in_the_task_of_an_earlier_release(lists: Lists) -> None:
     (lists.directory / "plan.md").write_text(bump("", "id=foo"))
-    (task,) = tasks.of(importer.read(lists.directory / "plan.md"), "q")
+    (task,) = tasks.of(importer.read_plan(lists.directory / "plan.md"), "q")
     task.request["brief"]["plan_item"].pop("key", None)
     lists.store.enqueue(task.request)
     assert lists.up(bump("", "id=bar") + bump("", "id=foo")) == {"new": 1, "queued": 1}

@@ -32,7 +32,7 @@ EXPORT = "Issue key,Summary,Issue Type,Status\nP-1,Add export,Task,To Do\nP-2,Dr
 @pytest.mark.parametrize("names_format", [False, True])
 def test_the_error_names_the_line_and_its_correction(text, error, names_format):
     with pytest.raises(InvalidRequest, match=f"plan.md:{error}"):
-        read(text, format=importer.parse(text, "plan.md").format if names_format else None)
+        read(text, format=importer.parse_plan(text, "plan.md").format if names_format else None)
 
 
 @pytest.mark.parametrize(
@@ -57,7 +57,7 @@ def test_naming_its_format_accepts_an_export():
 
 def test_a_stored_plan_resumes_until_it_gains_an_unclear_line(lists):
     def settle(text):
-        plan = importer.parse(text, str(lists.directory / "plan.md"))
+        plan = importer.parse_plan(text, str(lists.directory / "plan.md"))
         return doubts.settled(plan, stored=lambda: matching.stored_unasked(lists.store, plan, "q"))
 
     lists.up(TABLE)

@@ -50,7 +50,7 @@ def _chosen(plan: Plan, choose: Choose | None, stored: Callable[[], set[Item]]) 
     distinct: dict[object, Plan] = {}
     for format in dict.fromkeys([plan.format, *(name for doubt in doubts for name in doubt.formats), WHOLE]):
         with suppress(InvalidRequest):
-            other = importer.parse(plan.text, doubts[0].place.file, format)
+            other = importer.parse_plan(plan.text, doubts[0].place.file, format)
             distinct.setdefault((format.partition(":")[0], *(item.place for item in other.items)), other)
     readings = [replace(each, given_encoding=plan.given_encoding) for each in distinct.values() if each.items]
     lines = [visible(f"{doubt.place}: {doubt.cause}") for doubt in doubts[:_SHOWN_MAX]]

@@ -23,7 +23,7 @@ _FENCED: Final = re.compile(
 )
 
 
-def read(path: Path, format: str | None = None, encoding: str | None = None) -> Plan:
+def read_plan(path: Path, format: str | None = None, encoding: str | None = None) -> Plan:
     """Read a plan.
 
     Args:
@@ -38,7 +38,7 @@ def read(path: Path, format: str | None = None, encoding: str | None = None) -> 
     if path.is_dir():
         with _reading(path):
             return _read_directory(path, format, encoding)
-    plan = parse(text_of(path, encoding), str(path), format)
+    plan = parse_plan(text_of(path, encoding), str(path), format)
     plan.given_encoding = encoding
     return plan
 
@@ -66,10 +66,10 @@ def includes(path: Path, file: Path) -> bool:
 def text_of(path: Path, encoding: str | None = None) -> str:
     """Return the text of a file or a pipe. Raise `InvalidRequest` if it is too large or is not text."""
     with _reading(path):
-        return decode(bytes_of(path), str(path), encoding)
+        return decode_plan(bytes_of(path), str(path), encoding)
 
 
-def parse(text: str, file: str, format: str | None = None) -> Plan:
+def parse_plan(text: str, file: str, format: str | None = None) -> Plan:
     """Parse `text`, which must have LF line endings, into a plan. `file` names it in messages."""
     _check_format(format)
     is_markdown = format is not None and format not in structured.FORMATS
@@ -113,7 +113,7 @@ def _read_directory(path: Path, format: str | None, encoding: str | None) -> Pla
     files = _markdown_files(directory)
     listed = path / "tasks.md"
     if listed in files:  # a feature of spec-kit, Kiro or OpenSpec
-        return read(listed, format, encoding)
+        return read_plan(listed, format, encoding)
     if not files:
         raise InvalidRequest(
             f"{directory}: this directory has no Markdown files. Pass the path of a plan file"
@@ -125,7 +125,7 @@ def _read_directory(path: Path, format: str | None, encoding: str | None) -> Pla
     for file in files:
         data = bytes_of(file, remaining)
         remaining -= len(data)
-        texts.append((str(file), decode(data, str(file), encoding)))
+        texts.append((str(file), decode_plan(data, str(file), encoding)))
     plan = markdown.read_directory(texts)
     if format not in (None, plan.format):
         raise InvalidRequest(f"{path}: a directory cannot be read as {format}. Pass the path of a plan file")
@@ -151,7 +151,7 @@ def bytes_of(path: Path, bytes_max: int = BYTES_MAX) -> bytes:
     return data
 
 
-def decode(data: bytes, file: str, encoding: str | None = None) -> str:
+def decode_plan(data: bytes, file: str, encoding: str | None = None) -> str:
     """Decode a plan, and convert its line ends to line feeds."""
     try:
         b"\0\0\0\0".decode(encoding or "utf-8", errors="ignore")  # rejects codecs such as hex

@@ -36,10 +36,10 @@ def ticked(
     """
     if len(content) > importer.BYTES_MAX:
         raise InvalidRequest(f"{source.file} is larger than {importer.BYTES_MAX >> 20} MiB")
-    text = importer.decode(content, source.file, source.encoding)
+    text = importer.decode_plan(content, source.file, source.encoding)
     if not _BOX.search(text):
         return content
-    plan = importer.parse(text, source.file, source.format)
+    plan = importer.parse_plan(text, source.file, source.format)
     text, encode = _exact_text(content, source)
     starts = [0, *(end.end() for end in _LINE_END.finditer(text))]
     for item in _finished_with(plan, _find(plan, source, is_task, brief_of)):

@@ -218,7 +218,7 @@ def validate_draft(settings: TeamConfig, draft: Path, allow_warnings: bool) -> N
 
     Warnings from parsing the plan also count as errors, unless `allow_warnings` is set.
     """
-    plan = doubts.settled(importer.read(draft))
+    plan = doubts.settled(importer.read_plan(draft))
     if not any(item.is_open and item.box is not None for item in plan.items):
         raise InvalidRequest(f"{draft}:1: the plan has no open task. Start each task with `- [ ]`")
     planned = tasks.of(plan, settings.queues[0])
@@ -242,5 +242,5 @@ def publish_draft(draft: Path, output: Path, *, replace: bool) -> None:
 
 def task_tree(settings: TeamConfig, file: Path) -> str:
     """Return the tasks of a plan as `tessera up --dry-run` shows them."""
-    plan = importer.read(file)
+    plan = importer.read_plan(file)
     return preview.tree(plan, tasks.of(plan, settings.queues[0]))

@@ -43,7 +43,7 @@ class Planned(Scenario):
     target: Target | None = None
 
     def up(self, text: str, *rerun: str) -> list[str]:
-        plan = importer.parse(text, "plan.md", None)
+        plan = importer.parse_plan(text, "plan.md", None)
         reruns = Reruns(self.store, plan, "work", self.target, Advice(), ["plan.md"], rerun)
         planned = tasks.of(plan, "work")
         counts = storing.store(self.store, plan, planned, "work", reruns.history)

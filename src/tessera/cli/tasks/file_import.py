@@ -58,7 +58,7 @@ class FileImport:
         ):
             from tessera.plans import importer
 
-            self._add_plan(importer.read(Path(self._name), format, encoding))
+            self._add_plan(importer.read_plan(Path(self._name), format, encoding))
             return
         with _opened(self._name) as stream:
             with as_usage_error():

@@ -70,14 +70,14 @@ def read(file: TaskFile, format: str | None, encoding: str | None) -> Plan:
     from tessera.plans import importer
 
     if file.name != "-" and Path(file.name).is_file():
-        return importer.read(Path(file.name), format, encoding)
+        return importer.read_plan(Path(file.name), format, encoding)
     name = "<stdin>" if file.name == "-" else file.name
     pieces = []
     while piece := file.text.read():
         if file.text.bytes_read > importer.BYTES_MAX:
             raise InvalidRequest(f"{name}: the plan is larger than {importer.BYTES_MAX >> 20} MiB. Split it")
         pieces.append(piece)
-    return importer.parse(importer.decode("".join(pieces).encode(), name, "utf-8"), name, format)
+    return importer.parse_plan(importer.decode_plan("".join(pieces).encode(), name, "utf-8"), name, format)
 
 
 def enqueue(
