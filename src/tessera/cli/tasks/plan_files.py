@@ -18,7 +18,7 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DEPENDENCIES_PER_TASK_MAX
 from tessera.plans import structured
 from tessera.plans.records.task_files import TABLES, TaskFile
-from tessera.plans.structured import csv_formats, json_formats, records
+from tessera.plans.structured import csv_formats, json_formats, json_records
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -150,6 +150,6 @@ def _has_task_fields(head: str) -> bool:
     """
     if head.startswith(("{", "[")):
         return any(
-            isinstance(first, dict) and first.keys() & _TASK_FIELDS for first in records.beginning(head)
+            isinstance(first, dict) and first.keys() & _TASK_FIELDS for first in json_records.beginning(head)
         )
     return csv_formats.find_header(head, lambda names: not names.isdisjoint(_TASK_FIELDS)) is not None

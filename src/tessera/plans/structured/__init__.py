@@ -6,7 +6,7 @@ from typing import Final
 
 from tessera.core.errors import InvalidRequest
 from tessera.plans.model import Plan
-from tessera.plans.structured import csv_formats, json_formats, records, unknown
+from tessera.plans.structured import csv_formats, json_formats, json_records, unknown
 
 _JSON: Final = {  # how to recognize each format by its first object, and how to read it
     json_formats.TASKMASTER: (json_formats.is_taskmaster, json_formats.read_taskmaster),
@@ -29,7 +29,10 @@ def read(text: str, file: str, format: str | None = None) -> Plan | None:
     Return None if `text` is unstructured, such as Markdown or plain text. Raise `InvalidRequest` if it is
     structured data that is malformed or matches none of `FORMATS`.
     """
-    if format not in _CSV and (documents := records.parse(text, file, is_required=bool(format))) is not None:
+    if (
+        format not in _CSV
+        and (documents := json_records.parse(text, file, is_required=bool(format))) is not None
+    ):
         format = format or _json_format(documents)
         if not format:
             raise unknown.json_error(documents, file, FORMATS)
@@ -50,7 +53,7 @@ def read(text: str, file: str, format: str | None = None) -> Plan | None:
 
 def recognize(head: str) -> str | None:
     """Return the format of a file from its beginning, or None if it is not one of `FORMATS`."""
-    if head.lstrip().startswith(("{", "[")) and (documents := records.beginning(head)):
+    if head.lstrip().startswith(("{", "[")) and (documents := json_records.beginning(head)):
         return _json_format(documents)
     return _csv_format(head)
 

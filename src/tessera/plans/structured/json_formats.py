@@ -17,7 +17,7 @@ from tessera.core.errors import InvalidRequest
 from tessera.plans import numbering, vocabulary
 from tessera.plans.model import DONE, DROPPED, Item, Place, Plan, Remark
 from tessera.plans.structured.builder import Builder, Entry, body
-from tessera.plans.structured.records import Record, objects
+from tessera.plans.structured.json_records import Record, objects
 
 TASKMASTER: Final = "taskmaster"
 _TASKMASTER_OWN_FIELDS: Final = frozenset({"dependencies", "subtasks", "testStrategy", "details"})
