@@ -6,6 +6,7 @@ import pytest
 
 from tessera.core.errors import InvalidRequest
 from tessera.plans import graph, markdown
+from tessera.plans.markdown.tool_formats import read_backlog_directory
 from tessera.plans.model import Plan
 
 SPEC_KIT = """\

@@ -13,7 +13,7 @@ import pytest
 
 from tessera.cli.main import main
 from tessera.cli.workers import plan_prompt
-from tessera.team.supervisor.up import RunningTeam
+from tessera.team.supervisor.up import ForegroundSupervisor
 from tests.support.team.project import Project
 from tests.support.team.terminal_job import shell_in
 
@@ -29,7 +29,7 @@ def up(project: Project, monkeypatch: pytest.MonkeyPatch) -> Up:
     """A function that writes a plan, runs `up` on a terminal without agents, and returns its output."""
     project.write_config({"command": "true"})
     monkeypatch.setenv("TESSERA_STORE", project.env["TESSERA_STORE"])
-    monkeypatch.setattr(RunningTeam, "run", lambda *_, **__: True)
+    monkeypatch.setattr(ForegroundSupervisor, "run", lambda *_, **__: True)
     monkeypatch.setattr(plan_prompt, "ANSWER_SECONDS", 300)
 
     def run(titles: str, key: str = "\n", *, file: str = "plan.md", ahead: str = "", top: str = "") -> str:

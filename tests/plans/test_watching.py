@@ -17,7 +17,7 @@ from tessera.repository.git.checkout import Checkout
 from tessera.repository.git.repository import Repository
 from tessera.team.supervisor import plan_record
 from tessera.team.supervisor.advice import Advice
-from tessera.team.supervisor.up import RunningTeam
+from tessera.team.supervisor.up import ForegroundSupervisor
 from tests.support.team.cli_runner import advice_in
 from tests.support.team.shell_workers import Workers
 from tests.support.team.terminal_job import shell_in
@@ -77,7 +77,7 @@ def watched(project, cli, monkeypatch):
     project.write_config({"command": "true"})
     monkeypatch.chdir(project.path)
     monkeypatch.setenv("XDG_STATE_HOME", project.env["XDG_STATE_HOME"])
-    monkeypatch.setattr(RunningTeam, "run", lambda *_, **__: True)
+    monkeypatch.setattr(ForegroundSupervisor, "run", lambda *_, **__: True)
     monkeypatch.setattr(plan_watch, "REST_FACTOR", 0)
     return WatchedWorkers(project, cli)
 

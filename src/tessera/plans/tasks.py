@@ -1,7 +1,12 @@
-"""Turn a plan into validated task requests."""
+"""Turn a plan into validated task requests.
+
+A task can have only a limited number of dependencies. One that needs more waits for a *join*: a task that
+does no work, and only waits for others.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -9,9 +14,10 @@ import msgspec
 
 from tessera.changes.acceptance import REPORT
 from tessera.changes.names import JOIN_KIND
+from tessera.core import text_tasks
 from tessera.core.documents import decoding_errors
 from tessera.core.errors import InvalidRequest
-from tessera.core.limits import BRIEF_BYTES_MAX, PRIORITY_MAX
+from tessera.core.limits import BRIEF_BYTES_MAX, DEPENDENCIES_PER_TASK_MAX, PRIORITY_MAX
 from tessera.plans import graph, identity
 from tessera.plans.model import Item, Plan, Remark
 from tessera.queue.models import TaskSpec
@@ -69,6 +75,42 @@ def of(plan: Plan, queue: str, kind: str = "task") -> list[PlannedTask]:
     if plan.unordered_steps and not plan.is_sequential:
         plan.remarks.append(Remark(plan.unordered_steps, UNORDERED, is_warning=True))
     return list(planned.values())
+
+
+def for_plain_workers(
+    plan: Plan, name: str, defaults: Mapping[str, str], say: Callable[[str], object], *, in_words: bool
+) -> list[PlannedTask]:
+    """Return a plan's enqueue requests for workers other than those of `tessera up`, which run no joins.
+
+    `name` is the plan's file. `defaults` has the queue, and optionally the kind, effect class and recipient.
+    With `in_words`, items become tasks in words, unless they have the fields of a tracker's export.
+    """
+    queue = defaults["queue"]
+    kind = defaults.get("kind", "task")
+    for item in plan.items:
+        item.effect_class = item.effect_class or defaults.get("effect_class")
+    planned = of(plan, queue, kind)
+    if any(task.is_join for task in planned) and any(item.follows for item in plan.items):
+        say(
+            f"warning: {name}: the tasks run one at a time, because enqueue-batch cannot wait for a phase of "
+            f"more than {DEPENDENCIES_PER_TASK_MAX} tasks. `tessera up` has no such limit"
+        )
+        plan.is_sequential = True
+        planned = of(plan, queue, kind)
+    if join := next((task for task in planned if task.is_join), None):
+        raise InvalidRequest(
+            f"{join.item.place}: {join.item.label} depends on more than {DEPENDENCIES_PER_TASK_MAX} tasks, "
+            "the limit for enqueue-batch. Split the plan, or use `tessera up`, which has no such limit"
+        )
+    for task in planned:  # workers may rely on an export's fields being in the brief
+        task.request["brief"] = {**task.item.record, **task.request["brief"]}
+        if in_words and not task.item.record:
+            task.request["labels"] = {text_tasks.LABEL: text_tasks.TEXT}
+        if "depends_on" in task.request:
+            task.request["needs"] = []  # `storing` fills in the stored ids
+        if "recipient" in defaults:
+            task.request["recipient"] = defaults["recipient"]
+    return planned
 
 
 def _request(item: Item, source: identity.Source) -> dict[str, Any]:

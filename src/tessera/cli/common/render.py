@@ -31,7 +31,7 @@ _VIEW_MODULES: Final = {
     "statistics": "monitoring.statistics",
     "steps": "tasks.step_views",
     "triage": "tasks.search_views",
-    "waits": "tasks.step_views tasks.message_views",
+    "waits": "tasks.step_views",
 }
 # Models that are paginated with `--after`, and those that are read in chunks with `--first`.
 _PAGES: Final = frozenset(

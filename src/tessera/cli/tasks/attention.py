@@ -1,4 +1,4 @@
-"""`tessera tasks unread` and `tasks doubts`: list or dismiss what `tessera status` reports about ended tasks."""
+"""`tessera tasks unread` and `tasks doubts`: list or dismiss the results that need a person's attention."""
 
 from __future__ import annotations
 

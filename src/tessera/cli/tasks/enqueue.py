@@ -1,6 +1,6 @@
 """The `enqueue` command. Scripts run it often, so it does not load the other commands for tasks.
 
-Their number decides the form, never their content: one argument is words, and two are a kind and JSON.
+The number of arguments decides the form, never their content: one is words, and two are a kind and JSON.
 Content that suggests another form is refused, with the command that was probably meant.
 """
 
@@ -200,7 +200,7 @@ def enqueue(
         elif not wait:
             click.echo(task_ids[0])  # without loading the views
     else:
-        from tessera.cli.tasks.queue_import import QueueImport
+        from tessera.cli.tasks.file_import import QueueImport
 
         adding = QueueImport(store, emit, file, fields, reading, waits=wait)
         adding.run()

@@ -10,10 +10,7 @@ import click
 
 from tessera.cli.common import options
 
-RECORDS: Final = "records"  # the format of a file whose objects or rows are the tasks
 TASK_FILES: Final = (".csv", ".tsv", ".xlsx", ".json", ".jsonl", ".ndjson", ".md", ".txt")  # only for hints
-LINES: Final = "lines"
-SHEET: Final = "sheet"  # records whose tasks remember their rows
 _RUN: Final = re.compile("(t_[0-9a-f]{1,64})(?::([0-9]{1,15}))?", re.ASCII)
 
 

@@ -1,10 +1,15 @@
-"""Read plans written in Markdown or plain text."""
+"""Read plans written in Markdown or plain text.
+
+`parser` turns the text into a `Document`, `detection` chooses a format, and that format's reader in
+`_READERS` returns the plan.
+"""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Callable
 from dataclasses import replace
+from pathlib import PurePath
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
@@ -18,32 +23,11 @@ from tessera.plans.markdown import (
     spec_kit,
     tables,
     tool_formats,
-    whole,
 )
 from tessera.plans.markdown.document import Document
 from tessera.plans.markdown.parser import parse
-from tessera.plans.markdown.tool_formats import read_backlog_directory
 from tessera.plans.model import WHOLE, Item, Place, Plan, Remark
 
-__all__ = ["FORMATS", "read", "read_directory"]
-
-_READERS: Final[dict[str, Callable[[Document], Plan]]] = {
-    tool_formats.BACKLOG: tool_formats.read_backlog,
-    spec_kit.NAME: spec_kit.read,
-    tool_formats.KIRO: tool_formats.read_kiro,
-    checklists.STEPS: checklists.read_steps,
-    checklists.CHECKLIST: checklists.read_checklist,
-    sections.NAME: sections.read,
-    tool_formats.TODOS: tool_formats.read_todos,
-    tool_formats.TASK_ELEMENTS: tool_formats.read_task_elements,
-    tables.NAME: tables.read,
-    plain_lists.LINES: plain_lists.read_lines,
-    plain_lists.BULLETS: plain_lists.read_bullets,
-    WHOLE: whole.read,
-    checklists.OPENSPEC: checklists.read_checklist,
-    checklists.RALPH: checklists.read_with_priorities,
-}
-FORMATS: Final = tuple(_READERS)
 _SELF_CONTAINED: Final = (tool_formats.BACKLOG, WHOLE)  # the task is the whole file
 _WITHOUT_BACKGROUND: Final = (*_SELF_CONTAINED, spec_kit.NAME, plain_lists.LINES)
 _NUMBERED: Final = re.compile(r"[*_]{0,2}(?:Step \d|\d+[.)])", re.I)
@@ -82,6 +66,15 @@ def read(text: str, file: str, format: str | None = None) -> Plan:
     return plan
 
 
+def _read_whole(document: Document) -> Plan:
+    """Read the whole file as one task, which is named after its first heading or line."""
+    text = "\n".join(document.lines).strip()
+    first = next(filter(str.strip, document.lines[document.start :]), PurePath(document.file).name)
+    title = document.sections[1].title if len(document.sections) > 1 else first.strip()[:200]
+    item = Item(document.place(0), title, body=text, spans=[range(1, len(document.lines) + 1)])
+    return Plan(WHOLE, [item] if text else [])
+
+
 def _list_items(document: Document) -> list[Item]:
     """Return an item for each checkbox, or else for each row, line or bullet."""
     name = detection.list_format(document)
@@ -102,6 +95,24 @@ def _unordered_steps(document: Document, plan: Plan) -> Place | None:
         for item in plan.items
         if item.is_open and (item.place in numbered or _NUMBERED.match(item.title))
     ]
-    return (
-        found[0].place if len(found) > 1 and not any(item.after or item.follows for item in found) else None
-    )
+    has_order = any(item.after or item.follows for item in found)
+    return found[0].place if len(found) > 1 and not has_order else None
+
+
+_READERS: Final[dict[str, Callable[[Document], Plan]]] = {
+    tool_formats.BACKLOG: tool_formats.read_backlog,
+    spec_kit.NAME: spec_kit.read,
+    tool_formats.KIRO: tool_formats.read_kiro,
+    checklists.STEPS: checklists.read_steps,
+    checklists.CHECKLIST: checklists.read_checklist,
+    sections.NAME: sections.read,
+    tool_formats.TODOS: tool_formats.read_todos,
+    tool_formats.TASK_ELEMENTS: tool_formats.read_task_elements,
+    tables.NAME: tables.read,
+    plain_lists.LINES: plain_lists.read_lines,
+    plain_lists.BULLETS: plain_lists.read_bullets,
+    WHOLE: _read_whole,
+    checklists.OPENSPEC: checklists.read_checklist,
+    checklists.RALPH: checklists.read_with_priorities,
+}
+FORMATS: Final = tuple(_READERS)

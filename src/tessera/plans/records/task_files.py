@@ -89,9 +89,12 @@ class TaskFile:
             self.table = Table(self.text.lines(), self._defaults, raw=self._raw)
         return self.table
 
-    def lines(self) -> Iterator[str]:
-        """Yield the file's lines. Those of a worksheet are its rows, with tabs between the cells."""
-        return map("\t".join, self.worksheet.rows) if self.worksheet else self.text.lines()
+    def line_tasks(self) -> Iterator[FileTask]:
+        """Yield the text of each line that has any. In a worksheet's row, tabs separate the cells."""
+        lines = map("\t".join, self.worksheet.rows) if self.worksheet else self.text.lines()
+        for number, line in enumerate(lines, 1):
+            if words := line.strip():
+                yield FileTask(f"line {number}", words)
 
     def tasks(self) -> Iterator[FileTask]:
         """Yield the tasks in order without loading the whole file."""
@@ -154,9 +157,9 @@ def _with_integer_priority(task: Any) -> Any:
     priority = task.get("priority") if isinstance(task, dict) else None
     if isinstance(priority, str) and (number := priority_of(priority)) is not None:
         return {**task, "priority": number}
-    return (
-        {**task, "priority": int(priority)} if isinstance(priority, float) and priority.is_integer() else task
-    )
+    if isinstance(priority, float) and priority.is_integer():
+        return {**task, "priority": int(priority)}
+    return task
 
 
 def _is_json(beginning: str) -> bool:
