@@ -1,7 +1,10 @@
 """Track the threads and asyncio tasks that run handlers and steps, to locate and to stop them.
 
-`SystemExit` in any task stops the loop, and a task that ignores cancellation keeps it from closing. The loop
-may belong to the application, so a task factory wraps the coroutines that handlers start, and no others.
+A warning or a timeout names the line that an `Activity` has reached.
+
+A handler's asyncio tasks must also not harm the event loop: `SystemExit` in any task stops it, and a task
+that ignores cancellation keeps it from closing. The loop may belong to the application, so a task factory
+wraps the coroutines that handlers start in `Guarded`, and no others.
 """
 
 from __future__ import annotations
@@ -41,13 +44,11 @@ class Activity:
 
     Attributes:
         name: Its name in messages.
-        runner: The thread or asyncio task that runs it.
+        runner: The thread or asyncio task that runs it. A handler's is None once its attempt has ended.
         timeout: A step's time limit in seconds.
         handler: For a step, the activity of its handler.
         steps: For a handler, its running steps in the order in which they started.
         begun: For a handler that works in steps, those that have not returned, even if they are not running.
-        time_out: For a handler, fails the attempt with the given error.
-        leave_thread: For a synchronous handler, ends the attempt as if it had raised the given exception.
         abandon: For a step, called if its attempt ends first.
         delayed_seconds: The time for which other code has blocked a step's event loop.
     """
@@ -57,9 +58,7 @@ class Activity:
     timeout: float | None = None
     handler: Activity | None = None
     steps: list[Activity] = field(default_factory=list)
-    time_out: Callable[[str], object] = str
-    leave_thread: Callable[[BaseException], object] = str
-    abandon: Callable[[], object] = str
+    abandon: Callable[[], object] = lambda: None
     delayed_seconds: float = 0.0
     begun: Collection[object] | None = None
 

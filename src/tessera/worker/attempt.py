@@ -17,10 +17,11 @@ from tessera.core.canonical_json import canonical, receipt_hash
 from tessera.core.documents.model_documents import encode_with_models
 from tessera.core.limits import OUTPUT_BYTES_MAX, SECOND_US
 from tessera.core.names import ERROR_CAUSE
+from tessera.library import Tessera
 from tessera.queue.models import Lease, Receipt
 from tessera.worker import activity, children, django_db, failures, lease_state, reports
 from tessera.worker.batches import TRANSIENT_ERRORS
-from tessera.worker.context import Context
+from tessera.worker.context import AttemptState, Context
 from tessera.worker.held_lease import HeldLease, LeaseStatus
 from tessera.worker.lease_ending import LeaseEnding
 from tessera.worker.outcomes import Failed, Park, Release, Split, Stopped, Suspend, Unfit
@@ -50,16 +51,24 @@ class Attempt:
 
     Everything runs on the worker's event loop, except that a synchronous handler gets its own thread. That
     thread cannot be interrupted.
+
+    The attempt and its handler share only an `AttemptState`. The claim loop calls `run`, `stop` and
+    `give_up`, and the watchdog calls `disown`.
+
+    Attributes:
+        unfit: Set if the handler has reported that this worker cannot process any task.
     """
 
-    def __init__(self, held: HeldLease, context: Context, slot: Slot) -> None:
-        self._timer = held.link.timer
+    def __init__(self, store: Tessera, held: HeldLease, slot: Slot) -> None:
         self.held = held
-        self.context = context
+        self._state = AttemptState(held, slot)
+        self.context = Context(store, self._state)
+        self._activity = slot.activity
         self._ending = LeaseEnding(held, slot)
+        self._timer = held.link.timer
         self._runtime = held.link.runtime
-        self._start_us = held.received_us
-        self._loop = context._loop
+        self._loop = asyncio.get_running_loop()
+        # The handler's task or the result of its thread. Before that starts, any preparation that may end it.
         self._ended: asyncio.Future[Any] = self._loop.create_future()
         self._variables = contextvars.copy_context()  # includes the trace context
         self._heartbeat: asyncio.Task[None] | None = None  # the one that is under way
@@ -89,7 +98,7 @@ class Attempt:
     def disown(self, why: str) -> None:
         """Stop the handler, because the watchdog is ending its lease. Safe in any thread."""
         self._why_lost = why
-        self.context._lost = True
+        self._state.is_lost = True
         self.held.apply(lease_state.given_up)
         self._loop.call_soon_threadsafe(self._lose)
 
@@ -97,18 +106,18 @@ class Attempt:
         """Run the handler, end the lease and return a report. Set `on_loop` for an `async` handler."""
         held = self.held
         held.start(self._hasten_heartbeat)
-        self.context.activity.time_out = self._time_out
+        self._state.on_timeout = self._time_out
         try:
             if held.seconds_left <= 0 and (await held.heartbeat())[0] is not LeaseStatus.LIVE:
                 self._lose()  # the claim's response was read too late
-            # Not earlier: the store rejects a second heartbeat for a lease in the same batch.
+            # Only now, because the store rejects a second heartbeat for a lease in the same batch.
             self._timer.schedule(self._beat, min(held.interval_seconds, max(0.0, held.seconds_left / 2)))
             if held.lease.attempts > 1 and text_tasks.is_text(held.lease.labels):
                 await self._check_interruption()
             if held.lease.children and children.may_lack_outputs(held.lease) and not self._ended.done():
                 await self._load_child_outputs()
-            if not self.context._slot.enter():  # its lender took it back during the claim
-                await self.context._enter_slot(self._is_unwanted)
+            if not self._state.slot.enter():  # its lender took it back during the claim
+                await self._state.enter_slot(self._is_unwanted)
             await self._call(handler, on_loop)
             split = self._outcome()
             if isinstance(split, Split) and split.children in ([], ()):
@@ -119,11 +128,11 @@ class Attempt:
             return await self._finish()
         finally:
             held.finish()
-            self.context.activity.time_out = str
-            self.context.activity.runner = None
-            self.context.activity.leave_thread = str
+            self._state.on_timeout = None
+            self._state.on_stuck_thread = None
+            self._activity.runner = None
             django_db.release()
-            for step in self.context.activity.steps.copy():
+            for step in self._activity.steps.copy():
                 step.abandon()
             self._timer.cancel(self._abandon)
             self._timer.cancel(self._beat)
@@ -161,11 +170,11 @@ class Attempt:
             await self._until_ended()
 
     def _is_unwanted(self) -> bool:
-        return self._ended.done() or self.context.stopping or self.context.lost
+        return self._ended.done() or self._state.is_stopping or self.context.lost
 
     def _start(self, handler: Handler, on_loop: bool) -> None:
         django_db.release()
-        running = self.context.activity
+        running = self._activity
         variables = contextvars.copy_context()  # with the trace context
         variables.run(activity.current.set, running)
         if on_loop:
@@ -175,7 +184,7 @@ class Attempt:
             name = f"tessera-handler-{self.held.lease.task_id}"
             arguments = (self._in_thread, handler)
             running.runner = threading.Thread(target=variables.run, args=arguments, name=name, daemon=True)
-            running.leave_thread = self._leave_thread
+            self._state.on_stuck_thread = self._leave_thread
             running.runner.start()
 
     def _in_thread(self, handler: Handler) -> None:
@@ -202,7 +211,7 @@ class Attempt:
 
     def _leave_thread(self, failure: BaseException) -> None:
         self._is_abandoned = True
-        self.context.activity.abandon_threads()
+        self._activity.abandon_threads()
         self._set_outcome(None, failure)
 
     async def _until_ended(self) -> None:
@@ -228,22 +237,24 @@ class Attempt:
         expires during an outage, a durable task continues, as does a thread that does not ask about it.
         """
         held = self.held
-        context = self.context
-        status, pause = (LeaseStatus.LOST, 0.0) if context._lost else await held.heartbeat()
+        state = self._state
+        status, pause = (LeaseStatus.LOST, 0.0) if state.is_lost else await held.heartbeat()
         needs_lease = not (held.state.policy.outlives_lease or self._ended.done())
-        context._is_in_doubt = status is LeaseStatus.EXPIRED and needs_lease
+        state.is_in_doubt = status is LeaseStatus.EXPIRED and needs_lease
         if status is LeaseStatus.TIMED_OUT and not self._ended.done():
-            self._time_out(f"{TIMED_OUT}: {[context.activity, *context.activity.steps][-1].position()}")
-        elif status is LeaseStatus.LOST and not context._lost and await self._ending.was_handed_back():
+            self._time_out(f"{TIMED_OUT}: {self._position()}")
+        elif status is LeaseStatus.LOST and not state.is_lost and await self._ending.was_handed_back():
             self._handed_back = True
-        elif status is LeaseStatus.LOST or (
-            context._is_in_doubt and (context._waiters or isinstance(self._ended, asyncio.Task))
-        ):
+        elif status is LeaseStatus.LOST or (state.is_in_doubt and self._is_interruptible()):
             self._lose()
         else:
             self._heartbeat = None
             self._timer.schedule(self._beat, pause)
             self._hasten_heartbeat()
+
+    def _is_interruptible(self) -> bool:
+        """Return True if the handler is a coroutine, or a thread that waits to be told to stop."""
+        return isinstance(self._ended, asyncio.Task) or bool(self._state.waiters)
 
     def _lose(self) -> None:
         """Interrupt the handler. If it continues, abandon it after `CLEANUP_SECONDS`.
@@ -261,32 +272,35 @@ class Attempt:
 
     def _time_out(self, why: str) -> None:
         """Fail the attempt now, while its lease is live, and give the handler a moment to clean up."""
-        if not (self._ended.done() or self.context._lost):
+        if not (self._ended.done() or self._state.is_lost):
             reports.log.warning("%s (%s): %s", self.held.lease.task_id, self.held.lease.kind, why)
             failing = self._submit_failure(why, retry=self.held.has_retries)
             self._timeout = self._variables.copy().run(asyncio.create_task, failing)
-            self.context.activity.abandon_threads()
+            self._activity.abandon_threads()
             self._lose()
             self._timer.cancel(self._beat)
             self._timer.schedule(self._abandon, activity.CLEANUP_SECONDS)
+
+    def _position(self) -> str:
+        """Describe the line that the handler's latest step, or else the handler itself, has reached."""
+        return [self._activity, *self._activity.steps][-1].position()
 
     def _abandon(self) -> None:
         """Stop waiting for a handler that ignores its interruption, unless it supervises a program."""
         if not self.held.state.policy.stops_itself and self._ended.cancel():
             self._is_abandoned = True
             lease = self.held.lease
-            running = self.context.activity
-            position = [running, *running.steps][-1].position()
+            position = self._position()
             reports.log.warning(
                 "%s (%s): abandoned, because it did not stop: %s", lease.task_id, lease.kind, position
             )
-            self.context.activity.abandon_threads()
-            activity.close_cancelled(self.context.activity)
+            self._activity.abandon_threads()
+            activity.close_cancelled(self._activity)
 
     # After the handler has finished
 
     async def _finish(self) -> Report:
-        if self.context._lost:
+        if self._state.is_lost:
             self._discard_outcome()
             if self._timeout is not None:
                 with suppress(errors.TesseraError):
@@ -296,8 +310,8 @@ class Attempt:
             return self._report(reports.LOST, why)
         outcome = self._outcome()
         try:
-            if self.context._rejected_output:
-                await self._ending.store_output("stdout", self.context._rejected_output)
+            if self._state.rejected_output:
+                await self._ending.store_output("stdout", self._state.rejected_output)
             return await self._apply_outcome(outcome)
         except errors.TesseraError as rejection:
             if self._handed_back or await self._ending.was_handed_back():
@@ -310,7 +324,7 @@ class Attempt:
             return self._report(reports.LOST, why, result_lost=unanswered)
 
     async def _confirm_stop(self) -> None:
-        if not (self._is_abandoned or self.context.activity.steps):
+        if not (self._is_abandoned or self._activity.steps):
             await self._ending.confirm_stop()
 
     def _outcome(self) -> Any:
@@ -393,15 +407,13 @@ class Attempt:
         text = ""
         cause = None
         if traced is not None:
-            from tessera.worker import failures  # imported lazily: only failures need them
-
             text = failures.format_traceback(traced, self.held.lease.brief)
             why += failures.advice_for(text)
             await self._ending.store_output("traceback", [text])
-            cause = await failures.identify_cause(traced, self.held.link.store, self.context._replayed_errors)
+            cause = await failures.identify_cause(traced, self.held.link.store, self._state.replayed_errors)
         output: Mapping[str, object] = {ERROR_CAUSE: cause} if cause else {}
         if children.caused(error, self.held.lease):
-            output = children.blame(output, self.context._handled_children)
+            output = children.blame(output, self._state.handled_children)
         report = await self._submit_failure(why, retry=retry, output=output or None)
         return replace(report, traceback=text)
 
@@ -440,7 +452,7 @@ class Attempt:
         result_lost: bool = False,
         output: Any = None,
     ) -> Report:
-        seconds = (self._runtime.elapsed_us() - self._start_us) / SECOND_US
+        seconds = (self._runtime.elapsed_us() - self.held.received_us) / SECOND_US
         return Report(self.held.lease, word, seconds, why, receipt, result_lost, output)
 
 

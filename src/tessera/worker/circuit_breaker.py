@@ -107,7 +107,7 @@ class ImmediateBreaker(CircuitBreaker):
 
 
 class AgentAccount:
-    """The state of the account that one worker's command uses.
+    """Keeps an agent program's usage limit, outage or missing login from using up the tasks' attempts.
 
     Attributes:
         problem: Why the worker has stopped claiming for good, if it has.

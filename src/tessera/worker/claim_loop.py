@@ -1,5 +1,13 @@
 """The worker's main loop: claim tasks while there is spare concurrency, and run a handler for each.
 
+To follow one task:
+
+1. `_dispatch` waits for a free slot (`slots.py`), and `_next` claims tasks for it.
+2. `_process` starts an attempt for each lease. `attempt.py` calls the handler, while `held_lease.py` sends
+   heartbeats.
+3. `lease_ending.py` submits the outcome, in a batch with others (`batches.py`).
+4. That request also claims the slot's next task (`_refill`), which continues at 2.
+
 Why: docs/decisions/clients-and-workers.md#the-worker-is-an-event-loop
 """
 
@@ -12,7 +20,6 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
 from functools import cache, partial
 from importlib import import_module
-from itertools import product
 from typing import Any, Final, TypeVar, cast
 
 from msgspec import Struct
@@ -29,21 +36,24 @@ from tessera.core.limits import (
 )
 from tessera.core.network.trace_context import carrying, current
 from tessera.core.runtime import Runtime
-from tessera.core.task_addresses import RECIPIENT
 from tessera.library import Tessera
-from tessera.queue.models import Announced, Counts, Empty, Lease, Leases, QueueCounts
-from tessera.worker import store_access
+from tessera.queue.models import Announced, Empty, Lease, Leases
 from tessera.worker.activity import has_too_many_threads
 from tessera.worker.attempt import Attempt, Handler, is_async
 from tessera.worker.batches import TRANSIENT_ERRORS, HeartbeatBatcher, Refill, ResultBatcher
-from tessera.worker.context import Context
-from tessera.worker.held_lease import HeldLease, Link
-from tessera.worker.idle import BudgetNotices, IdleLine
-from tessera.worker.link import SharedTimer, StoreClock
+from tessera.worker.held_lease import HeldLease
+from tessera.worker.idle import BudgetNotices, Draining, IdleLine
+from tessera.worker.link import Link, SharedTimer, StoreClock
 from tessera.worker.pauses import ClaimDelay, ReclaimingTransport
 from tessera.worker.reports import Listener, Log, Report, log
 from tessera.worker.slots import Slot, Slots
-from tessera.worker.store_access import LoopTransport, OwnLoopTransport, splits_batches, task_ready
+from tessera.worker.store_access import (
+    LoopTransport,
+    OwnLoopTransport,
+    splits_batches,
+    task_ready,
+    watch_arrivals,
+)
 from tessera.worker.watchdog import Watchdog
 
 RETRY_SECONDS: Final = 1.0  # after a failed claim whose error has no `retry_after`
@@ -75,7 +85,7 @@ class Settings(Struct, frozen=True):
     survives_pauses: bool = False  # see `pauses`
     # For commands: seconds to wait before a claim. Their leases are also reclaimed after a pause.
     pause_seconds: Callable[[], float] | None = None
-    runner: str | None = None  # what it tells the store in its claims, if it runs programs
+    runner: str | None = None  # what it reports in its claims, if it runs programs
     handover: bool = False  # each lease includes its task's handover
     on_arrival: Callable[[], object] | None = None  # if set, a new task ends a pause despite `may_claim`
 
@@ -137,7 +147,7 @@ class WorkerRun:
         self._all_done = asyncio.Event()
         self._error: BaseException | None = None
         self._variables = contextvars.copy_context()  # no attempt inherits another's context variables
-        self._has_reported_waits = False
+        self._draining = Draining(async_store, settings.queues, settings.addresses, bool(settings.runner))
         self._is_single = settings.once or settings.claim_once
         self._loop = asyncio.get_running_loop()
         self._timer = SharedTimer()
@@ -165,7 +175,12 @@ class WorkerRun:
 
     async def work(self, slots: int) -> Report | None:
         """Process up to `slots` tasks at a time, until the run ends. Return the last attempt's report."""
-        sizes = [1] if self._is_single else [slots] if self._may_claim is None else [1] * slots
+        if self._is_single:
+            sizes = [1]
+        elif self._may_claim is None:
+            sizes = [slots]  # one dispatcher claims for all slots
+        else:
+            sizes = [1] * slots
         self._dispatched = [Slots(size, may_lend=sum(sizes) > 1) for size in sizes]
         if splits_batches(self._async_store, slots):
             self._link.results.entries_max = min(self._link.results.entries_max, (slots + 1) // 2)
@@ -247,6 +262,8 @@ class WorkerRun:
             self._all_done.clear()
             await self._all_done.wait()
 
+    # Starting up, and telling the store that the worker is alive
+
     async def _begin(self) -> None:
         await self._sync_clock()
         settings = self._settings
@@ -256,7 +273,7 @@ class WorkerRun:
         self._idle_line = self._new_idle_line()
         if settings.on_arrival is not None:
             self._watching = asyncio.create_task(
-                store_access.watch_arrivals(self._async_store, settings.queues, self._wake)
+                watch_arrivals(self._async_store, settings.queues, self._wake)
             )
         for slots in self._dispatched:
             self._spawn(self._dispatch(slots))
@@ -280,6 +297,17 @@ class WorkerRun:
         self._spawn(line.close_after(self._stopping))
         return line
 
+    async def _sync_clock(self) -> None:
+        """Send a health check to estimate how far the store's clock is from the local clock.
+
+        A health check returns quickly, so it gives a more precise estimate than a long-polling claim.
+        """
+        sent_us = self._runtime.elapsed_us()
+        with suppress(*TRANSIENT_ERRORS):
+            health = await self._unless_stopped(self._async_store.health())
+            if health is not None:
+                self._clock.observe(sent_us, health.time, self._runtime.elapsed_us())
+
     async def _announce(self) -> float:
         """Tell the store that this worker is alive. Return the seconds until that is due again."""
         try:
@@ -301,6 +329,8 @@ class WorkerRun:
         while True:
             await asyncio.sleep(seconds)
             seconds = await self._announce()
+
+    # Claiming
 
     async def _dispatch(self, slots: Slots) -> None:
         """Claim tasks whenever some of `slots` are free.
@@ -333,54 +363,12 @@ class WorkerRun:
             else:
                 await self._idle(slots, response)
 
-    async def _idle(self, slots: Slots, seconds: float) -> None:
-        """Sleep for up to `seconds` before the next claim.
-
-        The sleep ends early if a slot is freed, or if a local store signals a new task.
-        """
-        if self._may_claim is not None or self._waits:
-            await _wait(slots.changed, seconds)
-            return
-        hint = asyncio.ensure_future(self._until_claim_is_due(seconds))
-        hint.add_done_callback(lambda done: None if done.cancelled() else slots.changed.set())
-        try:
-            await slots.changed.wait()
-        finally:
-            hint.cancel()
-
-    async def _until_claim_is_due(self, seconds: float) -> None:
-        with suppress(TimeoutError):
-            async with asyncio.timeout(seconds):
-                await task_ready(self._async_store, self._settings.queues)
-        if self._idle_line is not None:
-            await self._idle_line.turn()
-
-    def _update_idle_line(self, line: IdleLine, response: Leases | Empty) -> None:
-        """Wait in line, unless work is due soon. That includes tasks that only this worker had to skip."""
-        settings = self._settings
-        if isinstance(response, Empty) and response.retry_after_seconds > max(1, settings.poll_seconds):
-            transport = cast("LoopTransport", self._async_store.door)
-            line.join((self._wanted_kinds(), settings.effect_classes, transport.key_id, *settings.addresses))
-        else:
-            line.leave()
-
     async def _back_off(self, error: TesseraError) -> None:
         if isinstance(error, ServiceTooOld):
             raise error
         self._listener.cannot_claim(error)
         seconds = (error.retry_after or RETRY_SECONDS) + self._runtime.uniform(0, RETRY_SECONDS)
         await _wait(self._stopping, seconds)
-
-    async def _sync_clock(self) -> None:
-        """Send a health check to estimate how far the store's clock is from the local clock.
-
-        A health check returns quickly, so it gives a more precise estimate than a long-polling claim.
-        """
-        sent_us = self._runtime.elapsed_us()
-        with suppress(*TRANSIENT_ERRORS):
-            health = await self._unless_stopped(self._async_store.health())
-            if health is not None:
-                self._clock.observe(sent_us, health.time, self._runtime.elapsed_us())
 
     async def _next(self, slots: Slots, key: str) -> list[Lease] | float | None:
         """Try to claim as many tasks as the worker has room for.
@@ -447,39 +435,96 @@ class WorkerRun:
         self, queues: list[str], key: str, wait_seconds: float, limit: int, kinds: list[str] | None = None
     ) -> Leases | Empty:
         store = self._async_store
-        name = self._settings.name
-        effects = self._settings.effect_classes
-        addresses = self._settings.addresses
-        kinds = self._wanted_kinds() if kinds is None else kinds
+        settings = self._settings
+        options: dict[str, Any] = {
+            "kinds": self._wanted_kinds() if kinds is None else kinds,
+            "effect_classes": settings.effect_classes,
+            "idempotency_key": key,
+            "wait_seconds": wait_seconds,
+            "handover": settings.handover,
+            "addresses": settings.addresses,
+            "runner": settings.runner,
+        }
         if self._dispatched[0].size > 1:  # even for one task: an earlier claim with this key may have more
-            return await store.claim_batch_or_wait(
-                queues,
-                name,
-                limit,
-                kinds,
-                effects,
-                idempotency_key=key,
-                wait_seconds=wait_seconds,
-                handover=self._settings.handover,
-                addresses=addresses,
-                runner=self._settings.runner,
-            )
-        response = await store.claim_or_wait(
-            queues,
-            name,
-            kinds,
-            effects,
-            idempotency_key=key,
-            wait_seconds=wait_seconds,
-            handover=self._settings.handover,
-            addresses=addresses,
-            runner=self._settings.runner,
-        )
+            return await store.claim_batch_or_wait(queues, settings.name, limit, **options)
+        response = await store.claim_or_wait(queues, settings.name, **options)
         return Leases([response]) if isinstance(response, Lease) else response
 
     def _observe(self, sent_us: int, leases: list[Lease]) -> None:
         if leases:
             self._clock.observe(sent_us, leases[-1].claimed_at, self._runtime.elapsed_us())
+
+    def _new_key(self) -> str:
+        key = self._runtime.new_id("work:")
+        self.watchdog.open_claims.add(key)
+        return key
+
+    async def _unless_stopped(self, awaitable: Awaitable[T], last_seconds: float = 0) -> T | None:
+        """Await a request. If the worker stops first, cancel the request and return None.
+
+        `last_seconds` is a grace period before cancelling. It lets a pending claim finish, so that the worker
+        can release the tasks that the claim leased.
+        """
+        request = asyncio.ensure_future(awaitable)
+        stopping: asyncio.Future[Any] = asyncio.ensure_future(self._stopping.wait())
+        try:
+            await asyncio.wait({request, stopping}, return_when=asyncio.FIRST_COMPLETED)
+            if not request.done() and last_seconds:
+                await asyncio.wait({request}, timeout=last_seconds)
+            if not request.done():
+                request.cancel()
+                await asyncio.wait({request})
+            return None if request.cancelled() else request.result()
+        finally:
+            stopping.cancel()
+            request.cancel()
+
+    # Running a task
+
+    def _start(self, leases: list[Lease], slots: Slots, key: str) -> None:
+        for lease in leases:
+            self._spawn(self._process(lease, Slot(slots, lease.kind)))
+        self._loop.call_soon(self.watchdog.open_claims.discard, key)  # once the attempts exist
+
+    async def _process(self, lease: Lease, slot: Slot) -> None:
+        """Run the handler for one leased task, report the outcome to the listener, and free `slot`.
+
+        An exception from this method stops the whole worker.
+        """
+        if lease.attempts > 1 and any(each.held.adopt(lease) for each in self._attempts):
+            slot.free()
+            return
+        held = HeldLease(self._link, lease, is_patient=True)
+        if self._link.excuses_pauses:
+            held.supervise(lambda: False)  # or a very short lease would time out before its command starts
+            if self._claim_delay.seconds():
+                held.follows_pause()
+        kind = lease.kind if lease.kind in self._handlers else ANY
+        store = self._store
+        if self._settings.survives_pauses:
+            store = Tessera(ReclaimingTransport(store.door, held))
+        with _in_trace(lease) as span:
+            attempt = Attempt(store, held, slot)
+            self._attempts[attempt] = None
+            if self._stopping.is_set():
+                attempt.stop()
+            try:
+                self._last = report = await attempt.run(self._handlers[kind], self._is_async(kind))
+            finally:
+                del self._attempts[attempt]
+            if span is not None:
+                import_module("tessera.worker.otel_spans").set_outcome(span, report.word)
+        self._listener.settled(report)
+        for observe in observers:
+            observe(report)
+        if attempt.unfit is not None:
+            raise attempt.unfit
+        if self._waits and slot.is_beside_free_slots:
+            await self._claim_beside_poll(slot)
+        slot.free()
+        self._retire()
+
+    # Claiming the next task of a slot whose task has ended
 
     def _refill(self, finished: list[Slot]) -> Refill | None:
         """Prepare a claim request for new tasks to run in the `finished` slots, and reserve those slots.
@@ -531,25 +576,70 @@ class WorkerRun:
                 return
         await self._release_orphans(key)
 
-    async def _unless_stopped(self, awaitable: Awaitable[T], last_seconds: float = 0) -> T | None:
-        """Await a request. If the worker stops first, cancel the request and return None.
+    async def _claim_beside_poll(self, slot: Slot) -> None:
+        """Claim a task for a newly freed `slot` now, instead of waiting for the worker's long poll.
 
-        `last_seconds` is a grace period before cancelling. It lets a pending claim finish, so that the worker
-        can release the tasks that the claim leased.
+        When a task ends, a queue's concurrency limit may let another task start. The service does not always
+        wake long polls for that, so the task could otherwise wait until the service's next periodic check.
         """
-        request = asyncio.ensure_future(awaitable)
-        stopping: asyncio.Future[Any] = asyncio.ensure_future(self._stopping.wait())
+        self._vacated.append(slot)
+        await asyncio.sleep(0)  # the other attempts of a batch share the claim
+        vacated = self._vacated[:CLAIMS_PER_BATCH_MAX]
+        self._vacated = self._vacated[CLAIMS_PER_BATCH_MAX:]
+        refill = self._refill(vacated)
+        if refill is not None:
+            refill.unanswered()
+
+    # Waiting while there is no task
+
+    async def _idle(self, slots: Slots, seconds: float) -> None:
+        """Sleep for up to `seconds` before the next claim.
+
+        The sleep ends early if a slot is freed, or if a local store signals a new task.
+        """
+        if self._may_claim is not None or self._waits:
+            await _wait(slots.changed, seconds)
+            return
+        hint = asyncio.ensure_future(self._until_claim_is_due(seconds))
+        hint.add_done_callback(lambda done: None if done.cancelled() else slots.changed.set())
         try:
-            await asyncio.wait({request, stopping}, return_when=asyncio.FIRST_COMPLETED)
-            if not request.done() and last_seconds:
-                await asyncio.wait({request}, timeout=last_seconds)
-            if not request.done():
-                request.cancel()
-                await asyncio.wait({request})
-            return None if request.cancelled() else request.result()
+            await slots.changed.wait()
         finally:
-            stopping.cancel()
-            request.cancel()
+            hint.cancel()
+
+    async def _until_claim_is_due(self, seconds: float) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await task_ready(self._async_store, self._settings.queues)
+        if self._idle_line is not None:
+            await self._idle_line.turn()
+
+    def _update_idle_line(self, line: IdleLine, response: Leases | Empty) -> None:
+        """Wait in line, unless work is due soon. That includes tasks that only this worker had to skip."""
+        settings = self._settings
+        if isinstance(response, Empty) and response.retry_after_seconds > max(1, settings.poll_seconds):
+            transport = cast("LoopTransport", self._async_store.door)
+            line.join((self._wanted_kinds(), settings.effect_classes, transport.key_id, *settings.addresses))
+        else:
+            line.leave()
+
+    async def _has_drained(self, slots: Slots) -> bool:
+        """Return True if `drain` is set and the queues have no unfinished tasks that this worker may get."""
+        if not self._settings.drain or slots.claimed:
+            return False
+        counts = await self._unless_stopped(self._async_store.counts())
+        if counts is None:
+            return True
+        draining = self._draining
+        if draining.has_leases(counts):
+            return False
+        if await self._unless_stopped(draining.is_all_addressed(counts)):
+            return True
+        if await self._unless_stopped(draining.is_all_stuck(counts)):
+            return True
+        return draining.is_empty(counts)
+
+    # Recovering the leases of claims whose responses have not arrived
 
     async def _release_orphans(self, key: str) -> None:
         """Release the leases that a cancelled or unanswered claim may have obtained.
@@ -583,132 +673,6 @@ class WorkerRun:
         return await store.claim_batch(
             settings.queues, settings.name, 1, [], idempotency_key=key, addresses=settings.addresses
         )
-
-    async def _has_drained(self, slots: Slots) -> bool:
-        """Return True if `drain` is set and the queues have no unfinished tasks that this worker may get."""
-        if not self._settings.drain or slots.claimed:
-            return False
-        response = await self._unless_stopped(self._async_store.counts())
-        if response is None:
-            return True
-        named = [response.queues.get(name, QueueCounts()) for name in self._settings.queues]
-        if any(counts.leased for counts in named):
-            return False
-        if await self._unless_stopped(self._is_all_addressed(response)):
-            return True
-        if await self._unless_stopped(self._is_all_stuck(response)):
-            return True
-        waiting = sum(counts.waiting for counts in named)
-        if waiting and not self._has_reported_waits:
-            self._has_reported_waits = True
-            log.info("draining: %d waiting for an answer or another task (see `tessera status`)", waiting)
-        return not (waiting or any(counts.ready for counts in named))
-
-    async def _is_all_stuck(self, before: Counts) -> bool:
-        """Return True if tasks remain, but each needs a failed task or a Python app, and report that."""
-        counts = {name: before.queues[name] for name in self._settings.queues if name in before.queues}
-        reasons = []
-        for name, each in counts.items():
-            if each.ready or each.waiting:
-                backlog = await self._async_store.backlog(name, obstacles=True)
-                for_app = (self._settings.runner and backlog.python_tasks) or 0
-                if each.ready > for_app or each.waiting > (backlog.blocked or 0):
-                    return False
-                if each.waiting:
-                    reasons.append(
-                        f"{each.waiting} in {name} blocked by a failed task (see `tessera status`)"
-                    )
-                if for_app:
-                    reasons.append(
-                        f"{for_app} in {name} left to a Python app (run `tessera work MODULE:APP`)"
-                    )
-        if not reasons or not counts.items() <= (await self._async_store.counts()).queues.items():
-            return False
-        log.warning("not finished: %s", "; ".join(reasons))
-        return True
-
-    async def _is_all_addressed(self, before: Counts) -> bool:
-        """Return True if tasks remain in the worker's queues, but each of them is addressed to others."""
-        counts = {name: before.queues[name] for name in self._settings.queues if name in before.queues}
-        remaining = [name for name, each in counts.items() if each.ready or each.waiting]
-        if not remaining:
-            return False
-        for name in remaining:
-            backlog = await self._async_store.backlog(name, by_recipient=True)
-            if not backlog.only_addressed or await self._has_own_tasks(name):
-                return False
-        after = await self._async_store.counts()  # work may have moved between the queues meanwhile
-        return counts.items() <= after.queues.items()
-
-    async def _has_own_tasks(self, queue: str) -> bool:
-        """Return True if a queued, delayed or waiting task is addressed to this worker."""
-        for address, state in product(self._settings.addresses, ("ready", "waiting")):
-            page = await self._async_store.tasks(queue, state, labels={RECIPIENT: address}, limit=1)
-            if page.tasks:
-                return True
-        return False
-
-    def _new_key(self) -> str:
-        key = self._runtime.new_id("work:")
-        self.watchdog.open_claims.add(key)
-        return key
-
-    def _start(self, leases: list[Lease], slots: Slots, key: str) -> None:
-        for lease in leases:
-            self._spawn(self._process(lease, Slot(slots, lease.kind)))
-        self._loop.call_soon(self.watchdog.open_claims.discard, key)  # once the attempts exist
-
-    async def _process(self, lease: Lease, slot: Slot) -> None:
-        """Run the handler for one leased task, report the outcome to the listener, and free `slot`.
-
-        An exception from this method stops the whole worker.
-        """
-        if lease.attempts > 1 and any(each.held.adopt(lease) for each in self._attempts):
-            slot.free()
-            return
-        held = HeldLease(self._link, lease, is_patient=True)
-        if self._link.excuses_pauses:
-            held.supervise(lambda: False)  # or a very short lease would time out before its command starts
-            if self._claim_delay.seconds():
-                held.follows_pause()
-        kind = lease.kind if lease.kind in self._handlers else ANY
-        store = self._store
-        if self._settings.survives_pauses:
-            store = Tessera(ReclaimingTransport(store.door, held))
-        with _in_trace(lease) as span:
-            attempt = Attempt(held, Context(store, held, slot), slot)
-            self._attempts[attempt] = None
-            if self._stopping.is_set():
-                attempt.stop()
-            try:
-                self._last = report = await attempt.run(self._handlers[kind], self._is_async(kind))
-            finally:
-                del self._attempts[attempt]
-            if span is not None:
-                import_module("tessera.worker.otel_spans").set_outcome(span, report.word)
-        self._listener.settled(report)
-        for observe in observers:
-            observe(report)
-        if attempt.unfit is not None:
-            raise attempt.unfit
-        if self._waits and slot.is_beside_free_slots:
-            await self._claim_beside_poll(slot)
-        slot.free()
-        self._retire()
-
-    async def _claim_beside_poll(self, slot: Slot) -> None:
-        """Claim a task for a newly freed `slot` now, instead of waiting for the worker's long poll.
-
-        When a task ends, a queue's concurrency limit may let another task start. The service does not always
-        wake long polls for that, so the task could otherwise wait until the service's next periodic check.
-        """
-        self._vacated.append(slot)
-        await asyncio.sleep(0)  # the other attempts of a batch share the claim
-        vacated = self._vacated[:CLAIMS_PER_BATCH_MAX]
-        self._vacated = self._vacated[CLAIMS_PER_BATCH_MAX:]
-        refill = self._refill(vacated)
-        if refill is not None:
-            refill.unanswered()
 
 
 async def _wait(event: asyncio.Event, seconds: float) -> None:

@@ -176,11 +176,11 @@ class CommandHandler:
         if problem := verdict.account_error:
             if self.on_account_error is not None:
                 self.on_account_error(problem)
-            if unattended and problem.kind == "outage" and context._held.has_slept:
+            if unattended and problem.kind == "outage" and context.held_lease.has_slept:
                 return Release(PAUSE_SECONDS, reason="its connection was lost while the machine slept")
             if unattended and (release := await unattended.account.excuse(problem, context)):
                 return release
-        context._rejected_output = _in_parts(verdict.rejected)
+        context._attempt.rejected_output = _in_parts(verdict.rejected)
         if breaker is not None and await self._is_spared(breaker, lease, context, verdict):
             return Release(PAUSE_SECONDS)
         raise Failed(verdict.error or "", retry=verdict.retry)
@@ -229,7 +229,7 @@ class CommandHandler:
         futures: list[asyncio.Future[Any]] = [ended, stop, asyncio.ensure_future(context.told())]
         if self._unattended:
             futures.append(
-                asyncio.ensure_future(self._unattended.limits.enforce(program, context._held, stop))
+                asyncio.ensure_future(self._unattended.limits.enforce(program, context.held_lease, stop))
             )
         try:
             await asyncio.wait(futures, return_when=asyncio.FIRST_COMPLETED)

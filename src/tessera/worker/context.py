@@ -6,6 +6,7 @@ import asyncio
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
+from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, Final, TypeVar
 
@@ -40,17 +41,12 @@ class Context:
             return {"words": words}
     """
 
-    def __init__(self, store: Tessera, holding: HeldLease, slot: Slot | None = None) -> None:
+    def __init__(self, store: Tessera, attempt: AttemptState) -> None:
         self._store = store
-        self._held = holding
+        self._attempt = attempt
+        self._held = attempt.held
         self._loop = asyncio.get_running_loop()
-        self._lost = self._is_in_doubt = self._stopping = False
-        self._waiters: list[Callable[[], None]] = []  # called when the handler should stop
-        self._rejected_output: tuple[str, ...] = ()  # the parts of an output that is too large
-        self._handled_children: tuple[str, ...] = ()  # failed, but with no part in a durable task's failure
-        self._replayed_errors: tuple[tuple[BaseException, str], ...] = ()  # see `error_causes.identify`
-        self._slot = slot or Slot()
-        self.activity = self._slot.activity
+        self.activity = attempt.slot.activity
 
     @property
     def store(self) -> Tessera:
@@ -190,9 +186,10 @@ class Context:
     @property
     def lost(self) -> bool:
         """True if the lease expired or the task was cancelled. The handler's result will be discarded."""
-        if self._is_in_doubt:  # the handler may now cut its work short, so its result no longer counts
-            self._lost = True
-        return self._lost
+        attempt = self._attempt
+        if attempt.is_in_doubt:  # the handler may now cut its work short, so its result no longer counts
+            attempt.is_lost = True
+        return attempt.is_lost
 
     @property
     def stopping(self) -> bool:
@@ -200,7 +197,7 @@ class Context:
 
         If the handler returns within the worker's grace period, its result is still submitted.
         """
-        return self._stopping
+        return self._attempt.is_stopping
 
     @property
     def seconds_left(self) -> float:
@@ -220,7 +217,7 @@ class Context:
         """
         if self.lost:
             raise StaleLease
-        if self._stopping:
+        if self._attempt.is_stopping:
             raise Stopped
 
     def wait(self, seconds: float) -> None:
@@ -234,7 +231,7 @@ class Context:
             Stopped: The worker is shutting down.
         """
         interrupted = threading.Event()
-        with self._waiting(interrupted.set):
+        with self._attempt.waiting(interrupted.set):
             interrupted.wait(seconds)
         self.check()
 
@@ -244,28 +241,8 @@ class Context:
         An `async` handler can await this to learn when it should stop.
         """
         interrupted = asyncio.Event()
-        with self._waiting(interrupted.set):
+        with self._attempt.waiting(interrupted.set):
             await interrupted.wait()
-
-    @contextmanager
-    def _waiting(self, wake: Callable[[], None]) -> Iterator[None]:
-        """Call `wake` if the lease is lost or the worker starts shutting down during the `with` block."""
-        self._waiters.append(wake)  # before the check, because the event loop may interrupt in between
-        try:
-            if self.lost or self._stopping:
-                wake()
-            yield
-        finally:
-            self._waiters.remove(wake)
-
-    async def _enter_slot(self, gives_up: Callable[[], bool]) -> bool:
-        """Wait until the worker has a slot for the handler. Return False if `gives_up` returns True first."""
-        while not gives_up():
-            if self._slot.enter():
-                return True
-            self._held.checkpoint_saved()  # waiting here does not mean that the task is stuck
-            await self._slot.wait()
-        return False
 
     def _with_token(self, action: Callable[[int], T]) -> T:
         """Call `action` with the lease's fencing token.
@@ -316,14 +293,85 @@ class Context:
 
     def tell_lost(self) -> None:
         """Mark the lease as lost and wake the handler. Called by the worker."""
-        self._lost = True
+        self._attempt.is_lost = True
         self._interrupt()
 
     def tell_stopping(self) -> None:
         """Mark the worker as stopping and wake the handler. Called by the worker."""
-        self._stopping = True
+        self._attempt.is_stopping = True
         self._interrupt()
 
     def _interrupt(self) -> None:
-        for wake in self._waiters.copy():
+        for wake in self._attempt.waiters.copy():
             wake()
+
+
+@dataclass(eq=False, slots=True)
+class AttemptState:
+    """The state that an `Attempt` shares with its handler's `Context` and with Tessera's built-in handlers.
+
+    Those handlers reach it as `context._attempt`, because it is not part of the public API.
+
+    Attributes:
+        held: The lease.
+        slot: The handler's share of the worker's concurrency.
+        is_lost: The lease has ended, so the handler's result will be discarded.
+        is_in_doubt: The lease has expired during an outage, and may yet be reclaimed.
+        is_stopping: The worker is shutting down.
+        waiters: Callbacks that wake a handler that is waiting, once it should stop.
+        on_timeout: See `fail_with_timeout`.
+        on_stuck_thread: See `abandon_thread`.
+        rejected_output: The parts of a command's output that is too large, for the transcript.
+        handled_children: The failed children that have no part in a durable task's failure.
+        replayed_errors: The exceptions that a replay has raised again, with their original places.
+    """
+
+    held: HeldLease
+    slot: Slot
+
+    # The attempt sets these to tell the handler when it should stop.
+    is_lost: bool = False
+    is_in_doubt: bool = False
+    is_stopping: bool = False
+    waiters: list[Callable[[], None]] = field(default_factory=list)
+
+    # The attempt provides these while it runs, so that a handler that hangs can be ended.
+    on_timeout: Callable[[str], None] | None = None
+    on_stuck_thread: Callable[[BaseException], None] | None = None
+
+    # A built-in handler sets these, and the attempt reads them when it submits the outcome.
+    rejected_output: tuple[str, ...] = ()
+    handled_children: tuple[str, ...] = ()
+    replayed_errors: tuple[tuple[BaseException, str], ...] = ()
+
+    def fail_with_timeout(self, why: str) -> None:
+        """Fail the attempt, if it is still running. Call this on the worker's loop."""
+        if self.on_timeout is not None:
+            self.on_timeout(why)
+
+    def abandon_thread(self, error: BaseException) -> None:
+        """End a running attempt as if its synchronous handler had raised `error`. Call this on the loop."""
+        if self.on_stuck_thread is not None:
+            self.on_stuck_thread(error)
+
+    @contextmanager
+    def waiting(self, wake: Callable[[], None]) -> Iterator[None]:
+        """Call `wake` if the lease is lost or the worker starts shutting down during the `with` block."""
+        self.waiters.append(wake)  # before the check, because the event loop may interrupt in between
+        try:
+            if self.is_in_doubt:  # as in `Context.lost`
+                self.is_lost = True
+            if self.is_lost or self.is_stopping:
+                wake()
+            yield
+        finally:
+            self.waiters.remove(wake)
+
+    async def enter_slot(self, gives_up: Callable[[], bool]) -> bool:
+        """Wait until the worker has a slot for the handler. Return False if `gives_up` returns True first."""
+        while not gives_up():
+            if self.slot.enter():
+                return True
+            self.held.checkpoint_saved()  # waiting here does not mean that the task is stuck
+            await self.slot.wait()
+        return False

@@ -1,8 +1,11 @@
 """Release Django's connections, unless the application still depends on their sessions.
 
-Django reconnects by itself, but a new session lacks the old one's cursors, locks, settings and temporary
-tables. Whatever is not known to be harmless therefore keeps the session until its attempt ends. That includes
-any use of the driver's connection, which Django does not report, so importing this module adds hooks for it.
+Only the thread that owns a connection may release it. Django then reconnects by itself, but a new session
+lacks the old one's cursors, locks, settings and temporary tables. Whatever is not known to be harmless
+therefore keeps the session until its attempt ends.
+
+Importing this module changes Django, as `_install_hooks` lists. So `django_db.py` imports it only in an
+application that uses Django's database layer.
 """
 
 from __future__ import annotations
@@ -15,6 +18,7 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial, partialmethod
+from types import FrameType
 from typing import Any, Final
 from weakref import WeakSet
 
@@ -40,7 +44,7 @@ def release() -> None:
     with suppress(RuntimeError):  # the interpreter is shutting down
         SyncToAsync.single_thread_executor.submit(_release_own)
     loop = asyncio._get_running_loop()
-    if loop is not None and hasattr(loop, "__dict__"):
+    if loop is not None and hasattr(loop, "__dict__"):  # wrap the loop's method, once
         vars(loop).setdefault("run_in_executor", partial(_run_in_executor, loop.run_in_executor))
 
 
@@ -70,7 +74,7 @@ def _release(connection: Any) -> None:
     if session is None or session.is_held or not connection.get_autocommit():
         if connection.errors_occurred and connection.get_autocommit() and not connection.is_usable():
             connection.close()
-    elif session.owners and getattr(connection, "pool", None):
+    elif session.has_state and getattr(connection, "pool", None):
         _close(connection)
     elif connection.settings_dict["AUTOCOMMIT"]:  # or else a new session would have another mode
         connection.close_if_unusable_or_obsolete()
@@ -78,7 +82,7 @@ def _release(connection: Any) -> None:
 
 def _close(connection: Any) -> None:
     session = Session.of(connection)
-    if session and session.owners and getattr(connection, "pool", None):
+    if session and session.has_state and getattr(connection, "pool", None):
         connection.connection.close()  # the pool would pass its locks and settings on
     connection.close()
 
@@ -121,18 +125,15 @@ def _observe(connection: Any, **_: object) -> None:
         _local.opened.by_alias[connection.alias] = connection
 
 
-connection_created.connect(_observe)
-
-
 class Session:
     """Observes a connection as one of its execute wrappers.
 
-    Attributes:
-        owners: The handlers that may have left state in the session. None stands for all other code.
+    It notes who may have left state in the connection's session: handlers, or the application's other code.
     """
 
     def __init__(self, connection: Any) -> None:
-        self.owners: set[activity.Activity | None] = set()
+        self._handlers: set[activity.Activity] = set()
+        self._is_used_outside = False  # by code outside any handler
         self._connection = connection
         self._cursors: WeakSet[Any] = WeakSet()
         connection.execute_wrappers.insert(0, self)  # Django removes temporary wrappers from the end
@@ -145,25 +146,35 @@ class Session:
 
     def begin(self) -> None:
         """Note that the connection has a new session."""
-        self.owners.clear()
+        self._handlers.clear()
+        self._is_used_outside = False
         self._cursors.clear()
 
     def keep(self) -> None:
         """Keep the session for the running code. A lost one gains no owners, so it is replaced in the end."""
-        if not getattr(self._connection.connection, "closed", False):
-            running = activity.current.get()
-            self.owners = {each for each in self.owners if each is None or each.runner}
-            self.owners.add(running and (running.handler or running))
+        if getattr(self._connection.connection, "closed", False):
+            return
+        running = activity.current.get()
+        if running is None:
+            self._is_used_outside = True
+        else:
+            unfinished = {handler for handler in self._handlers if handler.runner is not None}
+            self._handlers = unfinished | {running.handler or running}  # a step counts as its handler
+
+    @property
+    def has_state(self) -> bool:
+        """True if any code may have left state in the session, even a handler that has ended."""
+        return self._is_used_outside or bool(self._handlers)
 
     @property
     def has_running_owner(self) -> bool:
         """True if a running handler may rely on state in the session."""
-        return any(each and each.runner for each in self.owners)
+        return any(handler.runner is not None for handler in self._handlers)
 
     @property
     def is_held(self) -> bool:
         """True if the application holds a cursor or a SQLite transaction, or has set the session up."""
-        if None in self.owners or getattr(self._connection.connection, "in_transaction", False):
+        if self._is_used_outside or getattr(self._connection.connection, "in_transaction", False):
             return True
         return not all(getattr(each, "closed", False) for each in self._cursors)
 
@@ -187,12 +198,33 @@ def _keep(connection: Any) -> None:
         session.keep()
 
 
-def _lend(connection: Any, driver: object) -> object:
-    """Return a driver's connection from a property, and keep its session if the application reads that."""
-    reader = sys._getframe(2).f_globals.get("__name__", "")
-    if driver is not None and not reader.startswith(_STATELESS_READERS):
+def _note_reader(connection: Any, driver: object, reader: FrameType) -> None:
+    """Keep a session if the application gets hold of the driver's connection, whose use cannot be seen."""
+    module = reader.f_globals.get("__name__", "")
+    if driver is not None and not module.startswith(_STATELESS_READERS):
         _keep(connection)
+
+
+def _driver_of_connection(connection: Any) -> object:
+    driver = vars(connection).get("connection")
+    _note_reader(connection, driver, sys._getframe(1))
     return driver
+
+
+def _driver_of_cursor(cursor: Any) -> object:
+    if "connection" in vars(cursor):
+        return vars(cursor)["connection"]
+    driver = cursor.cursor.connection
+    _note_reader(cursor.db, driver, sys._getframe(1))
+    return driver
+
+
+def _set_driver(holder: Any, driver: object) -> None:
+    vars(holder)["connection"] = driver
+
+
+def _delete_driver(holder: Any) -> None:
+    del vars(holder)["connection"]
 
 
 def _call_procedure(cursor: Any, call: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
@@ -200,16 +232,12 @@ def _call_procedure(cursor: Any, call: Callable[..., Any], *args: Any, **kwargs:
     return call(cursor, *args, **kwargs)
 
 
-BaseDatabaseWrapper.connection = property(
-    lambda self: _lend(self, vars(self).get("connection")),
-    lambda self, driver: vars(self).update(connection=driver),
-    lambda self: vars(self).pop("connection"),
-)
-CursorWrapper.connection = property(
-    lambda self: (
-        vars(self)["connection"] if "connection" in vars(self) else _lend(self.db, self.cursor.connection)
-    ),
-    lambda self, value: vars(self).update(connection=value),
-    lambda self: vars(self).pop("connection"),
-)
-CursorWrapper.callproc = partialmethod(_call_procedure, CursorWrapper.callproc)
+def _install_hooks() -> None:
+    """Observe each new session, and the three ways to use one that bypass Django's execute wrappers."""
+    BaseDatabaseWrapper.connection = property(_driver_of_connection, _set_driver, _delete_driver)
+    CursorWrapper.connection = property(_driver_of_cursor, _set_driver, _delete_driver)
+    CursorWrapper.callproc = partialmethod(_call_procedure, CursorWrapper.callproc)
+    connection_created.connect(_observe)
+
+
+_install_hooks()

@@ -44,7 +44,7 @@ _INSTALLED: Final = {"site-packages", "dist-packages"}
 
 
 def redacted(text: str, brief: object) -> str:
-    """Replace all that a page would hide, and the credentials in the environment and in a task's input."""
+    """Redact what the web UI would hide, and the credentials in the environment and in a task's input."""
     redactor = redaction.for_process()
     with suppress(TypeError, ValueError, RuntimeError):  # the handler has put other objects into its input
         redactor = redactor.with_input(msgspec.json.encode(brief).decode())
@@ -107,6 +107,8 @@ async def identify_cause(
     """Return a cause id for an exception and those behind it, or None if only their text is known.
 
     `replayed` has the exceptions that a replay has raised again, with their original `place_of`.
+
+    The id comes from each exception's type and place, because its message often quotes the task's data.
     """
     origins = {id(each): place for each, place in replayed}
     packages = (frame.package for each in causes(error) for frame in _frames(each))

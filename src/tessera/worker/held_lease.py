@@ -14,21 +14,17 @@ from enum import Enum
 from functools import partial
 from typing import Any, Final, TypeVar, TypeVarTuple
 
-from msgspec import Struct, field
-
 from tessera import models
-from tessera.client import AsyncTessera
 from tessera.client.error_responses import Intercepted, UploadRefused
 from tessera.core import errors
 from tessera.core.limits import SECOND_US
-from tessera.core.loggers import get_logger
-from tessera.core.runtime import Runtime
 from tessera.library import Tessera
 from tessera.worker import children, lease_state
-from tessera.worker.batches import TRANSIENT_ERRORS, Batcher
+from tessera.worker.batches import TRANSIENT_ERRORS
 from tessera.worker.lease_state import Renewal, State
-from tessera.worker.link import Background, SharedTimer, StoreClock, deadline_us, margin_seconds
+from tessera.worker.link import Link, deadline_us, margin_seconds
 from tessera.worker.outcomes import Failed
+from tessera.worker.reports import log
 
 HEARTBEAT_TIMEOUT_SECONDS_MIN: Final = 0.5
 RETRY_SECONDS: Final = 1.0  # between retries while the store is unavailable
@@ -40,7 +36,6 @@ _REJECTIONS: Final = (errors.StaleLease, errors.ScopeDenied)  # the second follo
 _NOT_REPLACED: Final = (*_REJECTIONS, errors.NotFound, errors.InvalidRequest, errors.Forbidden)
 Arguments = TypeVarTuple("Arguments")
 T = TypeVar("T")
-log = get_logger("tessera.worker")
 
 
 class LeaseStatus(Enum):
@@ -51,32 +46,6 @@ class LeaseStatus(Enum):
     LOST = "the store rejected the heartbeat"
     EXPIRED = "the store is unavailable and the lease has expired by the local clock"
     TIMED_OUT = "the lease is about to reach its maximum duration, and the handler shows no progress"
-
-
-class Link(Struct, frozen=True):
-    """The store connection, batchers, clock and timer that a worker uses for all of its leases.
-
-    `on_submit_delayed` is called if the store is slow to accept a result. It receives the lease, and the
-    minimum number of seconds for which the worker will keep trying.
-
-    `find_unreceived` asks a store for the leases that the worker has claimed, but not yet received.
-
-    `upload_turn` is held while a slow request is repeated under a new fencing token. Side by side on a slow
-    link, all such requests might outlast that token too.
-    """
-
-    store: AsyncTessera
-    results: Batcher
-    heartbeats: Batcher
-    runtime: Runtime
-    clock: StoreClock
-    timer: SharedTimer
-    on_submit_delayed: Callable[[models.Lease, float], None] = lambda lease, seconds: None
-    background: Background = field(default_factory=Background)
-    upload_turn: asyncio.Lock = field(default_factory=asyncio.Lock)
-    find_unreceived: Callable[[AsyncTessera], Awaitable[list[models.Lease]]] | None = None
-    survives_pauses: bool = False
-    excuses_pauses: bool = False
 
 
 def is_verdict(error: errors.TesseraError) -> bool:

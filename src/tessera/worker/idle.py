@@ -1,14 +1,4 @@
-"""What a worker does when a claim finds no task.
-
-A worker that finds nothing to claim announces that, and all workers that can claim the same tasks add it to
-their copies of a line. Each new task, and each poll that becomes due, calls the first worker out of the line.
-More are called until one announces again that nothing is left.
-
-The line only postpones claims. If its copies differ, or a worker in it has died, the result is a needless
-claim or a short delay.
-
-Why: docs/decisions/postgres.md#idle-workers-take-turns
-"""
+"""What a worker does without a task: wait its turn, explain a spent budget, or finish draining."""
 
 from __future__ import annotations
 
@@ -16,12 +6,14 @@ import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from hashlib import sha256
+from itertools import product
 from math import inf
 from typing import Final
 
 from tessera.client import AsyncTessera
 from tessera.core.errors import TesseraError
-from tessera.queue.models import Lease
+from tessera.core.task_addresses import RECIPIENT
+from tessera.queue.models import Counts, Lease, QueueCounts
 from tessera.storage.port import CommitSummary, IdleWorker, NotifyingLoopWrites
 from tessera.worker.reports import log
 
@@ -29,35 +21,18 @@ PATIENCE_SECONDS: Final = 0.15  # with the called workers, before twice as many 
 ALONE_SECONDS: Final = 60.0  # a worker that hears no other announces itself only this often
 
 
-class BudgetNotices:
-    """Logs the open questions about budgets, when a worker first idles and after tasks with a budget."""
-
-    def __init__(self, store: AsyncTessera, *, is_enabled: bool) -> None:
-        self._store = store
-        self._is_enabled = self._is_due = is_enabled
-        self._logged: set[str] = set()
-
-    def claimed(self, leases: Iterable[Lease]) -> None:
-        """Note that these tasks are about to run."""
-        self._is_due |= self._is_enabled and any(lease.has_budget is True for lease in leases)
-
-    async def idle(self, queues: Sequence[str]) -> None:
-        """Log the new questions, if there may be any."""
-        if not self._is_due:
-            return
-        self._is_due = False
-        with suppress(TesseraError):  # claims report such errors
-            for queue in queues:
-                for asked in (await self._store.questions(queue=queue, open=True)).questions:
-                    if asked.purpose == "budget" and asked.question_id not in self._logged:
-                        self._logged.add(asked.question_id)
-                        log.warning(
-                            "%s\nTo allow it: tessera answer %s allow", asked.question, asked.question_id
-                        )
-
-
 class IdleLine:
-    """One worker's copy of the line. Use it on the worker's loop."""
+    """Lets idle workers take turns, so that a new task or a poll costs one claim instead of one per worker.
+
+    A worker that finds nothing to claim announces that, and all workers that can claim the same tasks add it
+    to their copies of a line. Each new task, and each poll that becomes due, calls the first worker out of
+    the line. More are called until one announces again that nothing is left.
+
+    The line only postpones claims. If its copies differ, or a worker in it has died, the result is a needless
+    claim or a short delay. Use this worker's copy on its loop.
+
+    Why: docs/decisions/postgres.md#idle-workers-take-turns
+    """
 
     def __init__(
         self,
@@ -165,3 +140,103 @@ class IdleLine:
         if self._timer is not None:
             self._timer.cancel()
         self._timer = self._loop.call_later(seconds, call) if self._waiting else None
+
+
+class BudgetNotices:
+    """Logs the open questions about budgets, when a worker first idles and after tasks with a budget."""
+
+    def __init__(self, store: AsyncTessera, *, is_enabled: bool) -> None:
+        self._store = store
+        self._is_enabled = self._is_due = is_enabled
+        self._logged: set[str] = set()
+
+    def claimed(self, leases: Iterable[Lease]) -> None:
+        """Note that these tasks are about to run."""
+        self._is_due |= self._is_enabled and any(lease.has_budget is True for lease in leases)
+
+    async def idle(self, queues: Sequence[str]) -> None:
+        """Log the new questions, if there may be any."""
+        if not self._is_due:
+            return
+        self._is_due = False
+        with suppress(TesseraError):  # claims report such errors
+            for queue in queues:
+                for asked in (await self._store.questions(queue=queue, open=True)).questions:
+                    if asked.purpose == "budget" and asked.question_id not in self._logged:
+                        self._logged.add(asked.question_id)
+                        log.warning(
+                            "%s\nTo allow it: tessera answer %s allow", asked.question, asked.question_id
+                        )
+
+
+class Draining:
+    """Examines what is left in the queues of a worker that exits once it has nothing more to do."""
+
+    def __init__(
+        self, store: AsyncTessera, queues: Sequence[str], addresses: Sequence[str], runs_programs: bool
+    ) -> None:
+        self._store = store
+        self._queues = queues
+        self._addresses = addresses
+        self._runs_programs = runs_programs
+        self._has_reported_waits = False
+
+    def has_leases(self, counts: Counts) -> bool:
+        """Return True if a task in the worker's queues is running."""
+        return any(each.leased for each in self._own(counts).values())
+
+    def is_empty(self, counts: Counts) -> bool:
+        """Return True if no task is ready or waiting. Log once that the worker stays for waiting tasks."""
+        own = self._own(counts).values()
+        waiting = sum(each.waiting for each in own)
+        if waiting and not self._has_reported_waits:
+            self._has_reported_waits = True
+            log.info("draining: %d waiting for an answer or another task (see `tessera status`)", waiting)
+        return not (waiting or any(each.ready for each in own))
+
+    async def is_all_stuck(self, before: Counts) -> bool:
+        """Return True if tasks remain, but each needs a failed task or a Python app, and report that."""
+        counts = self._own(before)
+        reasons = []
+        for name, each in counts.items():
+            if each.ready or each.waiting:
+                backlog = await self._store.backlog(name, obstacles=True)
+                for_app = (backlog.python_tasks or 0) if self._runs_programs else 0
+                if each.ready > for_app or each.waiting > (backlog.blocked or 0):
+                    return False
+                if each.waiting:
+                    reasons.append(
+                        f"{each.waiting} in {name} blocked by a failed task (see `tessera status`)"
+                    )
+                if for_app:
+                    reasons.append(
+                        f"{for_app} in {name} left to a Python app (run `tessera work MODULE:APP`)"
+                    )
+        if not reasons or not counts.items() <= (await self._store.counts()).queues.items():
+            return False
+        log.warning("not finished: %s", "; ".join(reasons))
+        return True
+
+    async def is_all_addressed(self, before: Counts) -> bool:
+        """Return True if tasks remain in the worker's queues, but each of them is addressed to others."""
+        counts = self._own(before)
+        remaining = [name for name, each in counts.items() if each.ready or each.waiting]
+        if not remaining:
+            return False
+        for name in remaining:
+            backlog = await self._store.backlog(name, by_recipient=True)
+            if not backlog.only_addressed or await self._has_own_tasks(name):
+                return False
+        after = await self._store.counts()  # work may have moved between the queues meanwhile
+        return counts.items() <= after.queues.items()
+
+    async def _has_own_tasks(self, queue: str) -> bool:
+        """Return True if a queued, delayed or waiting task is addressed to this worker."""
+        for address, state in product(self._addresses, ("ready", "waiting")):
+            page = await self._store.tasks(queue, state, labels={RECIPIENT: address}, limit=1)
+            if page.tasks:
+                return True
+        return False
+
+    def _own(self, counts: Counts) -> dict[str, QueueCounts]:
+        return {name: counts.queues[name] for name in self._queues if name in counts.queues}

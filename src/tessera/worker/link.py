@@ -1,38 +1,47 @@
-"""`Link`: what all the leases of one worker share.
+"""What the leases of one worker share: the store, an estimate of its clock, a timer and background work.
 
-The store's clock and the local clock need not agree; they only have to run at the same rate.
-
-A response's timestamp shows how much time the lease has left. This module counts that time from when the
-request was sent, not from when the response arrived. Network delay can make the estimate early, but not late.
-
-Most tasks finish before their first heartbeat, so an event loop timer for each would be wasted.
+`Link`, at the end, holds them together.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from functools import cached_property
 from math import inf
 from typing import Any, Final
 
+from msgspec import Struct, field
+
+from tessera.client import AsyncTessera
 from tessera.core.limits import SECOND_US
+from tessera.core.runtime import Runtime
 from tessera.core.times.timestamps import instant_us
 from tessera.queue.models import Lease
+from tessera.worker.batches import Batcher
 
 # The safety margin on a deadline is `MARGIN_PART` of the heartbeat interval, up to this maximum.
 MARGIN_SECONDS_MAX: Final = 1.0
 MARGIN_PART: Final = 0.2
+# For `SharedTimer`:
 EARLY_PART: Final = 0.25  # of its delay, by which a call may be early in order to happen with others
 TICK_SECONDS_MIN: Final = 0.02  # between two searches for due calls
 Callback = Callable[[], None]
+# For `Background`:
 SETTLE_SECONDS: Final = 1.0  # how long an exiting worker waits for work that is not known to matter
 REPORT_SECONDS: Final = 5.0  # for the last requests, once the work has been asked to end
 
 
 class StoreClock:
-    """The offset between the store's clock and the local clock, estimated from responses."""
+    """The offset between the store's clock and the local clock, estimated from responses.
+
+    With it, the worker estimates a lease's deadline while the store is unavailable. The two clocks need not
+    agree; they only have to run at the same rate.
+
+    A response's timestamp shows how much time the lease has left. That time is counted from when the request
+    was sent, not from when the response arrived. So network delay can make the estimate early, but not late.
+    """
 
     def __init__(self) -> None:
         self._offset_min_us: int | None = None  # best lower bound on local time minus store time
@@ -87,6 +96,7 @@ class SharedTimer:
     """A timer that runs each callback when it is due, together with any that are nearly due.
 
     The worker uses this so that the heartbeats of different leases coincide and can be sent in one request.
+    Most tasks finish before their first heartbeat, so an event loop timer for each would be wasted.
     """
 
     def __init__(self) -> None:
@@ -146,6 +156,8 @@ class SharedTimer:
 class Background:
     """The coroutines that a worker waits for before it exits. They occupy none of its slots.
 
+    Such work continues after its attempt has ended, for example to charge a call that a thread was making.
+
     Attributes:
         is_closed: True once nothing more can be started.
     """
@@ -191,3 +203,29 @@ class Background:
             async with asyncio.timeout(seconds):
                 while self._tasks:
                     await asyncio.wait(self._tasks)
+
+
+class Link(Struct, frozen=True):
+    """The store connection, batchers, clock and timer that a worker uses for all of its leases.
+
+    `on_submit_delayed` is called if the store is slow to accept a result. It receives the lease, and the
+    minimum number of seconds for which the worker will keep trying.
+
+    `find_unreceived` asks a store for the leases that the worker has claimed, but not yet received.
+
+    `upload_turn` is held while a slow request is repeated under a new fencing token. Side by side on a slow
+    link, all such requests might outlast that token too.
+    """
+
+    store: AsyncTessera
+    results: Batcher
+    heartbeats: Batcher
+    runtime: Runtime
+    clock: StoreClock
+    timer: SharedTimer
+    on_submit_delayed: Callable[[Lease, float], None] = lambda lease, seconds: None
+    background: Background = field(default_factory=Background)
+    upload_turn: asyncio.Lock = field(default_factory=asyncio.Lock)
+    find_unreceived: Callable[[AsyncTessera], Awaitable[list[Lease]]] | None = None
+    survives_pauses: bool = False
+    excuses_pauses: bool = False

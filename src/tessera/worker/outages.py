@@ -51,7 +51,10 @@ def when_available(runtime: Runtime, request: Callable[[], T]) -> T:
 
 
 def wait_out_outages(context: Context) -> None:
-    """Make `context` and its store retry every call that is safe to repeat, while the lease is live."""
+    """Make `context` and its store retry every call that is safe to repeat, while the lease is live.
+
+    This is for handlers whose work is too costly to repeat.
+    """
     context._store = Tessera(_PatientTransport(context.store.door, context))
 
 

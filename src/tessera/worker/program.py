@@ -1,7 +1,4 @@
-"""Run an external command once for a lease, within its limits, and interpret its exit code and output.
-
-Why: docs/decisions/clients-and-workers.md#the-worker-enforces-a-commands-time-limit
-"""
+"""Run an external command once for a lease, within its limits, and interpret its exit code and output."""
 
 from __future__ import annotations
 
@@ -310,7 +307,12 @@ def _tail(file: Any, limit: int = ANALYZED_BYTES_MAX) -> bytes:
 
 
 class CommandLimits:
-    """The limits of one worker's commands. With a `timeout` in seconds, they may be silent until then."""
+    """Holds the leases of one worker's commands for as long as they run, and decides when they must stop.
+
+    With a `timeout` in seconds, a command may be silent until then.
+
+    Why: docs/decisions/clients-and-workers.md#the-worker-enforces-a-commands-time-limit
+    """
 
     def __init__(self, timeout: float | None, *, is_agent: bool) -> None:
         self._timeout = timeout

@@ -23,7 +23,8 @@ from tessera.worker import activity, failures
 from tessera.worker.activity import Guarded, guarding
 from tessera.worker.attempt import SHUTDOWN_SECONDS, TIMED_OUT, Attempt
 from tessera.worker.batches import HeartbeatBatcher
-from tessera.worker.held_lease import QUERY_SECONDS, HeldLease, LeaseStatus, Link
+from tessera.worker.held_lease import QUERY_SECONDS, HeldLease, LeaseStatus
+from tessera.worker.link import Link
 from tessera.worker.reports import log
 from tessera.worker.store_access import OwnLoopTransport, async_view
 
@@ -62,7 +63,7 @@ class Watchdog:
         self._thread = threading.current_thread()
         self._responded = threading.Event()
         self._closed = threading.Event()
-        self._on_stuck = on_stuck or str
+        self._on_stuck = on_stuck or (lambda problem: None)
         self._stop_at = inf
         self._problem = ""
 
@@ -117,7 +118,7 @@ class Watchdog:
             now = self._now() - TICK_SECONDS
             while self._is_blocked():
                 attempts = self._attempts.copy()
-                (culprit, code) = self._culprit()
+                culprit, code = self._culprit()
                 runs_programs = link.survives_pauses  # a team's worker, which has none of the user's Python
                 advice = _OVERLOADED if runs_programs else _ADVICE
                 transport = self._link.store.door
@@ -183,20 +184,18 @@ class Watchdog:
         """Fail the task that blocks the loop, and release the others."""
         for attempt in self._attempts.copy():
             attempt.disown(why if attempt.held is culprit else "released, because the event loop was blocked")
-        requests = (
-            link.store.submit(
-                *ids,
-                None,
-                "{}:{}".format(*ids),
-                False,
-                failures.storable_error(why, held.lease.brief),
-                retry=held.has_retries,
-            )
-            if held is culprit
-            else link.store.release(*ids)
-            for held in leases
-            for ids in [(held.lease.task_id, held.lease.fencing_token)]
-        )
+        requests: list[Awaitable[object]] = []
+        for held in leases:
+            task_id = held.lease.task_id
+            token = held.lease.fencing_token
+            if held is culprit:
+                error = failures.storable_error(why, held.lease.brief)
+                key = f"{task_id}:{token}"
+                requests.append(
+                    link.store.submit(task_id, token, None, key, False, error, retry=held.has_retries)
+                )
+            else:
+                requests.append(link.store.release(task_id, token))
         await asyncio.wait([asyncio.gather(*requests, return_exceptions=True)], timeout=SHUTDOWN_SECONDS)
 
 

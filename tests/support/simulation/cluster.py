@@ -251,7 +251,8 @@ def sleep(seconds: float) -> None:
 @contextmanager
 def simulated(url: str, seed: int = 0) -> Iterator[Cluster]:
     """Open a store, and simulate the calling thread. Raise any error that another thread left unhandled."""
-    model_calls.preload_prices()  # starts a thread once per interpreter, which must not be part of one seed's history
+    # It starts a thread once per interpreter, which must not be part of one seed's history.
+    model_calls.preload_prices()
     cluster = Cluster(url, seed)
     scheduler = cluster.scheduler
     with ExitStack() as stack:

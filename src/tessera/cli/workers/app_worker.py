@@ -14,9 +14,9 @@ from tessera.cli.workers.reporter import TerminalReporter
 from tessera.core.runtime import Runtime
 from tessera.durable.app import PARALLEL_DEFAULT
 from tessera.worker import Unfit, monitoring, outages
-from tessera.worker import worker as shutdown
 from tessera.worker.command_handler import run_worker
 from tessera.worker.reports import log
+from tessera.worker.worker import Shutdown
 
 _CLAIM_OPTIONS: Final = {"queue", "app_queues", "worker", "effect_classes", "parallel", "poll_seconds"}
 _APPLICABLE: Final = _CLAIM_OPTIONS | {
@@ -78,7 +78,7 @@ def work_on_app(address: str, queues: tuple[str, ...], runtime: Runtime) -> None
             ", ".join(app.tasks),
             parallel,
         )
-    rules = shutdown.Shutdown(is_bounded=True, is_supervised=bool(ctx.obj), on_stuck=_exit)
+    rules = Shutdown(is_bounded=True, is_supervised=bool(ctx.obj), on_stuck=_exit)
     run_worker(worker, rules, once=params["once"], drain=params["drain"])
     if reporter.result_lost:
         raise click.exceptions.Exit(1)

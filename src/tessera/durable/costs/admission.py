@@ -96,7 +96,7 @@ class _Turn:
         self._execution = execution
         self._request = request
         self._line = execution.line_for(request.uses)
-        self._slot = execution.worker._slot
+        self._slot = execution.worker._attempt.slot
         self._waiter: Waiter | None = None  # once the store has refused the step
         self._clock = asyncio.get_running_loop().time  # a test's fake clock would not advance during a sleep
         self._pause = POLL_SECONDS_MIN
@@ -114,7 +114,7 @@ class _Turn:
             async with line.turn:
                 self._note_activity()
                 # The slot comes first: a permit that is not used immediately would distort a rate limit.
-                while await execution.worker._enter_slot(self._is_over):
+                while await execution.worker._attempt.enter_slot(self._is_over):
                     verdict = await execution.held.request(self._ask)
                     if verdict.may_start or verdict.is_over_budget:
                         self._slot.end_loan()
@@ -243,7 +243,7 @@ class Waiter:
         self.called = asyncio.Event()
         self.is_notified = on_call(worker.held_lease.link.store, permit, self.called)
         self.place: list[int] = []
-        self._slot = worker._slot
+        self._slot = worker._attempt.slot
         self._line = _LINES.setdefault((id(worker.held_lease.link), *uses), _Waiters())
 
     @property

@@ -31,8 +31,10 @@ from tessera.durable.running.threads import in_thread
 from tessera.library import Door, Tessera
 from tessera.worker import Context, failures
 from tessera.worker.batches import HeartbeatBatcher
-from tessera.worker.held_lease import HeldLease, Link
-from tessera.worker.link import SharedTimer, StoreClock
+from tessera.worker.context import AttemptState
+from tessera.worker.held_lease import HeldLease
+from tessera.worker.link import Link, SharedTimer, StoreClock
+from tessera.worker.slots import Slot
 from tessera.worker.store_access import async_view
 
 TIMEOUTS_PER_FUNCTION_MAX: Final = 3
@@ -181,7 +183,7 @@ class DryRun:
         batcher = HeartbeatBatcher(self._async_store)
         clock.observe(self._runtime.elapsed_us(), lease.claimed_at)
         link = Link(self._async_store, batcher, batcher, self._runtime, clock, SharedTimer())
-        context = Context(self._store, HeldLease(link, lease))
+        context = Context(self._store, AttemptState(HeldLease(link, lease), Slot()))
         handler = TaskHandler(task, (), {}, {}, self._runtime, self._app._signature(task))
         policy = replace(handler.policy(lease), is_dry_run=True)
         try:

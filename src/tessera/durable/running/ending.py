@@ -288,8 +288,8 @@ async def _fail(calls: Dispatcher, error: BaseException) -> tuple[Any, BaseExcep
         error.add_note(_REPLAY_NOTE.format(held.lease.task_id))
         if suspect:
             error.add_note(_STEP_NOTE.format(held.lease.task_id, shlex.quote(suspect)))
-    execution.worker._replayed_errors = _recorded_places(execution)
-    execution.worker._handled_children = _handled_children(execution, error)
+    execution.worker._attempt.replayed_errors = _recorded_places(execution)
+    execution.worker._attempt.handled_children = _handled_children(execution, error)
     history.withdraw(
         history.retryable_failures & ~_unrelated_timeouts(execution, error) | _outdated_waits(execution)
     )

@@ -280,13 +280,13 @@ class Execution:
     def is_ready_for_effect(self) -> bool:
         """True if `prepare_effect` has nothing to do."""
         is_saved = self.journal.barrier not in self.journal.unsent
-        return is_saved and self.held.seconds_left > 0 and not self.worker._slot.is_lent
+        return is_saved and self.held.seconds_left > 0 and not self.worker._attempt.slot.is_lent
 
     async def prepare_effect(self) -> None:
         """Make durable what has led to a step, and wait for a slot and a live lease."""
         await self.journal.flush(self.journal.barrier)
-        if await self.worker._enter_slot(lambda: self.must_stop() or self.is_refusing):
-            self.worker._slot.end_loan()
+        if await self.worker._attempt.enter_slot(lambda: self.must_stop() or self.is_refusing):
+            self.worker._attempt.slot.end_loan()
         while self.held.seconds_left <= 0:  # the store is unavailable, or the process was frozen
             status, pause = await self.held.heartbeat()
             if status is LeaseStatus.LIVE:

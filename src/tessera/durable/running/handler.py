@@ -288,7 +288,7 @@ async def _run_on_loop(function: Callable[[TaskContext], Awaitable[Any]], calls:
     main = worker.activity.runner = asyncio.Task(Guarded(task_function(), worker.activity))
     scheduler = calls.schedulers[main.get_loop()] = Scheduler(execution, calls.waits, calls.open, main)
     try:
-        with worker._waiting(scheduler.wake):
+        with worker._attempt.waiting(scheduler.wake):
             await scheduler.ended
     except asyncio.CancelledError:  # the lease is lost, or the worker is stopping
         for task in await _unwind(calls, scheduler, main):

@@ -63,7 +63,7 @@ class StallGuard:
             activity.abandon_task(asyncio.current_task())
             return
         if not worker.loop.is_closed():
-            worker.loop.call_soon_threadsafe(worker.activity.leave_thread, outcome)
+            worker.loop.call_soon_threadsafe(worker._attempt.abandon_thread, outcome)
         threading.Event().wait()
 
     def watch_exit(self) -> None:
@@ -93,7 +93,7 @@ class StallGuard:
         error = self._fail(f"{running.position()}, {seconds:g} s after it was suspended or stopped")
         activity.abandon_task(running.runner)
         activity.close_cancelled(running)
-        running.leave_thread(error)
+        self._worker._attempt.abandon_thread(error)
 
     async def _idle(self) -> None:
         """Sleep for `STALL_SECONDS`, and again while other threads are finishing their steps."""

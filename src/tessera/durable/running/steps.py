@@ -569,7 +569,7 @@ class StepCall(Call):
         def expire() -> None:
             nonlocal alarm, message
             if message:  # the step has ignored its cancellation
-                worker.loop.call_soon_threadsafe(worker.activity.time_out, message)
+                worker.loop.call_soon_threadsafe(worker._attempt.fail_with_timeout, message)
             elif step.delayed_seconds:
                 alarm = loop.call_later(step.delayed_seconds, expire)
                 step.delayed_seconds = 0.0
