@@ -163,7 +163,7 @@ def test_backlog() -> None:
     name, text = backlog_task("1")
     (item,) = markdown.read(text, name).items
     assert (item.title, item.body) == ("Job", "## Acceptance Criteria\n- [ ] #1 It works")
-    plan = markdown.read_directory(
+    plan = read_backlog_directory(
         [
             backlog_task("10", "status: To Do\ndependencies:\n  - task-2"),
             backlog_task("2.1", "status: In Progress\nparent_task_id: task-2"),
@@ -181,4 +181,4 @@ def test_backlog() -> None:
     ]
     assert [remark.place.file for remark in plan.remarks] == ["tasks/notes.md"]
     with pytest.raises(InvalidRequest, match=r"task-5\.md:5: the front matter is not valid YAML"):
-        markdown.read_directory([backlog_task("5", "status: a: b")])
+        read_backlog_directory([backlog_task("5", "status: a: b")])

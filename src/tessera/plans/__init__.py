@@ -1,1 +1,4 @@
-"""Read plan files, such as checklists and issue exports, into tasks with dependencies."""
+"""Turn files, such as checklists, issue exports and spreadsheets, into tasks. Start with `importer`.
+
+A plan passes through `importer`, `doubts` (which may ask the user), `tasks` and `storing`.
+"""

@@ -1,6 +1,8 @@
-"""Doubts.
+"""Stop at a plan that may have been misread, before any task is stored.
 
-A line that only keeps work from running gets a warning instead, because nothing is lost by it.
+If it can be read in several ways, the user must choose one. If a line might make a task run, or start early,
+against the user's intention, the user must correct it. A line that only keeps work from running gets a
+warning instead, because nothing is lost by it.
 """
 
 from __future__ import annotations
@@ -58,7 +60,8 @@ def _chosen(plan: Plan, choose: Choose | None, stored: Callable[[], set[Item]]) 
         "Choose how to read the plan:" if choose else "No task was stored. Correct the plan, or pass:"
     )
     for number, other in enumerate(readings, 1):
-        lines.append(f"  {f'{number}. ' if choose else ''}{visible(flag(other))}: {_described(other)}")
+        label = f"{number}. " if choose else ""
+        lines.append(f"  {label}{visible(flag(other))}: {_described(other)}")
     lines.append(f"An agent can also convert it: tessera plan --from {shlex.quote(doubts[0].place.file)}")
     if choose is None:
         raise InvalidRequest("\n".join(lines))

@@ -1,4 +1,4 @@
-"""Graph.
+"""Resolve the dependencies between the items of a plan, and sort its tasks topologically.
 
 Each plan item has two nodes in the graph: its start and its end. Nested items wait for their parent's start,
 and the parent's end waits for them. A dependency between two parents then takes a single edge, however many

@@ -2,7 +2,7 @@
 
 The id is a hash of the item's file, headings, parents and title, without their numbers and status marks.
 Checking the checkbox, moving the item to another line, or editing its body or dependencies does not change
-the id. Items that share all of these are numbered, and `namesakes` distinguishes them.
+the id. Items that share all of these are numbered, and `matching` distinguishes them.
 
 Earlier releases hashed the numbers and marks too. Their ids are called *verbatim*, and are still recognized.
 

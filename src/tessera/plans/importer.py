@@ -381,7 +381,7 @@ def _read_directory(path: Path, format: str | None, encoding: str | None) -> Pla
         data = bytes_of(file, remaining)
         remaining -= len(data)
         texts.append((str(file), decode_plan(data, str(file), encoding)))
-    plan = markdown.read_directory(texts)
+    plan = read_backlog_directory(texts)
     if format not in (None, plan.format):
         raise InvalidRequest(f"{path}: a directory cannot be read as {format}. Pass the path of a plan file")
     return plan

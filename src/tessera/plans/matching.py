@@ -1,8 +1,11 @@
-"""Matching.
+"""Match the items of a plan to the tasks that were created from them earlier.
 
-Such namesakes are numbered in file order, and the number is part of the task id. Inserting, moving or
-removing one would therefore give an item another item's task. This module compares the items with the stored
-tasks, and reassigns the numbers so that each item keeps its task.
+Most items are found by their id. Three kinds need more: items that have moved, items that an earlier release
+stored under another id, and *namesakes*, which have the same file, headings, parents and title.
+
+Namesakes are numbered in file order, and the number is part of the task id. Inserting, moving or removing one
+would therefore give an item another item's task. They are compared with the stored tasks and renumbered, so
+that each item keeps its task.
 """
 
 from __future__ import annotations

@@ -75,7 +75,7 @@ class Remark(NamedTuple):
     place: Place
     text: str
     is_warning: bool = False  # a possible misreading, which is shown even without --dry-run
-    is_unclear: bool = False  # a task might run, or start early, against the user's intention; see `unclear`
+    is_unclear: bool = False  # a task might run, or start early, against the user's intention; see `doubts`
 
 
 class Doubt(NamedTuple):
@@ -104,7 +104,7 @@ class Plan:
     doubts: list[Doubt] = field(default_factory=list)
     # The list items that the `spans` of this plan's items contain. Earlier releases made tasks of them.
     list_items: list[Item] = field(default_factory=list)
-    # Filled in by `reading`: the whole file, and the format and encoding if the user chose them.
+    # Filled in by `importer`: the whole file, and the format and encoding if the user chose them.
     text: str = field(default="", repr=False)
     given_format: str | None = None
     given_encoding: str | None = None

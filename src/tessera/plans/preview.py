@@ -1,4 +1,4 @@
-"""Preview."""
+"""Format a plan for display: its task tree, summary and warnings, and what an edit would change."""
 
 from __future__ import annotations
 

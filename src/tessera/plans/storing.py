@@ -1,4 +1,4 @@
-"""Storing.
+"""Compare a plan with its stored tasks, enqueue the new ones, and update those that are still queued.
 
 Every write is idempotent and dependencies are stored first, so an interrupted run can simply be repeated.
 """
@@ -273,38 +273,49 @@ class _Changes:
             request["depends_on"] = after
         if "needs" in request:
             request["needs"] = after
-        if task.is_join and is_held:
+        if not task.is_join:
+            task_id = self._add_item(task, stored_id, after, is_held)
+        elif is_held:
             self._holding.add(task.task_id)
             return
-        if task.is_join:
-            task_id = JOIN_PREFIX + identity.digest(*after)
-            while self._stored.is_taken(task_id) and not self._is_usable(task_id):
-                task_id = JOIN_PREFIX + identity.digest(task_id)
-            self._new[task_id] = task
-            self._fingerprints[task_id] = self._fingerprint(after)
         else:
-            task_id = request["brief"][identity.SOURCE]["id"] = self._sources[task.item].id
-            status = self._history.statuses.get(task.item) or self._status(task, stored_id, after, is_held)
-            task_id = self._id_for(task, status, stored_id or task_id)
-            if is_held and status in ENQUEUED:
-                status = Status.HELD
-            if status is Status.HELD or task.item in self._history.holding:
-                self._holding.add(task.task_id)
-            if task.item in self._history.ticked:
-                request["brief"][identity.SOURCE]["was_ticked"] = True
-            if status in ENQUEUED:
-                self._new[task_id] = task
-            self.counts.statuses[task.item] = status
-            old = self._stored.latest(stored_id) if stored_id else None
-            self._number(task, old, status)
-            if status in WRITTEN or (old and old.state in UNSTARTED and not old.attempts):
-                self.counts.unstarted.add(task.item)
-            has_stopped = status in (Status.FAILED, Status.CANCELLED)
-            if old and (has_stopped or self._is_landing(old)) and _has_new_text(task, old):
-                self._refuse_change(task.item, old.task_id)
+            task_id = self._add_join(task, after)
         self._register(task, task_id)
         if self._plan.has_chosen_order and task.item not in self._plan.out_of_order:
             self._overtaken = self._overtaken_by(task_id, after)
+
+    def _add_join(self, task: PlannedTask, after: list[str]) -> str:
+        """Add a task that only waits for the tasks in `after`, and return its id."""
+        task_id = JOIN_PREFIX + identity.digest(*after)
+        while self._stored.is_taken(task_id) and not self._is_usable(task_id):
+            task_id = JOIN_PREFIX + identity.digest(task_id)
+        self._new[task_id] = task
+        self._fingerprints[task_id] = self._fingerprint(after)
+        return task_id
+
+    def _add_item(self, task: PlannedTask, stored_id: str | None, after: list[str], is_held: bool) -> str:
+        """Decide whether an item's task is new, changed or unchanged, and return its id in the store."""
+        source = task.request["brief"][identity.SOURCE]
+        source["id"] = self._sources[task.item].id
+        status = self._history.statuses.get(task.item) or self._status(task, stored_id, after, is_held)
+        task_id = self._id_for(task, status, stored_id or source["id"])
+        if is_held and status in ENQUEUED:
+            status = Status.HELD
+        if status is Status.HELD or task.item in self._history.holding:
+            self._holding.add(task.task_id)
+        if task.item in self._history.ticked:
+            source["was_ticked"] = True
+        if status in ENQUEUED:
+            self._new[task_id] = task
+        self.counts.statuses[task.item] = status
+        old = self._stored.latest(stored_id) if stored_id else None
+        self._number(task, old, status)
+        if status in WRITTEN or (old and old.state in UNSTARTED and not old.attempts):
+            self.counts.unstarted.add(task.item)
+        has_stopped = status in (Status.FAILED, Status.CANCELLED)
+        if old and (has_stopped or self._is_landing(old)) and _has_new_text(task, old):
+            self._refuse_change(task.item, old.task_id)
+        return task_id
 
     def _number(self, task: PlannedTask, old: TaskView | None, status: Status) -> None:
         """Give an item the number of its `old` task, so that earlier previews stay valid."""

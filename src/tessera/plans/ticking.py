@@ -97,22 +97,17 @@ def _find(plan: Plan, source: identity.Source, is_task: IsTask, brief_of: matchi
     same title, provided that its new id does not belong to another task. Exactly one item must match.
     """
     same_title: list[tuple[Item, identity.Source]] = []
-    for items, verbatim in product(
-        (plan.items, plan.list_items), (False, True)
-    ):  # earlier releases come last
+    readings = product((plan.items, plan.list_items), (False, True))  # those of earlier releases come last
+    for items, verbatim in readings:
         named = identity.named_sources(replace(plan, items=items), source.file, verbatim=verbatim)
-        same_title += matching.renumber_namesakes(
-            plan, (each for each in named if each[2].title == source.title), brief_of
-        ).items()
+        alike = ((item, name, other) for item, name, other in named if other.title == source.title)
+        same_title += matching.renumber_namesakes(plan, alike, brief_of).items()
         if found := [item for item, other in same_title if other.id == source.id]:
             break
     else:
-        lines = {item.place.line for item, other in same_title if is_task(other.id)}
-        found = list(
-            {
-                item.place.line: item for item, _ in reversed(same_title) if item.place.line not in lines
-            }.values()
-        )
+        taken_lines = {item.place.line for item, other in same_title if is_task(other.id)}
+        first_by_line = {item.place.line: item for item, _ in reversed(same_title)}
+        found = [item for line, item in first_by_line.items() if line not in taken_lines]
     if len(found) != 1:
         raise InvalidRequest(
             f"cannot find the task's checkbox in {source.file}: its line was reworded or removed. If the "

@@ -263,11 +263,7 @@ def _needs_worker(store: Tessera, queue: str, queued: int) -> bool:
     addressed = 0
     with suppress(TesseraError):  # it is only a hint
         addressed = sum((store.backlog(queue, by_recipient=True).recipients or {}).values())
-    return addressed < queued and not _is_paused(store, queue)
-
-
-def _is_paused(store: Tessera, queue: str) -> bool:
-    return any(each.name == queue and each.paused for each in store.queues())
+    return addressed < queued and not any(each.name == queue and each.paused for each in store.queues())
 
 
 def _spreadsheet_command(target: str) -> str:

@@ -264,8 +264,3 @@ def _explain_matches(found: models.SearchHits) -> None:
         options.hint("Nothing matches closely. Each hit has only some of the words.")
     if not found.store_searched:
         options.hint("Stored data and dead ends were not searched: the API key lacks the `store` scope.")
-
-
-def _words(query: str) -> list[str]:
-    line = " ".join(query.split())
-    return ["--", line] if line.startswith("-") else [line]

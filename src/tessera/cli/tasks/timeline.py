@@ -1,6 +1,7 @@
 """Build the timeline that `tessera logs` prints: a task's history and transcript, in time order.
 
-The timeline includes follow-up tasks: merge tasks ("landings") and tasks to make requested changes.
+The history comes from the task's results, notes, questions and events. The timeline also includes follow-up
+tasks: merge tasks ("landings") and tasks to make requested changes.
 """
 
 from __future__ import annotations
@@ -212,35 +213,6 @@ class HistoryReader:
         return cursor
 
 
-def _heading(history: TaskHistory) -> Renderable:
-    """Show a task's title, state and queue."""
-    retried = "retried, now " * any(entry.task_id != history.task_id for entry in history.entries)
-    state = shown_state(history.state, history.wait_reason)
-    title = visible(f"{history.title or history.task_id} ({retried}{state}, queue {history.queue})")
-    return Text(text_layout.flowed(title), "bold")
-
-
-def _room_for_detail() -> int:
-    return (text_layout.terminal_width() or text_layout.NATURAL_WIDTH) - _PREFIX_CHARS
-
-
-def _entry_text(entry: Entry, queue: str) -> Renderable:
-    """Format one history entry of a task in `queue` with its time, type, worker and text."""
-    text = entry.text or ""
-    event = entry.type.rpartition(" ")[2]
-    if event == "dead" and not text:
-        text = "failed permanently"
-    worker = visible(agent_name(entry.worker, entry.task_id, queue))
-    text = answer_text.whole(text) if event in ("done", "failed") else visible(text.rstrip())
-    detail = ": ".join(filter(None, (worker, text))).replace("\n", "\n    ")
-    if event == "done" and ("\n" in text or len(detail) > _room_for_detail()):
-        detail = f"{worker}:\n{text_layout.flowed(textwrap.indent(text, '    '))}"
-    style = text_layout.STYLES.get(state_word(event), "")
-    name = entry.type.removesuffix(event) + ("retried" if event == "requeued" else state_word(event))
-    label = f"{name:13}  " if detail else name
-    return Text.assemble((f"{text_layout.moment(entry.at)}  ", "dim"), (label, style), (detail, ""))
-
-
 class Recorded(Struct, frozen=True):
     """A transcript entry in a timeline, such as an agent's message, a command or its output."""
 
@@ -448,6 +420,32 @@ class Printer:
 @view
 def _timeline(timeline: Timeline) -> Renderable:
     return Group(_heading(timeline), *Printer(timeline.queue).texts(timeline.in_order()))
+
+
+def _heading(history: TaskHistory) -> Renderable:
+    """Show a task's title, state and queue."""
+    retried = "retried, now " * any(entry.task_id != history.task_id for entry in history.entries)
+    state = shown_state(history.state, history.wait_reason)
+    title = visible(f"{history.title or history.task_id} ({retried}{state}, queue {history.queue})")
+    return Text(text_layout.flowed(title), "bold")
+
+
+def _entry_text(entry: Entry, queue: str) -> Renderable:
+    """Format one history entry of a task in `queue` with its time, type, worker and text."""
+    text = entry.text or ""
+    event = entry.type.rpartition(" ")[2]
+    if event == "dead" and not text:
+        text = "failed permanently"
+    worker = visible(agent_name(entry.worker, entry.task_id, queue))
+    text = answer_text.whole(text) if event in ("done", "failed") else visible(text.rstrip())
+    detail = ": ".join(filter(None, (worker, text))).replace("\n", "\n    ")
+    room = (text_layout.terminal_width() or text_layout.NATURAL_WIDTH) - _PREFIX_CHARS
+    if event == "done" and ("\n" in text or len(detail) > room):
+        detail = f"{worker}:\n{text_layout.flowed(textwrap.indent(text, '    '))}"
+    style = text_layout.STYLES.get(state_word(event), "")
+    name = entry.type.removesuffix(event) + ("retried" if event == "requeued" else state_word(event))
+    label = f"{name:13}  " if detail else name
+    return Text.assemble((f"{text_layout.moment(entry.at)}  ", "dim"), (label, style), (detail, ""))
 
 
 def _output_summary(text: str) -> str:

@@ -8,6 +8,7 @@ from typing import Final
 
 from tessera import models
 from tessera.changes.names import helper_queues
+from tessera.changes.state import Stage
 from tessera.cli.common import text_layout
 from tessera.cli.tasks.search_views import cost_tables
 from tessera.core.text.money import amount_text, measured_text
@@ -20,6 +21,12 @@ from tessera.team.supervisor.advice import Advice
 from tessera.team.supervisor.target_check import COMMIT_CHARS
 
 COSTLIEST_MAX: Final = 20
+_STAGE_WORDS: Final = {
+    Stage.QUEUED: "queued",
+    Stage.WORKING: "running",
+    Stage.NEEDS_YOU: "needs you",
+    Stage.BLOCKED: "blocked",
+}
 
 
 def table(store: Tessera, teams: Sequence[str], task_ids: Container[str]) -> text_layout.Renderable:
@@ -80,6 +87,4 @@ def _state(task: UserTask, row: report.Row) -> str:
         return "needs you"
     if row.status is not Status.TO_DO:
         return row.status
-    if task.last.queue != row.queue:
-        return "landing"
-    return "running" if task.last.state == "leased" else "queued"
+    return _STAGE_WORDS.get(task.state.stage, "landing")

@@ -34,7 +34,7 @@ KEY: Final = "a"
 
 
 class WatchedPlans:
-    """The implementation of `up.Plans`."""
+    """Watches the plan of `tessera up`, earlier plans with unfinished tasks, and those that `--apply` adds."""
 
     def __init__(
         self,

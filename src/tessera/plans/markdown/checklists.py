@@ -1,6 +1,7 @@
-"""Checklists.
+"""Plans in which only checkboxes are tasks, such as a TODO.md or a roadmap.
 
-OpenSpec's `tasks.md` and the `fix_plan.md` of the Ralph agent loop are checklists too.
+OpenSpec's `tasks.md` and the `fix_plan.md` of the Ralph agent loop are checklists too. In the format `steps`,
+each `- [ ] **Step 1: …**` is followed by prose and code.
 """
 
 from __future__ import annotations
@@ -91,16 +92,19 @@ def _is_ordered(document: Document, found: dict[Entry, Item]) -> bool:
     if any(item.after or item.given_key or item.alone for item in found.values()):
         return False
     titles = [entry.text for entry, item in found.items() if not item.is_group and not item.parent]
-    ordered = sum(
-        _is_one_change(title)
-        or number.kind is numbering.Kind.PHASE
-        or (not number.label and not number.value.isdigit())
-        for title in titles
-        if (number := numbering.split(title) or numbering.Number("", "0", title))
-    )
-    return (len(titles) > 1 and 2 * ordered > len(titles)) or (
-        not headings.is_list(document) and (headings.is_design(document) or headings.has_tracker(document))
-    )
+    if len(titles) > 1 and 2 * sum(map(_implies_order, titles)) > len(titles):
+        return True
+    return not headings.is_list(document) and (headings.is_design(document) or headings.has_tracker(document))
+
+
+def _implies_order(title: str) -> bool:
+    """Return True for a title such as "Task 2", "Phase 2" or "1.2". A bare "2." only lists the item."""
+    if _is_one_change(title):
+        return True
+    number = numbering.split(title)
+    if number is None:
+        return False
+    return number.kind is numbering.Kind.PHASE or (not number.label and not number.value.isdigit())
 
 
 def _skip_criteria(document: Document, found: dict[Entry, Item]) -> None:

@@ -1,4 +1,7 @@
-"""Dependencies."""
+"""Find the dependencies between the items of a Markdown plan.
+
+They are stated in words, such as "depends on T002-T004", or implied by phases, such as `## Phase 2: API`.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Detect the format.
+"""Detect the format of a Markdown or text plan, and find reasons to doubt the result.
 
-The test never changes a reading. It only finds doubts, which `plans.doubts` puts to the user. The number of
-tasks alone is never a cause. See docs/decisions/plans.md.
+A doubt never changes how the file is read: `plans.doubts` asks the user about it, before any task is stored.
+The number of tasks alone is never a reason. See docs/decisions/plans.md.
 """
 
 from __future__ import annotations
@@ -87,12 +87,10 @@ def _are_tasks(document: Document, best: sections.Series, listed: str | None) ->
     trackers = sections.tracking_boxes(document, best.sections + best.units)
     is_list = headings.is_list(document)
     is_weak = best.is_weak
-    if (
-        is_weak
-        and grouping
-        and (2 * grouping >= len(best.units) or trackers or not headings.is_design(document))
-    ):
-        return False
+    if is_weak and grouping:  # some sections contain checkboxes that could be the tasks
+        is_common = 2 * grouping >= len(best.units)
+        if is_common or trackers or not headings.is_design(document):
+            return False
     if outside := _boxes_outside(document, best):
         if all(headings.role_above(box) is headings.Role.PROGRESS for box in outside):
             return bool(trackers) and all(box.mark for box in outside)

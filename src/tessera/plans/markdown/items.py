@@ -1,4 +1,8 @@
-"""Items."""
+"""Convert Markdown list entries to plan items, for all list-based formats.
+
+An item gets its title and body from its entry. It may also get the entries below it that are only its
+details, and the text around it, as its description or as background.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Plain lists."""
+"""Plans without checkboxes.
+
+In the format `bullets`, each top-level list item is a task, and nested items are its details. In the format
+`lines`, each line of plain text is a task.
+"""
 
 from __future__ import annotations
 
@@ -28,9 +32,8 @@ def is_bullet_list(document: Document) -> bool:
 
     A commented-out list counts too, although its items do not become tasks.
     """
-    return (bool(document.entries) or document.has_commented_list) and len(
-        prose_lines(document)
-    ) <= _PROSE_LINES_MAX
+    has_list = bool(document.entries) or document.has_commented_list
+    return has_list and len(prose_lines(document)) <= _PROSE_LINES_MAX
 
 
 def read_bullets(document: Document) -> Plan:

@@ -1,7 +1,8 @@
-"""Sections.
+"""Plans in which each task is a numbered section, such as `## Task 1: …` or `### Step 2: …`.
 
-A series is a run of sibling sections with the same word before their numbers. That word, the heading above
-the series and the sections' content give it a rank. The series with the highest rank holds the tasks.
+A document may number several things. A *series* is a run of sibling sections with the same word before their
+numbers. That word, the heading above the series and the sections' content give it a rank. The series with the
+highest rank holds the tasks.
 """
 
 from __future__ import annotations
@@ -42,17 +43,19 @@ def read(document: Document) -> Plan:
     made: dict[Entry, Item] = {}
     for section in units:
         item = items.of_section(document, section, list(range(section.line + 1, section.end)), is_group=False)
-        own = _deciding(boxes_in(document, section))
+        own = _deciding_boxes(boxes_in(document, section))
         outside = trackers.get(section, [])
         above = (state_of(each) for each in section.lineage)
         item.skipped = (
-            next(filter(None, above), None) or _ticked(own) or _ticked(outside) or rows.get(section)
+            next(filter(None, above), None)
+            or _done_if_all_ticked(own)
+            or _done_if_all_ticked(outside)
+            or rows.get(section)
         )
         item.spans = [range(section.line + 1, section.end + 1), *(items.span_of(box) for box in outside)]
         item.step_boxes = [(box.line + 1, box.box) for box in own + outside if box.box and not box.mark]
-        made[Entry(section.line, 0, f"{numbering.parts(section.title).value}.", section.title, section)] = (
-            item
-        )
+        marker = f"{numbering.parts(section.title).value}."
+        made[Entry(section.line, 0, marker, section.title, section)] = item
     _report_neighbours(document, units)
     return Plan(NAME, items.finish(document, made), is_sequential=True)
 
@@ -102,13 +105,13 @@ def _commonest_level(document: Document) -> list[Section]:
     return max(levels.values(), key=len, default=[])
 
 
-def _deciding(boxes: list[Entry]) -> list[Entry]:
+def _deciding_boxes(boxes: list[Entry]) -> list[Entry]:
     """Return the checkboxes that show whether a section is finished: its steps, or else its criteria."""
     automatic = [box for box in boxes if "manual" not in words(f"{box.section.title} {box.label}")]
     return [box for box in boxes if not headings.is_criterion(box)] or automatic or boxes
 
 
-def _ticked(boxes: list[Entry]) -> str | None:
+def _done_if_all_ticked(boxes: list[Entry]) -> str | None:
     states = {marks.of_box(box.mark or "") for box in boxes}
     return DONE if DONE in states and states <= {DONE, DROPPED} else None
 

@@ -1,4 +1,10 @@
-"""Tools."""
+"""The Markdown formats of four planning tools. GitHub's spec-kit has a module of its own.
+
+- Backlog.md: one file per task, with fields in the front matter.
+- Cursor: a list of `todos` in the front matter.
+- GSD: XML `<task>` elements.
+- Kiro: a `tasks.md` with checkboxes numbered `1.` and `1.1`, which run in order.
+"""
 
 from __future__ import annotations
 
@@ -16,19 +22,22 @@ from tessera.plans.markdown.document import Document, Entry, split_lines
 from tessera.plans.model import DONE, DROPPED, Item, Place, Plan, Remark
 
 BACKLOG: Final = "backlog"
-_MARKER: Final = re.compile(r"<!-- [A-Z_:]+:(?:BEGIN|END) -->")
-_ID: Final = re.compile(r"id:\D*+\d")
-_DIRECTORIES: Final = {"completed": DONE, "archive": DROPPED, "drafts": "draft"}
-_OTHER_DIRECTORIES: Final = ("decisions", "docs", "milestones")
+_BACKLOG_MARKER: Final = re.compile(r"<!-- [A-Z_:]+:(?:BEGIN|END) -->")
+_BACKLOG_ID: Final = re.compile(r"id:\D*+\d")
+_STATES_BY_DIRECTORY: Final = {"completed": DONE, "archive": DROPPED, "drafts": "draft"}
+_NON_TASK_DIRECTORIES: Final = ("decisions", "docs", "milestones")
+
 TODOS: Final = "todos"
 _TODO_START: Final = re.compile(r" *+- ")
 _TODO_CONTENT: Final = re.compile(r"( *+content: ++)([^\"'|>].*: .*)")  # invalid without quotes, but common
+
 TASK_ELEMENTS: Final = "task-elements"
 _ELEMENT_START: Final = re.compile(r"\s*+<task(?:\s[^<>]*+)?>")
 _ATTRIBUTE: Final = re.compile(r'\s(\w++)="([^"]*+)"')
 _ELEMENT_TITLE: Final = re.compile(r"<(?:name|title)>\s*+([^\n]+?)(?:</|\n)")
 _TAG: Final = re.compile(r"<[^<>]*+>")
 _CHECKPOINT: Final = "This is a checkpoint. Ask a person for what it describes, and wait for the answer."
+
 KIRO: Final = "kiro"
 _KIRO_NUMBER: Final = re.compile(r"\d+\.[\d.]* ")
 _KIRO_REQUIREMENTS: Final = re.compile(r"[_*]Requirements?:")
@@ -54,10 +63,8 @@ def read_backlog_directory(files: list[tuple[str, str]]) -> Plan:
     remarks = []
     for name, text in sorted(files, key=lambda file: _natural_order(file[0])):
         lines = split_lines(text)
-        if (
-            _is_backlog_task(lines[: front_matter.length(lines)])
-            and PurePath(name).parent.name not in _OTHER_DIRECTORIES
-        ):
+        header = lines[: front_matter.length(lines)]
+        if _is_backlog_task(header) and PurePath(name).parent.name not in _NON_TASK_DIRECTORIES:
             tasks.append((name, lines))
         else:
             text = "Ignored: a Backlog.md task has front matter with id, title and status."
@@ -69,7 +76,9 @@ def read_backlog_directory(files: list[tuple[str, str]]) -> Plan:
 
 
 def _is_backlog_task(lines: list[str]) -> bool:
-    is_numbered = any(_ID.match(line) for line in lines)  # the pages of documentation sites have ids too
+    is_numbered = any(
+        _BACKLOG_ID.match(line) for line in lines
+    )  # the pages of documentation sites have ids too
     return is_numbered and front_matter.names(lines) >= {"title", "status"}
 
 
@@ -105,9 +114,9 @@ def _backlog_task(name: str, lines: list[str], remarks: list[Remark]) -> tuple[I
     )
     if not title:
         raise InvalidRequest(f"{name}:1: this Backlog.md task has no title. Add one to its front matter.")
-    body = "\n".join(line for line in lines[start:] if not _MARKER.fullmatch(line.strip())).strip()
+    body = "\n".join(line for line in lines[start:] if not _BACKLOG_MARKER.fullmatch(line.strip())).strip()
     item = Item(Place(name, 1), " ".join(title.split()), key or None, body, priority=marks.priority(priority))
-    directory = next(filter(None, map(_DIRECTORIES.get, PurePath(name).parts[-3:-1])), None)
+    directory = next(filter(None, map(_STATES_BY_DIRECTORY.get, PurePath(name).parts[-3:-1])), None)
     item.skipped = marks.of_status(status) or directory or ("draft" if status.lower() == "draft" else None)
     if not item.skipped and not marks.is_known(status):
         remarks.append(Remark(item.place, marks.unknown_status(status), is_warning=True, is_unclear=True))

@@ -90,6 +90,40 @@ def stored_among(tasks: Iterable[TaskView]) -> Stored:
     return dict(stored)
 
 
+class Template:
+    """The words of `--column`: a column's name, or a text with `{name}` in place of each cell."""
+
+    def __init__(self, words: str, table: Table) -> None:
+        """Raise `ValueError` unless each name is that of exactly one column."""
+        self._words = words
+        self._names = table.names
+        used = [words] if _columns_named(table.names, words) else _FIELD.findall(words)
+        found = {name: _columns_named(table.names, name) for name in used}
+        if set(map(len, found.values())) != {1}:
+            raise ValueError(
+                "--column needs a column's name, or a template in which each {name} is one column. "
+                f"The columns in row {table.header_row} are: {', '.join(map(repr, table.names))}. "
+                "If that row is a title, add an empty row below it"
+            )
+        self._indexes = {name: index for name, (index,) in found.items()}
+        self.used = list(dict.fromkeys(self._indexes.values()))
+
+    def filled(self, cells: list[str]) -> str:
+        """Return the words of a row's task."""
+        return self._with(cells.__getitem__, "{}")
+
+    def spellings(self) -> list[str]:
+        """Return the words in their normal form, and in those in which version 0.8 may have got them."""
+        cases = (str.casefold, str, str.capitalize, str.title, str.upper)
+        forms = (self._with(partial(_normal_name, self._names, case=case), "{{{}}}") for case in cases)
+        return list(dict.fromkeys([*forms, self._words]))
+
+    def _with(self, text_of: Callable[[int], str], field_format: str) -> str:
+        if self._words in self._indexes:
+            return text_of(self._indexes[self._words])
+        return _FIELD.sub(lambda field: field_format.format(text_of(self._indexes[field[1]])), self._words)
+
+
 class Import:
     """The tasks that one `--column` makes of a sheet.
 
@@ -145,9 +179,8 @@ class Import:
                 changed.append(row)
         taken = {task.task_id for task in found.values()}
         spare = defaultdict(list)
-        for task in sorted(self.stored, key=lambda task: task.state == "cancelled")[
-            ::-1
-        ]:  # `pop` takes the last
+        best_first = sorted(self.stored, key=lambda task: task.state == "cancelled")
+        for task in reversed(best_first):  # `pop` takes the last
             if task.task_id not in taken:
                 spare[task.content].append(task)
         for row in changed if spare and self.used else ():
@@ -220,37 +253,3 @@ def _normal_name(names: list[str], index: int, case: Callable[[str], str] = str.
     """Return a column's name in one letter case, unless that would make it another column's."""
     changed = case(names[index])
     return changed if _columns_named(names, changed) == [index] else names[index]
-
-
-class Template:
-    """The words of `--column`: a column's name, or a text with `{name}` in place of each cell."""
-
-    def __init__(self, words: str, table: Table) -> None:
-        """Raise `ValueError` unless each name is that of exactly one column."""
-        self._words = words
-        self._names = table.names
-        used = [words] if _columns_named(table.names, words) else _FIELD.findall(words)
-        found = {name: _columns_named(table.names, name) for name in used}
-        if set(map(len, found.values())) != {1}:
-            raise ValueError(
-                "--column needs a column's name, or a template in which each {name} is one column. "
-                f"The columns in row {table.header_row} are: {', '.join(map(repr, table.names))}. "
-                "If that row is a title, add an empty row below it"
-            )
-        self._indexes = {name: index for name, (index,) in found.items()}
-        self.used = list(dict.fromkeys(self._indexes.values()))
-
-    def filled(self, cells: list[str]) -> str:
-        """Return the words of a row's task."""
-        return self._with(cells.__getitem__, "{}")
-
-    def spellings(self) -> list[str]:
-        """Return the words in their normal form, and in those in which version 0.8 may have got them."""
-        cases = (str.casefold, str, str.capitalize, str.title, str.upper)
-        forms = (self._with(partial(_normal_name, self._names, case=case), "{{{}}}") for case in cases)
-        return list(dict.fromkeys([*forms, self._words]))
-
-    def _with(self, text_of: Callable[[int], str], field_format: str) -> str:
-        if self._words in self._indexes:
-            return text_of(self._indexes[self._words])
-        return _FIELD.sub(lambda field: field_format.format(text_of(self._indexes[field[1]])), self._words)

@@ -4,7 +4,8 @@ To detect the separator, each candidate is tried until the header row has `queue
 that go into a task's brief (its input) stay strings, because numbers and dates have too many formats to parse
 reliably.
 
-These checks only lead to a warning or a question. They never change how a row is read.
+A header that looks like data, or a row of units or totals, only leads to a warning or a question. It never
+changes how the row is read.
 """
 
 from __future__ import annotations

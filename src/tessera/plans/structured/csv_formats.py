@@ -1,9 +1,7 @@
-"""x
+"""Read the CSV exports of Jira, Linear and Asana as plans.
 
-Several columns may have the same name, so each name maps to a list of values.
-
-Status names differ between Jira sites, so the "Status Category" and "Resolution" columns also help decide
-whether an issue is finished.
+Cells are looked up by column name. Several columns may have the same name, so each name maps to a list of
+values.
 """
 
 from __future__ import annotations
@@ -28,6 +26,7 @@ _MARKDOWN: Final = re.compile(r"```|~~~|[-*+] ")
 _TABLE_RULE: Final = re.compile(r"[\s|:]*-+[\s:]*\|")
 _AMOUNT: Final = re.compile(r"[\d\s.,:%$€£]*")
 _TOTAL: Final = re.compile(r"\b(?:sub)?totals?\b", re.IGNORECASE)
+
 JIRA: Final = "jira"
 JIRA_TITLE: Final = "summary"
 # An outward link reads "this issue blocks that one", or "this issue depends on that one".
@@ -47,6 +46,7 @@ _JIRA_LINK: Final = re.compile(r"(?:in|out)ward_issue_link_\((.+)\)")
 _JIRA_KNOWN_LINKS: Final = frozenset(
     {"blocks", "blocker", "depends", "dependency", "relates", "cloners", "duplicate"}
 )
+
 LINEAR: Final = "linear"
 LINEAR_TITLE: Final = "title"
 _LINEAR_OWN_COLUMNS: Final = frozenset(
@@ -54,6 +54,7 @@ _LINEAR_OWN_COLUMNS: Final = frozenset(
 )
 _LINEAR_PRIORITIES: Final = {"0": "no priority", "1": "urgent", "2": "high", "3": "medium", "4": "low"}
 _LINEAR_REFERENCE: Final = re.compile(r"[^,;\s]+")
+
 ASANA: Final = "asana"
 ASANA_TITLE: Final = "name"
 _ASANA_SECTION: Final = ("section/column", "section", "column")
@@ -194,6 +195,10 @@ def read_jira(rows: Iterable[Row]) -> Plan:
 
 
 def _jira_skipped(builder: Builder, row: Row) -> str | None:
+    """Return the reason to skip an issue, or None if it is open.
+
+    Status names differ between Jira sites, so the "Status Category" and "Resolution" columns help decide.
+    """
     status = row.text("status")
     resolution = row.text("resolution")
     state = vocabulary.state_of(status)
@@ -244,7 +249,7 @@ def _linear_skipped(builder: Builder, row: Row) -> str | None:
 
 
 def is_asana(columns: set[str]) -> bool:
-    """Return True if these are the columns of an Asana export."""
+    """Return True if these are the columns of an Asana export, or the fields of its API."""
     return ASANA_TITLE in columns and (
         "section/column" in columns
         or ("gid" in columns and not columns.isdisjoint({"completed", "completed_at"}))

@@ -1,8 +1,11 @@
-"""x
+"""Read the JSON plans of five tools. Each has a function that recognizes it, and one that reads it.
 
-The layout is `{"TAG": {"tasks": […]}}`, where a tag is a named task list, or the legacy `{"tasks": […]}`.
-
-Stories run in order of priority, starting with 1.
+- Taskmaster's `tasks.json`: `{"TAG": {"tasks": […]}}`, where a tag is a named task list, or the legacy
+  `{"tasks": […]}`.
+- The `prd.json` of the Ralph agent loop: user stories, which run in order of priority, starting with 1.
+- Trello's export of a board or of one card. A card's list name is used as its status.
+- The `issues.jsonl` of the beads issue tracker: one issue per line.
+- The output of `gh issue list --json`. The user chooses the fields, so some may be absent.
 """
 
 from __future__ import annotations
@@ -21,13 +24,16 @@ from tessera.plans.structured.json_records import Record, objects
 
 TASKMASTER: Final = "taskmaster"
 _TASKMASTER_OWN_FIELDS: Final = frozenset({"dependencies", "subtasks", "testStrategy", "details"})
+
 RALPH: Final = "ralph"
 _RALPH_STORIES: Final = ("userStories", "user_stories", "stories")
 _RALPH_DEPENDENCIES: Final = ("dependsOn", "depends_on", "dependencies", "blockedBy")
 _RALPH_NOT_TEXT: Final = frozenset(
     {"id", "title", "description", "priority", "passes", "status", *_RALPH_DEPENDENCIES}
 )
+
 TRELLO: Final = "trello"
+
 BEADS: Final = "beads"
 _BEADS_PRIORITIES: Final = {"0": "highest", "1": "high", "2": "medium", "3": "low", "4": "lowest"}
 _BEADS_BLOCKING: Final = frozenset({"blocks", "blocked-by", "waits-for", ""})
@@ -44,6 +50,7 @@ _BEADS_INFORMATIVE: Final = frozenset(
     }
 )
 _BEADS_NOT_WORK: Final = frozenset({"message", "event", "agent", "role", "rig", "gate", "convoy"})
+
 GITHUB: Final = "github"
 _GITHUB_FIELDS: Final = frozenset(
     {"number", "title", "body", "state", "stateReason", "closed", "labels", "comments", "url", "milestone"}
