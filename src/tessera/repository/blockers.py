@@ -12,9 +12,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from tessera.changes.problems import ENDING, description_in
-from tessera.changes.problems import Kind as Kind
-from tessera.changes.problems import kind_of as kind_of
+from tessera.changes.problems import ENDING, Kind, description_in, kind_of
 from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.operations.paging import all_items

@@ -1,6 +1,7 @@
-"""Mark messages as routine, so that the terminal of `tessera up` leaves them to its log.
+"""Mark progress messages as routine, so that `tessera up` writes them to its log and not to the terminal.
 
-A marked message is still a string, which every other receiver prints in full. Unmarked ones are always shown.
+A marked message is a subclass of `str`, so any other receiver prints it in full. Unmarked messages are always
+shown.
 """
 
 from __future__ import annotations

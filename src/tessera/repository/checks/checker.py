@@ -1,4 +1,7 @@
-"""Run the user's check command on a commit, in a freshly prepared worktree."""
+"""Run the user's check command on a commit, in a freshly prepared worktree.
+
+The latest results are kept in the state directory, so that the same files are not checked again.
+"""
 
 from __future__ import annotations
 
@@ -76,7 +79,7 @@ class Checker:
 
     def stored(self, commit: str) -> CheckResult | None:
         """Return the last result for the files of `commit` with the current settings, without a run."""
-        return _read_result(self._workspaces, commit)
+        return lenient.read(_result_path(self._workspaces, commit), CheckResult)
 
     def run(
         self,
@@ -93,9 +96,8 @@ class Checker:
         """Return the result of the user's setup, check and teardown commands on `commit`.
 
         They run unless the same files have a stored result that `reuses` accepts, in which the check started.
-        Test runners continue past the
-        tests that are known to fail on the target branch, and those in `excused`. The result still lists
-        them as failed.
+        Test runners continue past the tests that are known to fail on the target branch, and those in
+        `excused`. The result still lists them as failed.
 
         Each progress line starts with `label`. One lock covers all three commands, because checks may share
         an installation, a port or a database, and would then test each other's code. `on_start` is called
@@ -115,7 +117,7 @@ class Checker:
             earlier = self.stored(commit)
             if earlier and earlier.has_started and reuses(earlier):
                 return earlier
-            # A second run settles a doubt, so it relies on nothing from the first.
+            # A second run verifies the first, so it reuses nothing from it.
             is_cold = is_cold or earlier is not None
             reuse = Reuse("check", lambda: commit == repository.local_target(), is_cold)
             with self.worktree(commit) as worktree:
@@ -266,20 +268,14 @@ def _after(earlier: CheckResult | None, result: CheckResult) -> CheckResult:
     return replace(result, flaky=flaky, runs=earlier.runs + 1)
 
 
-def _read_result(workspaces: Workspaces, commit: str) -> CheckResult | None:
-    """Return the last result for the files of `commit` with the current settings, if there is one."""
-    return lenient.read(_result_path(workspaces, commit), CheckResult)
-
-
 def _save_result(workspaces: Workspaces, commit: str, result: CheckResult) -> None:
     """Save a result, and delete the oldest ones."""
     path = _result_path(workspaces, commit)
     with suppress(OSError):  # the check then only runs again
         path.parent.mkdir(exist_ok=True)
         write_atomically(path, msgspec.json.encode(result), sync=False)
-        for old in sorted(path.parent.iterdir(), key=lambda each: each.stat().st_mtime_ns)[
-            :-RESULTS_KEPT_MAX
-        ]:
+        by_age = sorted(path.parent.iterdir(), key=lambda each: each.stat().st_mtime_ns)
+        for old in by_age[:-RESULTS_KEPT_MAX]:
             old.unlink()
 
 

@@ -1,9 +1,6 @@
 """An HTTP client for a forge's REST API: pagination, caching, redirects, rate limits and errors.
 
 The host in a pagination link is ignored, so that a link cannot send the API token to another server.
-
-This uses httpx's transports directly because `httpx.Client` logs every URL, and the download URL of a CI
-job's output can contain a secret signature.
 """
 
 from __future__ import annotations
@@ -320,7 +317,10 @@ def _missing_access(headers: Mapping[str, str]) -> str:
 
 
 class RateLimits:
-    """Tracks when the next request may be sent. Thread-safe."""
+    """Tracks when the next request may be sent. Thread-safe.
+
+    GitHub may ban a client that continues while it is rate limited.
+    """
 
     def __init__(self, host: str, runtime: Runtime, write_seconds: float) -> None:
         self._host = host
@@ -363,9 +363,8 @@ class RateLimits:
             or (status == 503 and has_delay)
             or (status == 403 and (is_exhausted or has_delay or "rate limit" in message.lower()))
         )
-        now = (
-            _timestamp(headers.get("date", "")) or self._runtime.now_us() / SECOND_US
-        )  # the clocks may differ
+        # The forge's clock may differ from ours.
+        now = _timestamp(headers.get("date", "")) or self._runtime.now_us() / SECOND_US
         waits = []
         if is_exhausted and (reset := _number(headers.get("x-ratelimit-reset", ""))):
             waits.append(reset - now + 1)
@@ -419,7 +418,11 @@ def _timestamp(http_date: str) -> int | None:
 
 
 class Transport:
-    """Connection pools for any host. Thread-safe."""
+    """Sends single HTTP requests through the user's proxy, with the user's CA certificates. Thread-safe.
+
+    It uses httpx's transports directly because `httpx.Client` logs every URL, and the download URL of a CI
+    job's output can contain a secret signature.
+    """
 
     def __init__(self, read_seconds: float = READ_SECONDS) -> None:
         self._timeout = httpx.Timeout(read_seconds, connect=min(read_seconds, CONNECT_SECONDS)).as_dict()

@@ -1,8 +1,8 @@
 """Connect to the forge that `swarm.toml` names, and check that the token allows what the settings ask for.
 
-No request reveals a token's write permissions. Each is probed with an invalid write, which changes nothing:
-the forge refuses it with 403 if the permission is missing, and with another code otherwise. Only a definite
-refusal is an error.
+The check runs before any agent is started. No request reveals a token's write permissions, so each is probed
+with an invalid write, which changes nothing: the forge refuses it with 403 if the permission is missing, and
+with another code otherwise. Only a definite refusal is an error.
 """
 
 from __future__ import annotations
@@ -293,7 +293,7 @@ def _violation(
 
 
 class TokenType(Enum):
-    """A type of token. The value says where its permissions are changed."""
+    """A type of GitHub token. The value says where its permissions are changed."""
 
     CLASSIC = "to the token's scopes"
     FINE_GRAINED = "to the token's repository permissions"
@@ -310,9 +310,8 @@ class TokenType(Enum):
 
 def _token_type(token: Token, headers: Mapping[str, str], env: Mapping[str, str]) -> TokenType:
     """Return the type of a token, given the headers of a response to it."""
-    if token.value.startswith(
-        ("github_pat_", "ghu_")
-    ):  # an App that acts for a user has the same permissions
+    # An App that acts for a user (`ghu_`) has the same permissions as a fine-grained token.
+    if token.value.startswith(("github_pat_", "ghu_")):
         return TokenType.FINE_GRAINED
     if not token.value.startswith("ghs_"):
         return TokenType.CLASSIC

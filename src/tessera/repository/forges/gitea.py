@@ -1,9 +1,4 @@
-"""The adapter for Gitea and Forgejo.
-
-Gitea shows another account's permissions only to administrators. Without admin rights, this module takes two
-steps. It first lists the accounts to which issues can be assigned. That list includes read-only team members,
-so it then confirms write access from team or ownership data.
-"""
+"""The adapter for Gitea and Forgejo."""
 
 from __future__ import annotations
 
@@ -222,7 +217,12 @@ class _Membership(Struct):
 
 
 class PushAccess:
-    """Checks which accounts have write access to a Gitea repository."""
+    """Finds out which accounts may push to a Gitea repository.
+
+    Gitea shows another account's permissions only to administrators. Without admin rights, this takes two
+    steps. It first lists the accounts to which issues can be assigned. That list includes read-only team
+    members, so it then confirms write access from team or ownership data.
+    """
 
     def __init__(self, client: Client, path: str) -> None:
         self._client = client

@@ -1,8 +1,4 @@
-"""The adapter for GitHub and GitHub Enterprise. It uses GraphQL only for what the REST API lacks.
-
-The synchronous endpoint silently skips every rule that the token may bypass. The asynchronous one promises to
-respect rulesets, but not classic branch protection. In both cases, the pull request's merge state decides.
-"""
+"""The adapter for GitHub and GitHub Enterprise. It uses GraphQL only for what the REST API lacks."""
 
 from __future__ import annotations
 
@@ -224,7 +220,12 @@ class _Result(msgspec.Struct):
 
 
 class Merges:
-    """Sends merge requests. A method returns True if the pull request is merged, or raises `MergeRefused`."""
+    """Merges pull requests without bypassing a rule. A method returns True if it has merged one.
+
+    The synchronous endpoint silently skips every rule that the token may bypass. The asynchronous one promises
+    to respect rulesets, but not classic branch protection. In both cases, the pull request's merge state
+    decides, and the methods raise `MergeRefused` if it forbids the merge.
+    """
 
     def __init__(self, client: Client, path: str, runtime: Runtime) -> None:
         self._client = client
@@ -359,7 +360,10 @@ class _Branch(Struct):
 
 
 def _merge_rules(client: Client, path: str, branch: str) -> Rules:
-    """Return the rules of a branch in the repository at the API path `path`."""
+    """Return what rulesets, classic protection and the settings require of a merge.
+
+    `path` is the repository's API path.
+    """
     rules = ruleset_rules(client, path, branch)
     checks = [check.context for rule in rules for check in rule.parameters.required_status_checks]
     checks += _classic_protection(client, path, branch).required_status_checks.contexts

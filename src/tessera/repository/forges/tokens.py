@@ -1,4 +1,8 @@
-"""Find the token for a forge, and keep it out of other processes' environments."""
+"""Find the token for a forge, and keep it out of other processes' environments.
+
+A token comes from `token_command`, an environment variable, a saved login of `gh` (GitHub) or `tea` (Gitea),
+or git's credential helper.
+"""
 
 from __future__ import annotations
 

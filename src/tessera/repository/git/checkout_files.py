@@ -171,9 +171,8 @@ class CheckoutFiles:
         attributes = {
             os.path.join(parent, ".gitattributes") for name in added for parent in ("", *_parents(name))
         }
-        for name in filter(
-            self.stamp, attributes - {change.name for change in changes}
-        ):  # it may be untracked
+        unchanged = attributes - {change.name for change in changes}
+        for name in filter(self.stamp, unchanged):  # it may be untracked
             (directory / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(self.root / name, directory / name, follow_symlinks=False)
         config = dict(entry for *_, entry in self.git.config())
@@ -311,8 +310,8 @@ class Clearance(NamedTuple):
     indexed: Mapping[str, Indexed]  # by each changed path
 
 
-def require_no_operation(branch: str, git_dirs: Iterable[Path], holder: CheckoutFiles | None) -> None:
-    """Raise `Blocked` during an operation of the user's on `branch`, which `holder` has checked out."""
+def require_no_operation(branch: str, git_dirs: Iterable[Path], worktree: CheckoutFiles | None) -> None:
+    """Raise `Blocked` during an operation of the user's on `branch`, which `worktree` has checked out."""
     for file in (git_dir / name for git_dir in git_dirs for name in _OF_A_BRANCH):
         with suppress(FileNotFoundError):
             if file.read_text().strip().removeprefix(HEADS) == branch:
@@ -320,7 +319,7 @@ def require_no_operation(branch: str, git_dirs: Iterable[Path], holder: Checkout
                     Kind.CHECKOUT, f"a rebase or bisect of {branch} is in progress: finish or abort it"
                 )
     for name, operation in _OF_A_WORKTREE.items():
-        if holder and (holder.git_dir / name).exists():
+        if worktree and (worktree.git_dir / name).exists():
             raise Blocked(Kind.CHECKOUT, f"{operation} is in progress on {branch}: finish or abort it")
 
 
@@ -357,7 +356,10 @@ def require_same_files(
 ) -> Clearance:
     """Raise `Blocked` unless each file that differs in `after` is exactly as in the snapshot `before`."""
     changes = changes_between(objects, before, after)
-    if modules := [each.name for each in changes if not all(map(_is_file, filter(None, each[1:])))]:
+    modules = [
+        each.name for each in changes if each.old.startswith(_SUBMODULE) or each.new.startswith(_SUBMODULE)
+    ]
+    if modules:
         raise Blocked(
             Kind.CHECKOUT,
             f"the submodule {listed(modules)} cannot change without a commit: cancel this task, commit your"

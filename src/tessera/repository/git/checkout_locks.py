@@ -41,7 +41,7 @@ T = TypeVar("T")
 
 
 class Busy(Exception):
-    """The user's git is at work. The message says what has to end."""
+    """One of the user's git commands is running. The message says what has to end."""
 
 
 @contextmanager
@@ -84,7 +84,7 @@ def has_writer(worktrees: Worktrees) -> bool:
 
 
 def retry_while_busy(attempt: Callable[[], T], runtime: Runtime) -> T:
-    """Repeat `attempt` while it raises `Busy`, so that the user hears only of a command that takes long."""
+    """Repeat `attempt` while it raises `Busy`, for up to `BUSY_SECONDS`. Then raise it."""
     deadline_us = cache(lambda: runtime.elapsed_us() + BUSY_SECONDS * SECOND_US)  # from the first failure
     return retried(
         attempt,

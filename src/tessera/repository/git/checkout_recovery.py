@@ -1,4 +1,7 @@
-"""Undo an interrupted update of the user's checkout, without guessing whose bytes a file holds.
+"""Undo an interrupted update of the user's checkout.
+
+A journal records each update before it starts. Only files that exactly match the new version are restored,
+so the user's later edits are never overwritten.
 
 Why: docs/decisions/coding-agents.md#git-may-be-killed-too
 """

@@ -17,7 +17,9 @@ import re
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
+
+import msgspec
 
 from tessera.core.runtime import Runtime
 from tessera.core.system.atomic_write import write_atomically
@@ -26,6 +28,8 @@ from tessera.repository.git import ref_files, settings, stale_locks, state_direc
 from tessera.repository.git.checkout import HEADS, TASK_BRANCHES, Checkout
 from tessera.repository.git.command import Config, Git, GitError
 from tessera.repository.message_levels import Detail
+
+T = TypeVar("T")
 
 SNAPSHOT_REFS: Final = "refs/tessera/snapshots/"  # keep the copies of leads' checkouts
 EARLIER_CONFIG: Final = "tessera-earlier-config"  # in the git directory of an earlier release's worktree
@@ -79,7 +83,7 @@ class Clone:
         self.areas = state_directory.areas(self.state)
         self.git_dir = self.state / "git"
         self.git = Git(
-            self.git_dir, None, checkout.git.env, self.remove_stale_locks, runtime=runtime, facts={}
+            self.git_dir, None, checkout.git.env, self.remove_stale_locks, runtime=runtime, query_cache={}
         )
         self.inherited_config = self.git_dir / (_PUBLIC_CONFIG if hides_credentials else _INHERITED_CONFIG)
         self.config_files = (self.git_dir / _INHERITED_CONFIG, self.git_dir / _OWN_CONFIG)
@@ -290,6 +294,14 @@ def content_of(file: Path) -> bytes:
         return file.read_bytes() if file.is_file() else b""
     except OSError:
         return b""
+
+
+def read_record(file: Path, kind: type[T]) -> T | None:
+    """Decode a MessagePack file that Tessera has written. Return None if it is missing or invalid."""
+    try:
+        return msgspec.msgpack.decode(content_of(file), type=kind)
+    except msgspec.DecodeError:
+        return None
 
 
 def files_in(directory: Path) -> Iterator[tuple[str, bytes, int]]:

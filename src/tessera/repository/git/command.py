@@ -22,8 +22,8 @@ from tessera.core.runtime import Runtime
 from tessera.repository.git import ref_files
 
 NETWORK_SECONDS: Final = 600.0  # time limit of a fetch or push
-FACTS_MAX: Final = 1_000
-FACT_BYTES_MAX: Final = 50_000
+CACHED_QUERIES_MAX: Final = 1_000
+CACHED_BYTES_MAX: Final = 50_000
 LOCK_TRIES: Final = 5
 LOCK_RETRY_SECONDS: Final = 0.3
 DISK_FULL: Final = re.compile("No space left|quota exceeded|out of diskspace|unable to write", re.IGNORECASE)
@@ -125,7 +125,7 @@ class Git:
     files_for: Callable[[str, Path], AbstractContextManager[Path]] = lambda _, path: nullcontext(path)
     runtime: Runtime | None = None  # waits for locks; commands that only read need none
     # Results that depend only on object ids. None if the user may rewrite history with `git replace`.
-    facts: dict[tuple[str, ...], bytes] | None = None
+    query_cache: dict[tuple[str, ...], bytes] | None = None
 
     def run(
         self,
@@ -204,14 +204,14 @@ class Git:
         """Return True if `commit` is an ancestor of `descendant`, or the same commit."""
         try:
             if commit != descendant:
-                self._fact("merge-base", "--is-ancestor", commit, descendant)
+                self._run_cached("merge-base", "--is-ancestor", commit, descendant)
         except GitError:
             return False
         return True
 
     def tree(self, commit: str) -> str:
         """Return the id of a commit's tree."""
-        return self._fact("rev-parse", f"{commit}^{{tree}}").decode().strip()
+        return self._run_cached("rev-parse", f"{commit}^{{tree}}").decode().strip()
 
     def merges_cleanly(self, one: str, other: str) -> bool:
         """Return True if two commits merge without conflicts.
@@ -257,11 +257,11 @@ class Git:
     def changed_entries(self, before: str, after: str) -> list[str]:
         """Return two fields for each path that differs: its line of `git diff --raw`, and the path."""
         options = ("-r", "-z", "--no-renames", "--ignore-submodules=none")
-        return os.fsdecode(self._fact("diff-tree", *options, before, after)).split("\0")[:-1]
+        return os.fsdecode(self._run_cached("diff-tree", *options, before, after)).split("\0")[:-1]
 
     def blobs(self, ids: Iterable[str]) -> dict[str, bytes]:
         """Return the contents of objects, by their ids. Raise `GitError` if one is missing."""
-        known = {each: (self.facts or {}).get(("blob", each)) for each in ids}
+        known = {each: (self.query_cache or {}).get(("blob", each)) for each in ids}
         found = {each: content for each, content in known.items() if content is not None}
         if missing := known.keys() - found.keys():
             output = io.BytesIO(self.run("cat-file", "--batch", stdin="\n".join(missing).encode()))
@@ -293,12 +293,12 @@ class Git:
             timeout=NETWORK_SECONDS,
         )
 
-    def _fact(self, *args: str) -> bytes:
+    def _run_cached(self, *args: str) -> bytes:
         """Run a query, or reuse its result if it has succeeded before and names objects only by their ids."""
         revisions = (arg.removesuffix("^{tree}") for arg in args[1:] if not arg.startswith("-"))
-        if self.facts is None or not all(map(ref_files.OBJECT_ID.fullmatch, revisions)):
+        if self.query_cache is None or not all(map(ref_files.OBJECT_ID.fullmatch, revisions)):
             return self.run(*args)
-        known = self.facts.get(args)
+        known = self.query_cache.get(args)
         if known is not None:
             return known
         output = self.run(*args)
@@ -306,10 +306,10 @@ class Git:
         return output
 
     def _remember(self, key: tuple[str, ...], value: bytes) -> None:
-        if self.facts is not None and len(value) <= FACT_BYTES_MAX:
-            if len(self.facts) >= FACTS_MAX:
-                self.facts.clear()
-            self.facts[key] = value
+        if self.query_cache is not None and len(value) <= CACHED_BYTES_MAX:
+            if len(self.query_cache) >= CACHED_QUERIES_MAX:
+                self.query_cache.clear()
+            self.query_cache[key] = value
 
     def _location(self) -> list[str]:
         if self.git_dir is None:

@@ -272,7 +272,7 @@ def is_plain_path(name: str) -> bool:
 
 
 class InvalidObjects(GitError):
-    """Objects are missing, corrupt or malformed."""
+    """Git objects from the agent's repository are missing, corrupt or malformed."""
 
 
 def _import_objects(

@@ -16,7 +16,7 @@ import msgspec
 
 from tessera.core.system.atomic_write import write_atomically
 from tessera.repository import untrusted_files
-from tessera.repository.git.clone import content_of
+from tessera.repository.git.clone import read_record
 from tessera.repository.git.worktree import SCANNED_BYTES_MAX, Worktree, conflict_markers, mode_and_id
 
 UNDECIDED_NOTE: Final = "\n\nThis commit has conflicts that nobody has decided."  # ends a commit message
@@ -49,9 +49,8 @@ def record(worktree: Worktree) -> dict[str, str]:
 
 def undecided(worktree: Worktree) -> list[str]:
     """Return the recorded files that still have a conflict and are untouched. Call this before staging."""
-    try:
-        times = msgspec.msgpack.decode(content_of(worktree.git_dir / _RECORD), type=dict[bytes, int])
-    except msgspec.DecodeError:  # there is no record
+    times = read_record(worktree.git_dir / _RECORD, dict[bytes, int])
+    if times is None:
         return []
     return [
         name

@@ -11,7 +11,7 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
-from tessera.changes.git_history.presence import SOURCE_TRAILER as SOURCE_TRAILER
+from tessera.changes.git_history.presence import SOURCE_TRAILER
 from tessera.repository.git.command import Git
 
 _TREE_TRAILER: Final = "Merged-Tree"

@@ -4,9 +4,6 @@ Fetches and pushes run in the user's repository, so credentials, URL rewrites an
 the user. Without credentials, they use the forge's token. If a team runs on several machines, they share
 agents' commits by pushing them to `refs/tessera/finished/COMMIT`. These refs are not branches, so they start
 no CI run and appear in no branch list.
-
-A credential helper for the forge's origin reads the token from the environment of that one command. The
-user's helpers are turned off for the command, because git would ask them to store the token.
 """
 
 from __future__ import annotations
@@ -21,8 +18,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from tessera.changes.git_history.landed import FETCHED_REFS as FETCHED_REFS
-from tessera.changes.git_history.landed import fetched_ref as fetched_ref
+from tessera.changes.git_history.landed import FETCHED_REFS, fetched_ref
 from tessera.changes.problems import Kind
 from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import Runtime
@@ -50,9 +46,9 @@ _WORKFLOW_ADVICE: Final = (
 NO_LOGIN: Final = re.compile(
     r"(could not read (Username|Password)|Authentication failed|Git credentials) for"
 )
-_SECRET_HOLDER: Final = "TESSERA_GIT_TOKEN"
+_HELPER_VARIABLE: Final = "TESSERA_GIT_TOKEN"
 _CREDENTIAL_HELPER: Final = (
-    f"""!f() {{ printf 'username=x-access-token\\npassword=%s\\n' "${_SECRET_HOLDER}"; }}; f"""
+    f"""!f() {{ printf 'username=x-access-token\\npassword=%s\\n' "${_HELPER_VARIABLE}"; }}; f"""
 )
 
 
@@ -327,7 +323,11 @@ def _hiding_credentials() -> Iterator[None]:
 
 
 class Credentials:
-    """Runs git commands that connect to a remote."""
+    """Runs git commands that connect to a remote, with the forge's token if git has no login of its own.
+
+    A credential helper for the forge's origin reads the token from the environment of that one command. The
+    user's helpers are turned off for the command, because git would ask them to store the token.
+    """
 
     def __init__(self, git: Git, forge: Forge | None, runtime: Runtime) -> None:
         self._git = git
@@ -368,11 +368,11 @@ class Credentials:
             self._git, settings=("credential.helper=", f"credential.{origin}.helper={_CREDENTIAL_HELPER}")
         )
         try:
-            command(replace(git, env={**git.env, _SECRET_HOLDER: value}))
+            command(replace(git, env={**git.env, _HELPER_VARIABLE: value}))
         except GitError as error:
             if not (NO_LOGIN.search(str(error)) and token.renew(value)):
                 raise GitError(token.redact(str(error))) from None
-            command(replace(git, env={**git.env, _SECRET_HOLDER: token.value}))
+            command(replace(git, env={**git.env, _HELPER_VARIABLE: token.value}))
 
 
 def require_token_command_outside(forge: Forge, root: Path) -> None:

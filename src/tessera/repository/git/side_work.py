@@ -18,7 +18,7 @@ from tessera.repository import untrusted_files
 from tessera.repository.git import ref_files
 from tessera.repository.git.branches import Branches
 from tessera.repository.git.checkout import HEADS
-from tessera.repository.git.clone import content_of
+from tessera.repository.git.clone import read_record
 from tessera.repository.git.exchange import InvalidObjects
 from tessera.repository.git.worktree import Worktree
 
@@ -81,11 +81,8 @@ def save(worktree: Worktree, branch: str, branches: Branches) -> Iterator[SideWo
 
 
 def _start_of(worktree: Worktree, branch: str) -> _Start | None:
-    try:
-        start = msgspec.msgpack.decode(content_of(worktree.git_dir / _RECORD), type=_Start)
-    except msgspec.DecodeError:  # an earlier release started the attempt
-        return None
-    return start if start.branch == branch else None
+    start = read_record(worktree.git_dir / _RECORD, _Start)  # None if an earlier release started the attempt
+    return start if start and start.branch == branch else None
 
 
 def local_commits(worktree: Worktree) -> dict[str, str | None]:

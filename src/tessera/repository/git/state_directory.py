@@ -121,13 +121,13 @@ def ensure(checkout: Checkout, runtime: Runtime) -> Path:
             name = f"{_UNSAFE.sub('-', checkout.root.name)[:32]}-{runtime.new_id('')[-8:].lower()}"
             directory = state_home() / REPOSITORIES / name
             directory.mkdir(mode=0o700, parents=True)
-            _write(pointer, name)
+            write_atomically(pointer, os.fsencode(name))
         for area in areas(directory):
             area.parent.mkdir(mode=0o700, exist_ok=True)
             area.mkdir(mode=0o700, exist_ok=True)
             if _read(area / OWNER_FILE) != str(checkout.git_dir):
                 area.chmod(0o700)  # a running team may have recreated it after the user deleted it
-                _write(area / OWNER_FILE, str(checkout.git_dir))
+                write_atomically(area / OWNER_FILE, os.fsencode(checkout.git_dir))
     return directory
 
 
@@ -163,7 +163,3 @@ def _read(file: Path) -> str:
         return os.fsdecode(file.read_bytes())
     except OSError:
         return ""
-
-
-def _write(file: Path, text: str) -> None:
-    write_atomically(file, os.fsencode(text))

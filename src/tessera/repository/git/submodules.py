@@ -1,10 +1,13 @@
-"""Submodules and nested repositories. A branch records only a commit id for each, and none of their files.
+"""Provide a worktree's submodules, and detect changes in them that cannot be merged.
+
+A branch records only a commit id for a submodule or a nested repository, and none of its files.
 
 An agent could edit a nested repository's config to make git execute any command. Tessera therefore never lets
 git load that config. Instead, it reads the nested git directory as plain files.
 
-Only the user's git config selects them. An agent can change `.gitmodules` and the paths of submodules, so
-those could name any repository on this machine.
+The user's submodules are copied into the private clone, so that worktrees need no network. Only the user's
+git config selects which ones. An agent can change `.gitmodules` and the paths of submodules, so those could
+name any repository on this machine.
 
 Why: docs/decisions/coding-agents.md#submodules-come-from-the-checkout
 """

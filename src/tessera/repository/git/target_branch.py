@@ -1,14 +1,10 @@
-"""Land a commit in the user's repository: on the target branch, or in its uncommitted files.
+"""Land a commit in the user's repository: on the target branch, or in the user's uncommitted files.
 
-The files change first, then the index, and the branch last. An update has therefore finished exactly if the
-branch has moved, and is undone otherwise.
-
-The update is that of a fast-forward. In place of the branch's move, its last step saves the patch with which
-the user can undo it.
+`TargetBranch` fast-forwards the branch, together with the worktree that has it checked out. The files change
+first, then the index, and the branch last. An update has therefore finished exactly if the branch has moved,
+and is undone otherwise.
 
 Why: docs/decisions/coding-agents.md#one-routine-updates-the-checkout
-
-Why: docs/decisions/coding-agents.md#uncommitted-files-are-a-target-like-any-other
 """
 
 from __future__ import annotations
@@ -62,11 +58,13 @@ class TargetBranch:
         This takes no lock, and only saves a useless check. `fast_forward` decides.
         """
         try:
-            self._inspect(self._holder(), before, after, removed)
+            self._require_no_obstacle(self._find_worktree(), before, after, removed)
         except Blocked:
-            holder = self._holder()
-            if self._is_at(before) and not checkout_locks.has_writer(self._guarded(holder)):
-                self._inspect(holder, before, after, removed)  # the first look may have met a command
+            worktree = self._find_worktree()
+            if self._is_at(before) and not checkout_locks.has_writer(self._worktrees_to_lock(worktree)):
+                self._require_no_obstacle(
+                    worktree, before, after, removed
+                )  # a git command may have been running
 
     def fast_forward(self, before: str, after: str, removed: Collection[str] = ()) -> bool:
         """Move the branch from `before` to `after`, a commit of the private clone.
@@ -76,7 +74,7 @@ class TargetBranch:
         worktree, unless it is among `removed`.
         """
         changes = changes_between(self.clone.git, before, after)
-        staged = cache(lambda holder, *_settings: holder.stage(before, after, changes))
+        staged = cache(lambda worktree, *_settings: worktree.stage(before, after, changes))
         try:
             with checkout_recovery.exclusive(self.checkout, self.runtime) as lock:
                 if not self._is_at(before):
@@ -84,7 +82,7 @@ class TargetBranch:
                 self.clone.export_commit(after)
                 update = self._begin(before, after)
                 has_moved = checkout_locks.retry_while_busy(
-                    lambda: self._try(update, removed, staged, lock), self.runtime
+                    lambda: self._attempt_update(update, removed, staged, lock), self.runtime
                 )
         except Busy as busy:
             raise Blocked(Kind.CHECKOUT, str(busy)) from None
@@ -103,22 +101,24 @@ class TargetBranch:
     def _begin(self, before: str, after: str) -> Update:
         return Update(self.name, before, after, git_dir=None)
 
-    def _try(
+    def _attempt_update(
         self, update: Update, removed: Collection[str], staged: Callable[..., Staging], lock: int
     ) -> bool:
         """Do the slow work, such as running filters, and then the update itself under git's locks."""
-        holder = self._holder()
-        staging = staged(holder, *holder.settings()) if holder else None
+        worktree = self._find_worktree()
+        staging = staged(worktree, *worktree.settings()) if worktree else None
         branch_locks = checkout_recovery.branch_locks(self.checkout, self.name)
-        with checkout_locks.held(self._guarded(holder), self.runtime, branch_locks):
-            if self._holder() != holder or (holder and staging and holder.settings() != staging.settings):
+        with checkout_locks.held(self._worktrees_to_lock(worktree), self.runtime, branch_locks):
+            if self._find_worktree() != worktree or (
+                worktree and staging and worktree.settings() != staging.settings
+            ):
                 raise Busy("you keep switching branches: stay on one for a moment")
             if not self._is_at(update.before):
                 return False
-            if holder and staging:
-                self._update_worktree(holder, update, removed, staging, lock)
+            if worktree and staging:
+                self._update_worktree(worktree, update, removed, staging, lock)
             else:
-                self._inspect(None, update.before, update.after, removed)
+                self._require_no_obstacle(None, update.before, update.after, removed)
                 checkout_update.save(self.checkout.state, update)
                 try:
                     self._move_branch(None, update, lock)
@@ -130,8 +130,8 @@ class TargetBranch:
         self, files: CheckoutFiles, update: Update, removed: Collection[str], staging: Staging, lock: int
     ) -> None:
         changes = changes_between(self.clone.git, update.before, update.after)
-        stamps = {change.name: files.stamp(change.name) for change in changes}  # before they are inspected
-        kept, index = self._inspect(files, update.before, update.after, removed)
+        stamps = {change.name: files.stamp(change.name) for change in changes}  # before they are checked
+        kept, index = self._require_no_obstacle(files, update.before, update.after, removed)
         skipped = {name for name in stamps if index[name].is_skipped or name in staging.sparse}
         end = self._prepare_ending(files, update, kept, skipped, lock)
         untouched = {*kept, *(name for name in skipped if not stamps[name])}
@@ -168,21 +168,21 @@ class TargetBranch:
 
         return end
 
-    def _move_branch(self, holder: CheckoutFiles | None, update: Update, lock: int) -> None:
+    def _move_branch(self, worktree: CheckoutFiles | None, update: Update, lock: int) -> None:
         """Move the branch if it is still at `update.before`, while Tessera keeps its lock on HEAD.
 
         Git would want that lock to extend HEAD's reflog, so it runs as if in another worktree.
         """
-        git = holder.git if holder else self.checkout.git
+        git = worktree.git if worktree else self.checkout.git
         arguments = ("update-ref", "-m", _REASON, HEADS + self.name, update.after, update.before)
-        if holder is None or (self.checkout.common_dir / "reftable").exists():  # which has no HEAD.lock
+        if worktree is None or (self.checkout.common_dir / "reftable").exists():  # which has no HEAD.lock
             git.run(*arguments, pass_fds=[lock])  # after a kill, recovery waits for this process
         else:
-            git_dir = holder.scratch_directory()
+            git_dir = worktree.scratch_directory()
             (git_dir / "commondir").write_bytes(os.fsencode(self.checkout.common_dir))
             (git_dir / "HEAD").write_bytes(os.fsencode(f"ref: {HEADS}{self.name}\n"))
             replace(git, git_dir=git_dir).run(*arguments, pass_fds=[lock])
-            with suppress(OSError), (holder.git_dir / "logs/HEAD").open("ab") as reflog:
+            with suppress(OSError), (worktree.git_dir / "logs/HEAD").open("ab") as reflog:
                 reflog.write((git_dir / "logs/HEAD").read_bytes())
         file = self.checkout.common_dir / HEADS / self.name
         flush([file, file.parent])  # git never flushes the directory, and the file only since version 2.36
@@ -190,23 +190,25 @@ class TargetBranch:
     def _run_hook(self, before: str) -> None:
         """Run the user's `post-merge` hook as `git merge` does, which ignores its result."""
         with suppress(Blocked, GitError, GitKilled):
-            holder = self._holder()
+            worktree = self._find_worktree()
             hook = self.checkout.hooks_directory() / "post-merge"
-            if holder and os.access(hook, os.X_OK):
-                holder.git.run("update-ref", "ORIG_HEAD", before)
+            if worktree and os.access(hook, os.X_OK):
+                worktree.git.run("update-ref", "ORIG_HEAD", before)
                 command = ("-c", 'alias.post-merge=!"$TESSERA_HOOK" 0', "post-merge")
-                holder.git.run(*command, env={"TESSERA_HOOK": str(hook)}, hooks=True, timeout=NETWORK_SECONDS)
+                worktree.git.run(
+                    *command, env={"TESSERA_HOOK": str(hook)}, hooks=True, timeout=NETWORK_SECONDS
+                )
 
-    def _inspect(
-        self, holder: CheckoutFiles | None, before: str, after: str, removed: Collection[str]
+    def _require_no_obstacle(
+        self, worktree: CheckoutFiles | None, before: str, after: str, removed: Collection[str]
     ) -> checkout_files.Clearance:
         git_dirs = (self.checkout.common_dir, *self.checkout.linked_worktrees())
-        checkout_files.require_no_operation(self.name, git_dirs, holder)
-        if holder is None:
+        checkout_files.require_no_operation(self.name, git_dirs, worktree)
+        if worktree is None:
             return checkout_files.Clearance(set(), {})
-        return self._clearance(holder, before, after, removed)
+        return self._require_clean_files(worktree, before, after, removed)
 
-    def _clearance(
+    def _require_clean_files(
         self, files: CheckoutFiles, before: str, after: str, removed: Collection[str]
     ) -> checkout_files.Clearance:
         return checkout_files.require_no_edits(files, self.clone.git, before, after, removed)
@@ -215,7 +217,7 @@ class TargetBranch:
         git_dir = os.path.relpath(files.git_dir, self.checkout.common_dir)
         return msgspec.structs.replace(update, git_dir=git_dir, untouched=tuple(map(os.fsencode, untouched)))
 
-    def _holder(self) -> CheckoutFiles | None:
+    def _find_worktree(self) -> CheckoutFiles | None:
         """Return the worktree in which the branch is checked out, or None."""
         root = self.checkout.checked_out_in(self.name)
         if root is None:
@@ -229,13 +231,19 @@ class TargetBranch:
             Kind.CHECKOUT, f"{self.name} is checked out in {root}, which is missing: restore that worktree"
         )
 
-    def _guarded(self, holder: CheckoutFiles | None) -> checkout_locks.Worktrees:
+    def _worktrees_to_lock(self, worktree: CheckoutFiles | None) -> checkout_locks.Worktrees:
         """Return the worktrees to lock. While none has the branch checked out, each could switch to it."""
-        return {holder.git_dir: holder.root} if holder else self.checkout.worktrees()
+        return {worktree.git_dir: worktree.root} if worktree else self.checkout.worktrees()
 
 
 class UncommittedFiles(TargetBranch):
-    """The files of the worktree in which the branch `name` is checked out."""
+    """Applies a change to the files of the worktree that has the branch `name` checked out.
+
+    The index and the branch stay as they are. The steps are those of a fast-forward, except that the last one
+    saves a patch with which the user can undo the change.
+
+    Why: docs/decisions/coding-agents.md#uncommitted-files-are-a-target-like-any-other
+    """
 
     @property
     def ref(self) -> str:
@@ -249,7 +257,7 @@ class UncommittedFiles(TargetBranch):
 
     def root(self) -> Path:
         """Return the worktree. Raise `Blocked` if the branch is not checked out."""
-        return self._holder().root
+        return self._find_worktree().root
 
     def undo_command(self, commit: str) -> str:
         """Return the command that takes an applied commit's change out of the files again."""
@@ -257,9 +265,9 @@ class UncommittedFiles(TargetBranch):
         patch = checkout_update.patch(self.checkout.state, commit)
         return shlex.join(["git", "-C", str(root), "apply", "--reverse", "--whitespace=nowarn", str(patch)])
 
-    def _holder(self) -> CheckoutFiles:
-        if holder := super()._holder():
-            return holder
+    def _find_worktree(self) -> CheckoutFiles:
+        if worktree := super()._find_worktree():
+            return worktree
         raise Blocked(
             Kind.CHECKOUT,
             f"this change continues your uncommitted files on {self.name}, which is not checked out. Switch"
@@ -267,10 +275,10 @@ class UncommittedFiles(TargetBranch):
         )
 
     def _is_at(self, commit: str) -> bool:
-        """Return True unless a change has been applied since. `_clearance` looks for the user's edits."""
+        """Return True unless a change has been applied since. The user's edits are checked elsewhere."""
         return all(self.clone.git.is_ancestor(each, commit) for each in self.applied())
 
-    def _clearance(
+    def _require_clean_files(
         self, files: CheckoutFiles, before: str, after: str, removed: Collection[str]
     ) -> checkout_files.Clearance:
         return checkout_files.require_same_files(files, self.clone.git, before, after, removed)

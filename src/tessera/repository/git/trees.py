@@ -31,7 +31,7 @@ def files(git: Git, commit: str) -> Mapping[str, str]:
 
     The last few listings are kept, and a new one is derived from them. Callers should keep none.
     """
-    if git.facts is None or not OBJECT_ID.fullmatch(commit):
+    if git.query_cache is None or not OBJECT_ID.fullmatch(commit):
         return _listed(git, commit)
     known = [each for each in _listings.copy() if each.git_dir == git.git_dir]
     for each in known:

@@ -21,7 +21,7 @@ from tessera.repository import untrusted_files
 from tessera.repository.git import changelogs, exchange, ref_files, state_directory
 from tessera.repository.git.agent_repository import AgentRepository
 from tessera.repository.git.checkout import HEADS
-from tessera.repository.git.clone import Clone, content_of
+from tessera.repository.git.clone import Clone, content_of, read_record
 from tessera.repository.git.command import Git, GitError, joined
 from tessera.repository.git.mirror import Mirror
 
@@ -140,10 +140,6 @@ class Worktree:
     def receive_commit(self, commit: str) -> None:
         """Copy one of the agent's commits to the clone. Raise `InvalidObjects` if it is damaged."""
         self._exchange.receive_commit(commit)
-
-    def sandbox_paths(self) -> tuple[list[Path], list[Path]]:
-        """Return `(readable, writable)`: the paths that a sandbox must expose for git to work."""
-        return self.agent.sandbox_paths()
 
     def head(self) -> str:
         """Return the checked-out commit."""
@@ -333,8 +329,9 @@ class Worktree:
         if not (self.git_dir / _EARLIER_WORK).exists() or self.is_empty():
             return
         work = set(os.fsdecode((self.git_dir / _EARLIER_WORK).read_bytes()).split("\0")[:-1])
-        generated = {name: fingerprint(self.path, name) for name in self._modified() if name not in work}
-        (self.git_dir / _GENERATED).write_bytes(msgspec.msgpack.encode(_by_bytes(generated)))
+        changed = (name for name in self._modified() if name not in work)
+        generated = {os.fsencode(name): fingerprint(self.path, name) for name in changed}
+        (self.git_dir / _GENERATED).write_bytes(msgspec.msgpack.encode(generated))
         files = self._untracked()
         ignored = []
         for entry in self._untracked("--directory", "--no-empty-directory"):
@@ -394,9 +391,7 @@ class Worktree:
 
         Either the workspace's setup command changed them, or they only differ under git's line-ending rules.
         """
-        generated: dict[bytes, bytes] = {}
-        with suppress(OSError, msgspec.DecodeError):
-            generated = msgspec.msgpack.decode((self.git_dir / _GENERATED).read_bytes())
+        generated = read_record(self.git_dir / _GENERATED, dict[bytes, bytes]) or {}
         modified = self._modified()
         return self._unnormalized(modified) + [
             name
@@ -420,10 +415,6 @@ class Worktree:
             if name in wanted and mode_and_id(self.path, name, like=blob) == (mode, blob):
                 found.append(name)
         return found
-
-
-def _by_bytes(by_name: dict[str, bytes]) -> dict[bytes, bytes]:
-    return {os.fsencode(name): value for name, value in by_name.items()}
 
 
 def fingerprint(root: Path, name: str) -> bytes:

@@ -1,8 +1,5 @@
 """Create and remove the private clone's worktrees. A worktree's files are committed before it is removed.
 
-Those releases kept worktrees in `.tessera`, attached to the user's repository. Each one becomes a worktree of
-the private clone, with the same name, branch and files.
-
 Why: docs/decisions/coding-agents.md#git-may-be-killed-too
 """
 
@@ -31,8 +28,7 @@ from tessera.repository.git.clone import Clone
 from tessera.repository.git.command import Git, GitError
 from tessera.repository.git.exchange import BRANCH_FILE
 from tessera.repository.git.state_directory import remove_tree
-from tessera.repository.git.worktree import CHECK_WORKTREE as CHECK_WORKTREE
-from tessera.repository.git.worktree import COMPLETE, DISPOSABLE, TRY_WORKTREE, Worktree
+from tessera.repository.git.worktree import CHECK_WORKTREE, COMPLETE, DISPOSABLE, TRY_WORKTREE, Worktree
 
 PLAN_WORKTREE: Final = "plan."  # followed by the process id of `tessera plan`; holds no work
 REVIEW_WORKTREE: Final = "review."  # followed by the process id of a lander; holds no work
@@ -329,9 +325,10 @@ def name_of(task_id: str) -> str:
 
 
 def adopt_legacy_worktrees(checkout: Checkout, clone: Clone, worktrees: Worktrees) -> None:
-    """Move the worktrees that earlier releases kept in `.tessera` to the private clone.
+    """Move the worktrees of earlier releases out of the user's checkout.
 
-    If the move is interrupted, the next call continues it.
+    Those releases kept them in `.tessera`, attached to the user's repository. Each one becomes a worktree of
+    the private clone, with the same name, branch and files. The next call continues an interrupted move.
     """
     control = checkout.root / CONTROL_DIRECTORY
     with locked(clone.state / "legacy.lock"):

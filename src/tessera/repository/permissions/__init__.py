@@ -1,1 +1,1 @@
-"""Parse an agent's permission requests, and ask a person about requests that no rule allows."""
+"""What an agent may do without asking a person: which files, shell commands and hosts it may use."""

@@ -1,6 +1,7 @@
 """Decide whether every part of a shell command line is allowed.
 
-Only the commands and options listed in this module are recognized.
+A command that no rule matches is still allowed if it is a common one, such as `cat` or `rm`, and touches only
+files that the agent may use. Only the commands and options listed in this module are recognized.
 """
 
 from __future__ import annotations

@@ -3,9 +3,9 @@
 Variables that point into the user's checkout are removed or redirected, so that commands use the worktree's
 files.
 
-An editable install points at the user's checkout. Tests in a worktree would import the checkout's code, so
-they would pass even if the branch were broken. To prevent that, the worktree's source directories are put
-first on `PYTHONPATH`.
+An editable install (`pip install -e`) also points at the checkout. Tests in a worktree would import the
+checkout's code, so they would pass even if the branch were broken. To prevent that, the worktree's source
+directories are put first on `PYTHONPATH`.
 """
 
 from __future__ import annotations

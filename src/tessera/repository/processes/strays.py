@@ -5,9 +5,6 @@ by environment variables that every command in a worktree inherits.
 
 A process's "identity" is the string `PID:START`. The start time distinguishes it from a later process with
 the same id.
-
-Such a process is assumed to have its parent's environment. If its parent has exited, only its working
-directory shows where it belongs.
 """
 
 from __future__ import annotations
@@ -231,10 +228,11 @@ def _end(runtime: Runtime, find: Callable[[], list[str]]) -> int:
 
 
 def macos_environments(of_orphan: Callable[[int, Path], Mapping[str, str]]) -> dict[int, Mapping[str, str]]:
-    """Return the environments of this user's other processes, by process id.
+    """Return the environments of this user's other processes on macOS, by process id.
 
-    `of_orphan` supplies a hidden one, given the id and working directory of a process that has neither a
-    parent nor a terminal. The user's shells and editors are therefore never passed to it.
+    macOS hides the environment of system programs such as `sleep`. Such a process is assumed to have its
+    parent's. If it has neither a parent nor a terminal, `of_orphan` supplies one, given the process's id and
+    working directory. The user's shells and editors are therefore never passed to `of_orphan`.
     """
     found: dict[int, Mapping[str, str]] = {os.getpid(): {}}
 

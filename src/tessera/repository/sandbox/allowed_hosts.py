@@ -3,7 +3,8 @@
 They are detected once and kept in the state directory, which no sandbox can write. Otherwise an agent could
 open the network by adding a URL to a lock file. After that, only the user's answers add hosts.
 
-A lock file also links to home pages and sponsors. Agents could upload to those, so they are left out.
+Detection finds the hosts from which packages are downloaded. A lock file also links to home pages and
+sponsors. Agents could upload to those, so they are left out.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""The base class of the sandbox backends, such as bubblewrap and Landlock.
-
-Programs create Unix sockets in `TMPDIR`, and the path of a socket is limited to 107 bytes.
-"""
+"""The base class of the sandbox backends, such as bubblewrap and Landlock."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Show the connections that a sandbox has blocked with a failure, and ask the user whether to allow them.
+"""When a command fails after the sandbox has blocked a connection, ask the user whether to allow the host.
 
-The task is parked until the answer, which applies to the whole repository.
+The task is parked (it waits) until the answer, which applies to the whole repository.
 """
 
 from __future__ import annotations

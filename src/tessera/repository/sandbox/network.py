@@ -4,15 +4,6 @@ All commands of a worktree share one network namespace, so they can reach each o
 interface. Their only way out is through sockets that the worker opens in that namespace: an HTTP proxy, and a
 TCP forwarder for each loopback port on the allow list. macOS has no namespaces, so there the proxy listens
 on the machine's own loopback interface.
-
-The worker gets sockets inside the namespace, on which it serves an HTTP proxy to those commands.
-
-A short-lived helper creates the namespace and passes its file descriptors to the worker. The helper runs
-under bubblewrap, because some systems let only bubblewrap create namespaces without root. The namespace
-exists as long as the worker holds those descriptors or any command is running in it.
-
-Tessera cannot listen on those ports in the sandbox, because tests must be free to. So it watches the
-kernel's replies to connection attempts, through raw sockets in the sandbox's network namespace.
 """
 
 from __future__ import annotations
@@ -326,7 +317,12 @@ async def _forward(target: Endpoint, allowed: AllowList, client: Streams) -> Non
 
 
 class Namespace:
-    """A network namespace with only a loopback interface."""
+    """A network namespace with only a loopback interface.
+
+    A short-lived helper creates it and passes its file descriptors to the worker. The helper runs under
+    bubblewrap, because some systems let only bubblewrap create namespaces without root. The namespace exists
+    as long as the worker holds those descriptors or any command is running in it.
+    """
 
     def __init__(self, bwrap: str, nsenter: str) -> None:
         """`bwrap` and `nsenter` are the absolute paths of the executables with those names."""
@@ -403,7 +399,11 @@ def _receive_descriptors(prefix: Sequence[str], families: Sequence[int], kind: i
 
 
 class RefusedPorts:
-    """The ports of one network namespace on which connections were refused. Thread-safe."""
+    """Finds the ports that a sandbox's private `localhost` refused, but the user's machine would accept.
+
+    Tessera cannot listen on those ports in the sandbox, because tests must be free to. So it watches the
+    kernel's replies to connection attempts, through raw sockets in the sandbox's namespace. Thread-safe.
+    """
 
     def __init__(self, watchers: Sequence[socket.socket]) -> None:
         """Take over the raw TCP sockets `watchers`. There are none if the system forbids them."""

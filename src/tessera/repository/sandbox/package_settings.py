@@ -1,6 +1,7 @@
 """Find the mirrors and CA certificates in the user's package manager settings, for use in a sandbox.
 
 The files may also hold credentials, so only the settings that are known to be harmless are copied.
+Certificate authorities are public, so a sandbox may read them.
 """
 
 from __future__ import annotations

@@ -127,7 +127,7 @@ def _candidates(settings: config.Sandbox) -> Sequence[type[Backend]]:
 
 
 def denial_hint(output: str) -> str:
-    """Return a line break and `DENIAL_HINT` if a failed command's output suggests a denial, or else nothing."""
+    """Return a line break and `DENIAL_HINT` if a failed command's output suggests a denial, or nothing."""
     return f"\n{DENIAL_HINT}" if _DENIAL.search(output) else ""
 
 

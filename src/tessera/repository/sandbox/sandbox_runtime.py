@@ -1,7 +1,10 @@
-"""The sandbox backends that use Anthropic's sandbox-runtime library, on macOS and Linux.
+"""The sandbox backends that use Anthropic's sandbox-runtime library, on Linux and macOS.
 
-Tessera runs that command line itself. The `srt` command cannot leave the network open, shares a writable
-directory among all sandboxes, and exits with 0 if its command is terminated.
+The library translates a policy into a command line, which Tessera runs itself. The library's `srt` command
+cannot leave the network open, shares a writable directory among all sandboxes, and exits with 0 if its
+command is terminated. Before its first use, a backend is tested with files and listeners made for the test.
+
+docs/reference/sandbox.md lists the limits.
 """
 
 from __future__ import annotations
@@ -107,66 +110,6 @@ for name, (kind, target) in json.loads(sys.argv[1]).items():
         continue
     print(name)
 """
-
-
-def find_library(say: Callable[[str], object]) -> Path:
-    """Return the supported version's directory, installing it if necessary. Raise `OSError` on failure."""
-    for directory in _global_installations():
-        with suppress(OSError, ValueError, KeyError):
-            manifest = json.loads((directory / "package.json").read_bytes())
-            if (manifest["name"], manifest["version"]) == (PACKAGE, VERSION):
-                return directory
-    if (node := shutil.which("node")) is None:
-        raise OSError("it needs Node 20.11 or later, with npm (https://nodejs.org)")
-    try:
-        return npm_packages.install(PACKAGE, VERSION, say, node) / PACKAGE
-    except InvalidRequest as error:
-        raise OSError(f"{error.detail.rstrip()}. To install it yourself, run `{INSTALL}`") from None
-
-
-def _global_installations() -> Iterator[Path]:
-    if program := shutil.which("srt"):
-        yield Path(program).resolve().parent.parent
-        with suppress(OSError):  # the program may be a version manager's shim
-            yield Path(_output(Path("/"), "", "npm", "root", "--global").strip(), PACKAGE)
-
-
-def _command_prefix(
-    package: Path, system: Literal["Linux", "MacOS"], grants: Mapping[Path, Mode], **options: object
-) -> list[str]:
-    """Return the words to put before a command so that it can use only the paths in `grants`.
-
-    `options` are passed to the library in `package`. Raise `OSError` if it cannot express the rules.
-    """
-    for path in map(str, grants):
-        if any(each in "*?[]" or each < " " for each in path):
-            raise OSError(
-                f"{NAME} cannot grant access to exactly {path!r}, which contains *, ?, a bracket or a control"
-                " character: rename it, or remove its directory from `read` and `write` under [sandbox]"
-            )
-    writable = [path for path, mode in grants.items() if mode is Mode.WRITE]
-    options |= {
-        "binShell": _PLACEHOLDER[0],
-        "command": _PLACEHOLDER[-1],
-        "readConfig": {"denyOnly": ["/"], "allowWithinDeny": list(grants)},
-        "writeConfig": {"allowOnly": writable, "denyWithinAllow": []},
-    }
-    request = json.dumps([system, options], default=str)
-    words = shlex.split(_output(package, request, "node", "--input-type=module", "--eval", _LIBRARY_SCRIPT))
-    if words[-len(_PLACEHOLDER) :] != _PLACEHOLDER:
-        raise OSError(f"{NAME} returned an unexpected command: reinstall it with `{INSTALL}`")
-    return words[: -len(_PLACEHOLDER)]
-
-
-@lru_cache(maxsize=32)  # most commands of a worktree have the same policy
-def _output(directory: Path, stdin: str, *argv: str) -> str:
-    try:
-        return subprocess.check_output(  # noqa: S603
-            argv, input=stdin, cwd=directory, stderr=subprocess.PIPE, text=True, timeout=TIMEOUT_SECONDS
-        )
-    except (OSError, subprocess.SubprocessError) as error:
-        cause = getattr(error, "stderr", None) or error
-        raise OSError(f"could not run {NAME}, which needs Node 20.11 or later: {cause}") from None
 
 
 class LinuxRuntime(Bubblewrap):
@@ -312,6 +255,66 @@ class MacRuntime(Backend):
             else self._describe_hosts() + " Commands cannot listen on ports." * self.isolates_ports(),
             *self.warnings(),
         ]
+
+
+def find_library(say: Callable[[str], object]) -> Path:
+    """Return the library's directory, installing `VERSION` if necessary. Raise `OSError` on failure."""
+    for directory in _global_installations():
+        with suppress(OSError, ValueError, KeyError):
+            manifest = json.loads((directory / "package.json").read_bytes())
+            if (manifest["name"], manifest["version"]) == (PACKAGE, VERSION):
+                return directory
+    if (node := shutil.which("node")) is None:
+        raise OSError("it needs Node 20.11 or later, with npm (https://nodejs.org)")
+    try:
+        return npm_packages.install(PACKAGE, VERSION, say, node) / PACKAGE
+    except InvalidRequest as error:
+        raise OSError(f"{error.detail.rstrip()}. To install it yourself, run `{INSTALL}`") from None
+
+
+def _global_installations() -> Iterator[Path]:
+    if program := shutil.which("srt"):
+        yield Path(program).resolve().parent.parent
+        with suppress(OSError):  # the program may be a version manager's shim
+            yield Path(_output(Path("/"), "", "npm", "root", "--global").strip(), PACKAGE)
+
+
+def _command_prefix(
+    package: Path, system: Literal["Linux", "MacOS"], grants: Mapping[Path, Mode], **options: object
+) -> list[str]:
+    """Return the words to put before a command so that it can use only the paths in `grants`.
+
+    `options` are passed to the library in `package`. Raise `OSError` if it cannot express the rules.
+    """
+    for path in map(str, grants):
+        if any(each in "*?[]" or each < " " for each in path):
+            raise OSError(
+                f"{NAME} cannot grant access to exactly {path!r}, which contains *, ?, a bracket or a control"
+                " character: rename it, or remove its directory from `read` and `write` under [sandbox]"
+            )
+    writable = [path for path, mode in grants.items() if mode is Mode.WRITE]
+    options |= {
+        "binShell": _PLACEHOLDER[0],
+        "command": _PLACEHOLDER[-1],
+        "readConfig": {"denyOnly": ["/"], "allowWithinDeny": list(grants)},
+        "writeConfig": {"allowOnly": writable, "denyWithinAllow": []},
+    }
+    request = json.dumps([system, options], default=str)
+    words = shlex.split(_output(package, request, "node", "--input-type=module", "--eval", _LIBRARY_SCRIPT))
+    if words[-len(_PLACEHOLDER) :] != _PLACEHOLDER:
+        raise OSError(f"{NAME} returned an unexpected command: reinstall it with `{INSTALL}`")
+    return words[: -len(_PLACEHOLDER)]
+
+
+@lru_cache(maxsize=32)  # most commands of a worktree have the same policy
+def _output(directory: Path, stdin: str, *argv: str) -> str:
+    try:
+        return subprocess.check_output(  # noqa: S603
+            argv, input=stdin, cwd=directory, stderr=subprocess.PIPE, text=True, timeout=TIMEOUT_SECONDS
+        )
+    except (OSError, subprocess.SubprocessError) as error:
+        cause = getattr(error, "stderr", None) or error
+        raise OSError(f"could not run {NAME}, which needs Node 20.11 or later: {cause}") from None
 
 
 def probe_problem(backend: Backend) -> str | None:

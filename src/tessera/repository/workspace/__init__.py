@@ -1,1 +1,1 @@
-"""Prepare a worktree for running commands, and launch processes in it."""
+"""Prepare a worktree for an agent or the check: copy settings, install dependencies and run `setup`."""

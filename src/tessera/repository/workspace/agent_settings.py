@@ -16,6 +16,7 @@ from typing import Any, Final
 from tessera.agent_programs import claude
 from tessera.agent_programs.claude import CLAUDE
 from tessera.agent_programs.codex import CODEX
+from tessera.agent_programs.record import table
 from tessera.core.system.atomic_write import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.repository import config, untrusted_files
@@ -70,9 +71,9 @@ def copy(repository: Repository, worktree: Worktree, sandbox: config.Sandbox | N
     area = worktree.area
     names = (*_INSTRUCTIONS, _MCP_SERVERS, _LOCAL_SETTINGS, *_EXTENSIONS)
     tracked = set(worktree.git.fields("ls-files", "-z", "--", *names))
-    own_servers = _table(_claude_project(checkout), "mcpServers")
+    own_servers = table(_claude_project(checkout), "mcpServers")
     untracked_file = {} if _MCP_SERVERS in tracked else _read_json(checkout.root / _MCP_SERVERS)
-    servers = _table(untracked_file, "mcpServers") | own_servers
+    servers = table(untracked_file, "mcpServers") | own_servers
     servers.pop(_INSTALLED_SERVER, None)
     with locked(area / "agent-settings.lock"):
         _replace(area / _MCP_SERVERS, _json({"mcpServers": servers}) if servers else b"")
@@ -85,7 +86,7 @@ def copy(repository: Repository, worktree: Worktree, sandbox: config.Sandbox | N
     }
     if _LOCAL_SETTINGS not in tracked and (settings := _local_settings(checkout, list(own_servers))):
         if sandbox and "env" in settings and _LOCAL_SETTINGS not in worktree.copied_files():
-            own = {name: str(value) for name, value in _table(settings, "env").items()}
+            own = {name: str(value) for name, value in table(settings, "env").items()}
             passed = toolchains.passed_variables(own, (*_CLAUDE_VARIABLES, *sandbox.env))
             settings["env"] = {name: value for name, value in own.items() if name in passed}
         copies[_LOCAL_SETTINGS] = _json(settings)
@@ -141,8 +142,8 @@ def _local_settings(checkout: Checkout, own_servers: list[str]) -> dict[str, Any
     for key in ("enabledMcpjsonServers", "disabledMcpjsonServers"):
         _extend(settings, key, project.get(key))
     if _claude_trusts(checkout):
-        permissions = _table(settings, "permissions")
-        shared = _table(_read_json(checkout.root / _SHARED_SETTINGS), "permissions")
+        permissions = table(settings, "permissions")
+        shared = table(_read_json(checkout.root / _SHARED_SETTINGS), "permissions")
         for key in _NEED_TRUST:
             _extend(permissions, key, shared.get(key))
         if permissions:
@@ -185,8 +186,8 @@ def _claude_project(checkout: Checkout) -> dict[str, Any]:
 
 
 def _project_entry(config: dict[str, Any], checkout: Checkout) -> dict[str, Any]:
-    projects = _table(config, "projects")
-    return _table(projects, str(checkout.root)) or _table(projects, str(_main_checkout(checkout)))
+    projects = table(config, "projects")
+    return table(projects, str(checkout.root)) or table(projects, str(_main_checkout(checkout)))
 
 
 def _main_checkout(checkout: Checkout) -> Path:
@@ -195,11 +196,6 @@ def _main_checkout(checkout: Checkout) -> Path:
     Agent programs store a repository's settings under that path.
     """
     return checkout.common_dir.parent if checkout.common_dir.name == ".git" else checkout.root
-
-
-def _table(document: dict[str, Any], key: str) -> dict[str, Any]:
-    value = document.get(key)
-    return value if isinstance(value, dict) else {}
 
 
 def _extend(document: dict[str, Any], key: str, items: object) -> None:

@@ -1,4 +1,7 @@
-"""Decide what an installation depends on, so that it is reused only where `install` would repeat it."""
+"""Compute the cache key of `[workspace] install` from what it reads, such as manifests and lock files.
+
+An installation is reused only in a worktree that has the same key.
+"""
 
 from __future__ import annotations
 

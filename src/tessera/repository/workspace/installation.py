@@ -1,6 +1,8 @@
 """Record what `[workspace] install` has added to a worktree, so that another worktree can reuse it.
 
-No process may run in the files meanwhile. No function follows a symbolic link.
+An `Installation` is the dependency directories, such as `node_modules`, in a worktree and in its sandbox's
+home directory. Its `Inventory` lists every file, to detect changes and to rewrite the paths in them when they
+move. No process may run in the files meanwhile, and the inventory follows no symbolic link.
 """
 
 from __future__ import annotations
@@ -13,7 +15,7 @@ import re
 import shutil
 import stat
 from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from importlib.metadata import PathDistribution
 from pathlib import Path
 from typing import Final, Literal
@@ -24,6 +26,7 @@ from msgspec.structs import replace
 
 from tessera.core.system.atomic_write import write_atomically
 from tessera.repository import untrusted_files
+from tessera.repository.git.clone import read_record
 from tessera.repository.git.state_directory import remove_tree
 from tessera.repository.git.worktree import Worktree
 
@@ -78,17 +81,15 @@ class Installation(msgspec.Struct):
     @classmethod
     def read(cls, directory: Path) -> Installation | None:
         """Return the installation that is recorded in `directory`, if any."""
-        with suppress(OSError, msgspec.DecodeError):
-            return msgspec.msgpack.decode((directory / RECORD).read_bytes(), type=cls)
-        return None
+        return read_record(directory / RECORD, cls)
 
     def save(self, directory: Path) -> None:
         """Record this installation in `directory`."""
         write_atomically(directory / RECORD, msgspec.msgpack.encode(self), sync=False)
 
-    def roots(self, shelf: Path | None = None) -> Roots:
-        """Return the paths of its directories: in their worktree, or in the pool's directory `shelf`."""
-        return _roots(self.kept, {name: str(shelf / name) for name in self.places} if shelf else self.places)
+    def roots(self, slot: Path | None = None) -> Roots:
+        """Return the paths of its directories: in their worktree, or in the pool's directory `slot`."""
+        return _roots(self.kept, {name: str(slot / name) for name in self.places} if slot else self.places)
 
     def fits(self, worktree: Worktree) -> bool:
         """Return True if this installation can be moved to `worktree`."""
@@ -97,24 +98,24 @@ class Installation(msgspec.Struct):
         is_plain = all(map(_PLAIN_PATH.fullmatch, places.values())) or not self.inventory.with_paths
         return is_free and (places == self.places or (self.inventory.is_movable and is_plain))
 
-    def move_in(self, shelf: Path, worktree: Worktree) -> None:
-        """Move the files from the pool's directory `shelf` to `worktree`."""
+    def move_in(self, slot: Path, worktree: Worktree) -> None:
+        """Move the files from the pool's directory `slot` to `worktree`."""
         places = _places_of(worktree)
         if places != self.places:
             changes = {os.fsencode(self.places[name]): os.fsencode(places[name]) for name in places}
-            self.inventory.replace_paths(bytes(shelf), changes)
+            self.inventory.replace_paths(bytes(slot), changes)
             self.places = places
         for name in self.kept:
             place, _, relative = name.partition("/")
-            untrusted_files.move_into(Path(places[place]), relative, shelf / name)
+            untrusted_files.move_into(Path(places[place]), relative, slot / name)
 
-    def move_out(self, shelf: Path) -> None:
-        """Move the files from their worktree to the pool's directory `shelf`."""
+    def move_out(self, slot: Path) -> None:
+        """Move the files from their worktree to the pool's directory `slot`."""
         for name in self.kept:
             place, _, relative = name.partition("/")
-            (shelf / name).parent.mkdir(parents=True, exist_ok=True)
+            (slot / name).parent.mkdir(parents=True, exist_ok=True)
             with untrusted_files.parent_of(Path(self.places[place]), relative) as (directory, entry):
-                os.rename(entry, shelf / name, src_dir_fd=directory)
+                os.rename(entry, slot / name, src_dir_fd=directory)
 
     def delete(self, worktree: Worktree) -> None:
         """Delete the files and their record from `worktree`."""

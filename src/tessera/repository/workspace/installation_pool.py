@@ -1,7 +1,10 @@
 """Reuse what `[workspace] install` has installed, so that agents and the check need not wait for it.
 
-Each has a directory, its shelf, which no sandbox can reach. A shelf without a record is rubbish, so a crash
-at any point loses only time.
+Between uses, a repository's installations wait in a pool, which limits their number, size and age. Each has a
+directory there, called a slot, which no sandbox can reach. A slot without a record is incomplete and gets
+deleted, so a crash at any point loses only time.
+
+Why: docs/decisions/coding-agents.md#installations-are-reused-not-worktrees
 """
 
 from __future__ import annotations
@@ -27,12 +30,13 @@ from tessera.repository.git.worktree import Worktree
 from tessera.repository.workspace.installation import RECORD, Installation, Owner, untracked
 
 Run = Callable[[Literal["install", "setup"]], None]  # raises if the command fails
-SHELVES_MAX: Final = {"check": 2, "agents": 4}
-BYTES_MAX: Final = 8 * 2**30  # of all shelves; they also take at most half of the free space
+SLOTS_MAX: Final = {"check": 2, "agents": 4}
+BYTES_MAX: Final = 8 * 2**30  # of all slots; they also take at most half of the free space
 IDLE_US_MAX: Final = 3 * 86_400 * SECOND_US
 AGE_US_MAX: Final = 7 * 86_400 * SECOND_US  # without a lock file, `install` finds newer versions
 _DIRECTORY: Final = "installations"
-_SIZE: Final = "size"  # a file on the shelf, which spares reading the record
+_LOCK: Final = "lock"
+_SIZE: Final = "size"  # a file in the slot, which spares reading the record
 
 
 @dataclass(frozen=True)
@@ -94,22 +98,22 @@ class Pool:
 
     def has(self, key: str, owner: Owner) -> bool:
         """Return True if there is an installation with this key for `owner`."""
-        return any((shelf / RECORD).exists() for shelf in self._shelves(f"{owner}.{key}."))
+        return any((slot / RECORD).exists() for slot in self._slots(f"{owner}.{key}."))
 
     def lend(self, worktree: Worktree, key: str, owner: Owner) -> Installation | None:
         """Move an unchanged installation to `worktree` and return it, or return None if there is none."""
-        for shelf in self._shelves(f"{owner}.{key}."):
-            with suppress(FileNotFoundError), _held(shelf):
-                found = Installation.read(shelf)
+        for slot in self._slots(f"{owner}.{key}."):
+            with suppress(FileNotFoundError), locked(slot / _LOCK):
+                found = Installation.read(slot)
                 if found is None or not found.fits(worktree):
                     continue
-                (shelf / RECORD).unlink()
+                (slot / RECORD).unlink()
                 is_recent = worktree.clone.runtime.now_us() - found.installed_at < AGE_US_MAX
-                is_usable = is_recent and _restores(found, shelf)
+                is_usable = is_recent and _restores(found, slot)
                 if is_usable:
-                    found.move_in(shelf, worktree)
+                    found.move_in(slot, worktree)
                     found.save(worktree.git_dir)
-                threading.Thread(target=remove_tree, args=[shelf]).start()
+                threading.Thread(target=remove_tree, args=[slot]).start()
                 if is_usable:
                     return found
         return None
@@ -120,73 +124,71 @@ class Pool:
         if found is None:
             return
         (worktree.git_dir / RECORD).unlink()
-        with suppress(OSError), self._new_shelf(found) as shelf:
-            found.move_out(shelf)
-            threading.Thread(target=self._tidy, args=[shelf]).start()
+        with suppress(OSError), self._new_slot(found) as slot:
+            found.move_out(slot)
+            threading.Thread(target=self._tidy, args=[slot]).start()
 
     def copy_for_agents(self, key: str = "") -> None:
         """Give the agents a copy of the check's installation, unless they have one. Default: the latest."""
-        source = next(iter(self._shelves(f"check.{key}")), None)
+        source = next(iter(self._slots(f"check.{key}")), None)
         if source is None or self.has(source.name.split(".")[1], "agents"):
             return
-        with suppress(OSError, subprocess.CalledProcessError), _held(source):
+        with suppress(OSError, subprocess.CalledProcessError), locked(source / _LOCK):
             found = Installation.read(source)
             if found and found.inventory.is_movable and _restores(found, source):
-                with self._new_shelf(replace(found, owner="agents")) as shelf:
+                with self._new_slot(replace(found, owner="agents")) as slot:
                     places = filter(Path.exists, (source / name for name in found.places))
                     # It is several times as fast as `shutil`, and shares blocks where the disk can.
-                    subprocess.run(["cp", "-a", *places, shelf], check=True, capture_output=True)  # noqa: S603, S607
-                    found.inventory.restore(found.roots(shelf), is_copy=True)
+                    subprocess.run(["cp", "-a", *places, slot], check=True, capture_output=True)  # noqa: S603, S607
+                    found.inventory.restore(found.roots(slot), is_copy=True)
         self.trim()
 
     def trim(self, now_us: int | None = None) -> None:
-        """Delete rubbish and the least recently used installations beyond the bounds."""
-        shelves = self._shelves()
-        sizes = {shelf: _size_of(shelf) for shelf in shelves}
+        """Delete incomplete slots, and the least recently used installations beyond the bounds."""
+        slots = self._slots()
+        sizes = {slot: _size_of(slot) for slot in slots}
         with suppress(OSError):  # there is no pool
             room = min(BYTES_MAX, (shutil.disk_usage(self._directory).free + sum(sizes.values())) // 2)
-            counts = dict(SHELVES_MAX)
-            for shelf in sorted(shelves, key=lambda each: not each.name.startswith("check.")):
-                owner = shelf.name.partition(".")[0]
-                is_idle = now_us is not None and now_us - _used_at_us(shelf) > IDLE_US_MAX
-                if (shelf / RECORD).exists() and counts.get(owner) and sizes[shelf] <= room and not is_idle:
+            counts = dict(SLOTS_MAX)
+            for slot in sorted(slots, key=lambda each: not each.name.startswith("check.")):
+                owner = slot.name.partition(".")[0]
+                is_idle = now_us is not None and now_us - _used_at_us(slot) > IDLE_US_MAX
+                if (slot / RECORD).exists() and counts.get(owner) and sizes[slot] <= room and not is_idle:
                     counts[owner] -= 1
-                    room -= sizes[shelf]
+                    room -= sizes[slot]
                 else:
-                    _delete(shelf)
+                    _delete(slot)
 
     def clear(self) -> None:
         """Delete every installation that is not in use."""
-        for shelf in self._shelves():
-            with suppress(OSError), _held(shelf):
-                remove_tree(shelf)
+        for slot in self._slots():
+            with suppress(OSError), locked(slot / _LOCK):
+                remove_tree(slot)
         with suppress(OSError):
             self._directory.rmdir()
 
-    def _shelves(self, prefix: str = "") -> list[Path]:
-        """Return the shelves whose names start with `prefix`, with the most recently used first."""
+    def _slots(self, prefix: str = "") -> list[Path]:
+        """Return the slots whose names start with `prefix`, with the most recently used first."""
         return sorted(self._directory.glob(f"{prefix}*"), key=_used_at_us, reverse=True)
 
     @contextmanager
-    def _new_shelf(self, installation: Installation) -> Iterator[Path]:
-        """Context manager that yields an empty shelf, which holds `installation` once the block has ended."""
+    def _new_slot(self, installation: Installation) -> Iterator[Path]:
+        """Context manager that yields an empty slot, which holds `installation` once the block has ended."""
         self._directory.mkdir(exist_ok=True)
-        shelf = Path(
-            tempfile.mkdtemp(prefix=f"{installation.owner}.{installation.key}.", dir=self._directory)
-        )
-        with _held(shelf):
-            yield shelf
-            (shelf / _SIZE).write_text(str(installation.inventory.size))
-            installation.save(shelf)
+        slot = Path(tempfile.mkdtemp(prefix=f"{installation.owner}.{installation.key}.", dir=self._directory))
+        with locked(slot / _LOCK):
+            yield slot
+            (slot / _SIZE).write_text(str(installation.inventory.size))
+            installation.save(slot)
 
-    def _tidy(self, shelf: Path) -> None:
+    def _tidy(self, slot: Path) -> None:
         """Remove what the last user has added, so that it does not stay on the disk."""
-        with suppress(OSError), _held(shelf):
-            found = Installation.read(shelf)
-            if found and _restores(found, shelf):
-                found.save(shelf)
+        with suppress(OSError), locked(slot / _LOCK):
+            found = Installation.read(slot)
+            if found and _restores(found, slot):
+                found.save(slot)
             else:
-                remove_tree(shelf)
+                remove_tree(slot)
         self.trim()
 
 
@@ -197,30 +199,24 @@ def trim_all(now_us: int) -> None:
             Pool(directory.parent).trim(now_us)
 
 
-@contextmanager
-def _held(shelf: Path, busy: Exception | None = None) -> Iterator[None]:
-    with locked(shelf / "lock", busy=busy):
-        yield
+def _delete(slot: Path) -> None:
+    with suppress(OSError), locked(slot / _LOCK, busy=BlockingIOError()):  # it may be in use
+        remove_tree(slot)
 
 
-def _delete(shelf: Path) -> None:
-    with suppress(OSError), _held(shelf, BlockingIOError()):  # another process is filling or emptying it
-        remove_tree(shelf)
-
-
-def _restores(installation: Installation, shelf: Path) -> bool:
+def _restores(installation: Installation, slot: Path) -> bool:
     with suppress(OSError):  # a directory was deleted or made unreadable
-        return installation.inventory.restore(installation.roots(shelf))
+        return installation.inventory.restore(installation.roots(slot))
     return False
 
 
-def _size_of(shelf: Path) -> int:
+def _size_of(slot: Path) -> int:
     with suppress(OSError, ValueError):
-        return int((shelf / _SIZE).read_text())
+        return int((slot / _SIZE).read_text())
     return 0
 
 
-def _used_at_us(shelf: Path) -> int:
+def _used_at_us(slot: Path) -> int:
     with suppress(OSError):
-        return int(os.stat(shelf / _SIZE).st_mtime * SECOND_US)
+        return int(os.stat(slot / _SIZE).st_mtime * SECOND_US)
     return 0

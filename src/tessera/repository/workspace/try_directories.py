@@ -1,6 +1,8 @@
-"""The directories in which the user runs a change: worktrees that are set up, and then belong to the user.
+"""The directories in which the user runs a change with `tessera try`.
 
-No other clean-up sees them, because `Worktrees.all` leaves them out.
+Each is a worktree that is set up as for an agent, and then belongs to the user: it gets an ordinary git
+repository, and is never removed while it has the user's edits, even in ignored files. No other clean-up sees
+these directories, because `Worktrees.all` leaves them out.
 
 Why: docs/decisions/coding-agents.md#a-directory-for-trying-belongs-to-the-user
 """
@@ -27,7 +29,7 @@ from tessera.core.system.atomic_write import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.repository import config, untrusted_files
 from tessera.repository.git import settings, submodules
-from tessera.repository.git.clone import content_of, replace_file
+from tessera.repository.git.clone import content_of, read_record, replace_file
 from tessera.repository.git.command import Git, GitError
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.state_directory import remove_tree
@@ -74,7 +76,7 @@ def prepare(workspaces: Workspaces, task_id: str, commit: str, say: Callable[[st
     with _locked(repository, name):
         earlier = [each for each in repository.worktrees.tried() if _series(each.name) == name]
         for worktree in earlier:
-            record = _read_record(worktree)
+            record = read_record(worktree.git_dir / _RECORD, _Record)
             if record and record.commit == commit and worktree.path.is_dir():
                 is_edited = _has_edits(worktree)
                 if is_edited or (record.settings, record.failure) == (settings, ""):
@@ -171,7 +173,7 @@ def _entries(root: Path) -> Iterator[Path]:
 
 
 def _has_edits(worktree: Worktree) -> bool:
-    if record := _read_record(worktree):
+    if record := read_record(worktree.git_dir / _RECORD, _Record):
         return _differs_from(worktree, record.contents)
     return (worktree.git_dir / _RECORD).exists()  # otherwise its preparation was interrupted
 
@@ -208,13 +210,6 @@ def _locked(repository: Repository, name: str, busy: Exception | None = None) ->
 def _touch(worktree: Worktree) -> None:
     now = worktree.clone.runtime.now_us() / SECOND_US
     os.utime(worktree.git_dir / _RECORD, (now, now))
-
-
-def _read_record(worktree: Worktree) -> _Record | None:
-    try:
-        return msgspec.msgpack.decode(content_of(worktree.git_dir / _RECORD), type=_Record)
-    except msgspec.DecodeError:
-        return None
 
 
 def _create_repository(worktree: Worktree, commit: str) -> None:

@@ -1,4 +1,7 @@
-"""Keep an agent's shell command from passing for the user's by mistake. Not a security boundary."""
+"""Find out whether a joined agent, and not the user, is running the current `tessera` command.
+
+This keeps an agent from acting in the user's name by mistake. It is not a security boundary.
+"""
 
 from __future__ import annotations
 

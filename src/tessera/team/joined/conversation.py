@@ -1,6 +1,8 @@
 """An agent's conversation, as its MCP server observes and wakes it.
 
-`conversation.py` implements this for the known agent programs. Nothing is known about other clients.
+`Holder` is all that the lease code needs to know about the agent that holds a lease. `Conversation`
+implements it for the known agent programs, and `JoinedSession` extends that for an agent that has joined a
+queue. To wake an agent is to send it a prompt through the wake service.
 """
 
 from __future__ import annotations
@@ -22,11 +24,13 @@ from tessera.wake.states import ACKNOWLEDGED
 
 
 class Holder:
-    """A client whose activity is unknown, and which cannot be woken. Methods of subclasses may block.
+    """The agent that holds leases. This base class has no known activity, and cannot be woken.
+
+    The methods of subclasses may block.
 
     Attributes:
         has_joined: True if the agent has joined its queues, as `tessera mcp install --queue` arranges.
-        unfinished: The ids of the tasks that the agent holds and has no reason to wait with.
+        unfinished: The ids of the tasks that the agent holds and could be working on now.
     """
 
     has_joined = False

@@ -1,6 +1,6 @@
 """A session that has joined queues. Its MCP server wakes it for tasks, and reports its state.
 
-The user's `status` and the agent's senders all show this one reason.
+If the agent is not working, the state has one reason, which `tessera status` and the tasks' senders all show.
 
 Why: docs/decisions/messages.md#each-joined-session-has-its-own-bridge
 """
@@ -44,12 +44,12 @@ _SENDING_TOOLS: Final = ("delegate", "send_mail")
 
 @dataclass(frozen=True, slots=True)
 class Team:
-    """What the sessions of one MCP server join.
+    """The team that the sessions of one MCP server join: its store, queues and mail.
 
     Attributes:
         source: Identifies the store, for example by its URL.
         open_store: Returns the store for a thread, with the key of its terminal.
-        stem: The start of the sessions' names.
+        name_prefix: The start of the sessions' names.
         start_wakes: Starts the wake service.
         store_log: The write-ahead log of a SQLite store, which every commit changes.
     """
@@ -58,7 +58,7 @@ class Team:
     source: str
     open_store: Callable[[str], Tessera]
     mail: Mail
-    stem: str
+    name_prefix: str
     directory: str
     start_wakes: Callable[[], None]
     store_log: str = ""
@@ -79,7 +79,7 @@ class JoinedSession(Conversation):
         self._is_unregistered = False  # a client of the wake service has detached its endpoint
         self._names_elsewhere: set[str] | None = None
         self.on_change: Callable[[], object] = lambda: None  # called when a watched file has changed
-        self.has_business: Callable[[], bool] = lambda: False  # it holds tasks, or waits for delegated ones
+        self.has_open_work: Callable[[], bool] = lambda: False  # it holds tasks, or waits for delegated ones
         self.store = cache(partial(team.open_store, thread))
         self.roster = Roster(host, self.store)
         environ = partial(host.agent.terminal_environment, thread)
@@ -99,7 +99,7 @@ class JoinedSession(Conversation):
             host.process,
             thread=thread,
         )
-        self._membership = Membership(host.presence, unnamed, team.stem)
+        self._membership = Membership(host.presence, unnamed, team.name_prefix)
         self._take_name()
 
     @property
@@ -153,7 +153,7 @@ class JoinedSession(Conversation):
             self.member.activity in ("idle", "detached")
             and self.member.problem is None
             and all(self.watched_files())
-            and not self.has_business()
+            and not self.has_open_work()
         )
 
     def watched_files(self) -> list[str]:
@@ -232,7 +232,7 @@ class JoinedSession(Conversation):
     def step(self) -> None:
         """Wake the session if it is idle and has claimable tasks, and report its state."""
         if self.is_present:
-            self._avoid_namesakes()
+            self._avoid_duplicate_name()
             self._wake_and_report()
         self.roster.publish(self.member)
 
@@ -288,7 +288,7 @@ class JoinedSession(Conversation):
         if self.name != before:
             self.mailbox = Mailbox(self._team.mail, self.name, self.roster)
 
-    def _avoid_namesakes(self) -> None:
+    def _avoid_duplicate_name(self) -> None:
         """Before the store first hears of the session, give up a name that another machine or home uses."""
         if self._names_elsewhere is not None:
             return
@@ -361,7 +361,7 @@ def _usage_limit_problem(turn: Turn, now_us: int) -> Problem | None:
 def _unresponsive_problem(
     activity: str, troubles: list[str], holds_wake: Callable[[], bool]
 ) -> Problem | None:
-    """Describe an agent that waits at a dialog, or that has the `troubles` of being woken in vain."""
+    """Describe an agent that waits at a dialog, or that ignores its wakes as `troubles` describe."""
     if not (troubles or activity == "blocked"):
         return None
     if holds_wake():

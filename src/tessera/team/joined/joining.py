@@ -1,5 +1,8 @@
 """Find the agent program that started this MCP server, and keep its sessions joined while the server runs.
 
+`OwnSessions` finds the program. `Joining` then runs a loop in a thread. Each pass searches for new
+sessions if that is due, and wakes the sessions that have work.
+
 Why: docs/decisions/messages.md#an-idle-session-watches-files
 """
 
@@ -49,7 +52,7 @@ CHECK_SECONDS: Final = 0.125  # between checks of the files whose change starts 
 BURST_PASSES_MAX: Final = 100  # beyond one per `POLL_SECONDS`, which bounds the cost of a busy store
 SEARCH_SECONDS: Final = 15  # between searches for sessions, which also keep the wake service running
 EAGER_PASSES: Final = 30  # in which an unattached server searches every time, as after its start
-SETTLING_PASSES: Final = 3  # in which it searches after a change, which a program makes in several steps
+PASSES_AFTER_CHANGE: Final = 3  # in which it searches, because a program changes in several steps
 UNLISTED_PASSES_MAX: Final = 10  # after which a server without any session lists itself, with the reason
 # Programs that may stand between an agent and its MCP server. Any other parent is itself the client.
 _LAUNCHERS: Final = frozenset({"sh", "bash", "dash", "zsh", "uv", "uvx"})
@@ -125,7 +128,7 @@ class OwnSessions:
             source=url if "://" in url else os.path.realpath(url),
             open_store=open_store,
             mail=Mail(default_catalog(agent.environ), runtime=self._runtime),
-            stem=membership.name_stem(
+            name_prefix=membership.name_prefix(
                 host_name(agent.environ), registry.name_of(here) or here.name, agent.program
             ),
             directory=str(here),
@@ -222,7 +225,7 @@ class Joining:
 
     def _is_quiet(self) -> bool:
         return (
-            self._passes_since_change >= SETTLING_PASSES
+            self._passes_since_change >= PASSES_AFTER_CHANGE
             and not self._unattached_passes
             and all(each.is_quiet for each in self._joined() if each.is_present)
         )
@@ -237,7 +240,7 @@ class Joining:
         )
         seconds = 2 * SEARCH_SECONDS if self._is_quiet() else SEARCH_SECONDS
         return (
-            self._passes_since_change < SETTLING_PASSES
+            self._passes_since_change < PASSES_AFTER_CHANGE
             or 0 < self._unattached_passes <= EAGER_PASSES
             or not all(each.has_name for each in present)
             or self._host.runtime.elapsed_us() - self._searched_us >= seconds * SECOND_US

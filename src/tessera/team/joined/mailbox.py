@@ -1,4 +1,4 @@
-"""The tools with which a joined agent sees its peers, and sends and reads mail.
+"""The `send_mail` and `read_mail` tools of a joined agent.
 
 They run in the MCP server, so they also work for an agent whose commands run in a sandbox.
 """

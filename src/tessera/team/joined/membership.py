@@ -1,9 +1,11 @@
-"""A joined session's entry in this machine's list of members: its name, its state, and whether it takes tasks.
+"""A joined session's entry among this machine's members: its name, its state, and whether it takes tasks.
 
-Others also write it: a resumed conversation may take back its name, and the user may turn off its tasks.
+A name such as `laptop.api-claude-1` is the session's worker name, wake endpoint and mail address. It is
+unique among the running sessions. A session gets the name that its conversation had, or else that of its
+terminal, or else one that is free, with its mail. If two want the same name, the higher `Stake` wins.
 
-A name such as `laptop.api-claude-1` is unique among the running sessions. A session gets the name that its
-conversation had, or else that of its terminal, or else one that is free, with its mail.
+Other processes also write the entry: a resumed conversation may take back its name, and `tessera wake detach`
+turns off the session's tasks.
 
 Why: docs/decisions/messages.md#a-name-follows-its-conversation
 """
@@ -43,20 +45,20 @@ class Membership:
         has_name: False until it takes a name, and after another session has taken that over.
     """
 
-    def __init__(self, presence: Presence, unnamed: Member, stem: str) -> None:
+    def __init__(self, presence: Presence, unnamed: Member, prefix: str) -> None:
         self._presence = presence
-        self._stem = stem
+        self._prefix = prefix
         self._lock = threading.Lock()
         self.member = unnamed
         self.has_name = False
 
     def take_name(self, earlier: Sequence[str], avoided: Collection[str], **changes: object) -> None:
-        """Change fields of the entry, and name it as `names.take` does."""
+        """Change fields of the entry, and name it as `_assign_name` does."""
         with self._lock:
             # The stored setting is newer, unless the entry has been overwritten.
             is_mail_only = self.member.is_mail_only and not self.has_name
             changed = replace(self.member, is_mail_only=is_mail_only, **changes)
-            self.member = _assign_name(self._presence, changed, self._stem, earlier, avoided)
+            self.member = _assign_name(self._presence, changed, self._prefix, earlier, avoided)
             self.has_name = True
 
     def report(self, **changes: object) -> None:
@@ -86,25 +88,49 @@ class Membership:
             self.member = replace(self.member, is_mail_only=stored.is_mail_only)
 
 
-def name_stem(host: str, repository: str, program: str) -> str:
+def detach(client: Client, name: str, reason: str | None) -> dict[str, Any]:
+    """Unregister an endpoint. If it has joined a queue, its terminal's next conversation gets only mail."""
+    endpoint = addressing.find(client, name)
+    response = client.call("detach", endpoint_id=endpoint["endpoint_id"] if endpoint else name, reason=reason)
+    _set_mail_only(name, endpoint, is_mail_only=True)
+    return response
+
+
+def switch_tasks(client: Client, name: str, *, is_on: bool) -> dict[str, Any]:
+    """Turn a joined session's tasks on or off. Raise `NotFound` unless it can be woken."""
+    endpoint = addressing.find(client, name)
+    if not _set_mail_only(name, endpoint, is_mail_only=not is_on):
+        raise NotFound(f"no running agent has joined a queue as {name}: see `tessera status`")
+    if endpoint is None:
+        raise NotFound(f"the setting is saved, but {name} cannot be woken: start a new conversation in it")
+    client.call("sessions")  # makes the service read the new setting now
+    state = states.LIVE if is_on else states.DETACHED
+    return {"ok": True, "protocol": PROTOCOL, "op": "detach", "state": state, "pending": endpoint["pending"]}
+
+
+def name_prefix(host: str, repository: str, program: str) -> str:
     """Return the part of a name before its number."""
     return f"{_name_part(host.partition('.')[0], 'host')}.{_name_part(repository, 'repo')}-{program}-"
 
 
 def _assign_name(
-    presence: Presence, member: Member, stem: str, earlier: Sequence[str] = (), avoided: Collection[str] = ()
+    presence: Presence,
+    member: Member,
+    prefix: str,
+    earlier: Sequence[str] = (),
+    avoided: Collection[str] = (),
 ) -> Member:
     """Name a member and save it. Any other name that it or its terminal had becomes free.
 
     Args:
         presence: The members of this machine.
         member: The session. Its present name and stake are ignored.
-        stem: The start of the name.
+        prefix: The start of the name.
         earlier: The ids that its conversation had before it moved to this process.
         avoided: Names that are in use on other machines.
     """
     with presence.lock():
-        known = [each for each in presence.all(Member) if _has_stem(each.name, stem)]
+        known = [each for each in presence.all(Member) if _has_prefix(each.name, prefix)]
         own = [each for each in known if _is_continued(presence, each, member, earlier)]
         taken = {each.name: each for each in known if each not in own and _is_in_use(presence, each)}
         resumed = _resumed(presence, [member.conversation, *earlier])
@@ -112,11 +138,13 @@ def _assign_name(
         nearby = [
             Identity(each.name, Stake.NONE, False) for each in known if each.directory == member.directory
         ]
-        unused = (Identity(f"{stem}{number}", Stake.NONE, False) for number in count(1))
+        unused = (Identity(f"{prefix}{number}", Stake.NONE, False) for number in count(1))
         chosen = next(
             each
             for each in chain(resumed, cleared, nearby, unused)
-            if _has_stem(each.name, stem) and each.name not in avoided and _wins(each, taken.get(each.name))
+            if _has_prefix(each.name, prefix)
+            and each.name not in avoided
+            and _wins(each, taken.get(each.name))
         )
         is_mail_only = member.is_mail_only or any(each.is_mail_only for each in resumed + cleared)
         named = replace(member, name=chosen.name, stake=chosen.stake, is_mail_only=is_mail_only)
@@ -177,8 +205,8 @@ def _has_siblings(member: Member) -> bool:
     return member.registration is not None and member.registration.has_siblings
 
 
-def _has_stem(name: str, stem: str) -> bool:
-    return name.startswith(stem) and name.removeprefix(stem).isdigit()
+def _has_prefix(name: str, prefix: str) -> bool:
+    return name.startswith(prefix) and name.removeprefix(prefix).isdigit()
 
 
 def _name_part(text: str, default: str) -> str:
@@ -199,12 +227,12 @@ def _identity_of(member: Member) -> Identity:
 
 
 def _recall_identity(presence: Presence, conversation: str | None) -> Identity | None:
-    """Return the identity that a conversation had last, or None."""
+    """Return the identity that a conversation had last, or None. The caller holds the lock of `presence`."""
     return lenient.read(_identity_path(presence, conversation), Identity) if conversation else None
 
 
 def _remember_identity(presence: Presence, member: Member) -> None:
-    """Record a member's identity under its conversation, if that is known."""
+    """Record a member's identity under its conversation, if known. The caller holds `presence.lock`."""
     if not member.conversation:
         return
     path = _identity_path(presence, member.conversation)
@@ -217,26 +245,6 @@ def _remember_identity(presence: Presence, member: Member) -> None:
 
 def _identity_path(presence: Presence, conversation: str) -> Path:
     return presence.directory / "conversations" / hashlib.sha256(conversation.encode()).hexdigest()[:32]
-
-
-def detach(client: Client, name: str, reason: str | None) -> dict[str, Any]:
-    """Unregister an endpoint. If it has joined a queue, its terminal's next conversation gets only mail."""
-    endpoint = addressing.find(client, name)
-    response = client.call("detach", endpoint_id=endpoint["endpoint_id"] if endpoint else name, reason=reason)
-    _set_mail_only(name, endpoint, is_mail_only=True)
-    return response
-
-
-def switch_tasks(client: Client, name: str, *, is_on: bool) -> dict[str, Any]:
-    """Turn a joined session's tasks on or off. Raise `NotFound` unless it can be woken."""
-    endpoint = addressing.find(client, name)
-    if not _set_mail_only(name, endpoint, is_mail_only=not is_on):
-        raise NotFound(f"no running agent has joined a queue as {name}: see `tessera status`")
-    if endpoint is None:
-        raise NotFound(f"the setting is saved, but {name} cannot be woken: start a new conversation in it")
-    client.call("sessions")  # makes the service read the new setting now
-    state = states.LIVE if is_on else states.DETACHED
-    return {"ok": True, "protocol": PROTOCOL, "op": "detach", "state": state, "pending": endpoint["pending"]}
 
 
 def _set_mail_only(name: str, endpoint: dict[str, Any] | None, *, is_mail_only: bool) -> bool:

@@ -1,7 +1,9 @@
-"""Keep one agent program from a queue's tasks of the kind that all tasks in words share.
+"""Pause one agent program, such as Codex, in a queue after it has reached a usage limit.
 
-Other programs have accounts of their own. The pause is that of a resource which no task uses.
-The store keeps and lists it, and joined agents obey it.
+A pause normally covers a kind of task. But all tasks that are described in plain text have the same default
+kind, so pausing it would also stop other programs, which have their own accounts. Instead, the pause is
+stored on a placeholder resource such as `program:codex`. No task uses that resource, so the store only keeps
+and lists the pause. Joined agents look it up, and claim only the other kinds of tasks until it ends.
 """
 
 from __future__ import annotations
@@ -13,35 +15,40 @@ from tessera.core.text_tasks import DEFAULT_KIND
 from tessera.library import Tessera
 from tessera.models import InUse
 
-_PREFIX: Final = "program:"
+_RESOURCE_PREFIX: Final = "program:"
 _PROGRAMS_MAX: Final = 20
-_NEWEST_MAX: Final = 200  # of the ready tasks, among which those with a recipient are found
+_READY_TASKS_MAX: Final = 200  # how many of the newest ready tasks are read to learn their kinds
 
 
 class Pause(NamedTuple):
-    """When a program's pause ends, and the kinds of the waiting tasks that it can take meanwhile."""
+    """When a program's pause ends, and the kinds of waiting tasks that it may still claim."""
 
     until: str
     other_kinds: list[str]
 
 
 def resource_to_pause(store: Tessera, queue: str, program: str) -> str | None:
-    """Return the resource to pause for a task in words, or None if the task may have resources of its own."""
+    """Return the resource that stands for `program`, to name when a plain-text task is released with a pause.
+
+    Return None if the queue's leased tasks use real resources, because the pause may be meant for those.
+    """
     has_resources = any(
         each.resource and each.leased for each in _resources_in_use(store, queue, limit=1_000)
     )
-    return None if has_resources else _PREFIX + program
+    return None if has_resources else _RESOURCE_PREFIX + program
 
 
 def current_pause(store: Tessera, queue: str, program: str) -> Pause | None:
-    """Return a program's pause, or None if it is not paused."""
-    used = _resources_in_use(store, queue, after=_PREFIX, limit=_PROGRAMS_MAX)
-    until = next((each.paused_until for each in used if each.resource == _PREFIX + program), None)
+    """Return a program's pause in a queue, or None if it is not paused."""
+    used = _resources_in_use(store, queue, after=_RESOURCE_PREFIX, limit=_PROGRAMS_MAX)
+    until = next((each.paused_until for each in used if each.resource == _RESOURCE_PREFIX + program), None)
     if until is None:
         return None
-    unaddressed = store.backlog(queue, outlook=True).upcoming or {}
-    newest = store.find_tasks(queue=queue, state="ready", limit=_NEWEST_MAX).tasks
-    return Pause(until, sorted({*unaddressed, *(each.kind for each in newest)} - {DEFAULT_KIND}))
+    # The backlog omits the tasks that have a recipient, so the newest ready tasks are read too.
+    backlog_kinds = store.backlog(queue, outlook=True).upcoming or {}
+    newest = store.find_tasks(queue=queue, state="ready", limit=_READY_TASKS_MAX).tasks
+    kinds = {*backlog_kinds, *(task.kind for task in newest)}
+    return Pause(until, sorted(kinds - {DEFAULT_KIND}))
 
 
 def _resources_in_use(store: Tessera, queue: str, *, after: str | None = None, limit: int) -> list[InUse]:

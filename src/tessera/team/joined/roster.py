@@ -1,4 +1,4 @@
-"""The list of a store's agents, as one of them sees it and reports to it."""
+"""The list of the agents that have joined a store. Each reports to it, and reads it with `peers`."""
 
 from __future__ import annotations
 

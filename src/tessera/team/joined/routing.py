@@ -1,6 +1,7 @@
-"""Give each conversation of an MCP client its own leases, API key and name.
+"""Route each MCP tool call to its conversation, which has its own leases, API key and name.
 
-Codex runs the conversations of all terminals in one background server, with the first terminal's environment.
+One MCP server may serve several conversations: Codex runs those of all terminals in one background server,
+with the first terminal's environment.
 """
 
 from __future__ import annotations

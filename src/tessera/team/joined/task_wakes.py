@@ -1,5 +1,8 @@
 """Wake a joined session for the tasks that it can claim.
 
+`TaskChoice` leaves out the tasks that are not worth a wake: those for which the session's program is paused,
+those that were queued before the user interrupted it, and those that a lead should leave to workers.
+
 Why: docs/decisions/messages.md#workers-go-before-leads
 """
 
@@ -67,10 +70,10 @@ class _SessionWork(ReadyWork):
         self._wakes.follow_only(present)
         for wake in (each for each in self._wakes.open if each.endpoint_id == agent):
             # Withdrawing a written wake just before its acknowledgement would delay the next one.
-            is_needless = self._is_moot(wake) and not wake.total_attempts
+            is_needless = self._is_obsolete(wake) and not wake.total_attempts
             if is_needless or (is_idle and wake.is_lost(self._now_ms())):
                 self._wakes.withdraw([wake])
-        may_wake = is_idle and self._wakes_in_vain(agent) < JOINED_WAKES_MAX
+        may_wake = is_idle and self._ignored_wakes(agent) < JOINED_WAKES_MAX
         # An agent that has only just joined may be missing from `present`, so all wakes are trusted.
         if may_wake and self._wake_one({agent: present[agent]}, self._wakes.latest):
             self._wakes.read()

@@ -1,4 +1,8 @@
-"""A joined conversation: run its tool calls, and keep it informed between them."""
+"""Run the tool calls of one joined conversation, and keep its agent informed between them.
+
+Two background loops poll the store and prompt the agent with any news: mail, the results of delegated tasks,
+and changes to its own tasks. News that is still unread is also appended to the next tool result.
+"""
 
 from __future__ import annotations
 
@@ -66,7 +70,7 @@ class Teammate:
         changed = asyncio.Event()
         polled = asyncio.Event()
         session.on_change = partial(asyncio.get_running_loop().call_soon_threadsafe, changed.set)
-        session.has_business = lambda: bool(self._agent.leases or self._sender.waiters({}))
+        session.has_open_work = lambda: bool(self._agent.leases or self._sender.waiters({}))
         # Separate loops, so that mail arrives while the store is unreachable.
         self._loops = [
             asyncio.create_task(_repeat(self._poll, session, changed, then=polled.set)),
@@ -147,8 +151,8 @@ class Teammate:
             raise InvalidState(
                 f"nothing was delegated. {loss.text}", next="Call again if this is for other work."
             )
-        if kept := self._agent.leases.get(request.part_of or ""):
-            await kept.interruptions.end(kept.conversation)
+        if heartbeats := self._agent.leases.get(request.part_of or ""):
+            await heartbeats.interruptions.end(heartbeats.conversation)
         stopped = await self._interrupted()
         return {task_id: lease for task_id, lease in self._held().items() if task_id not in stopped}
 
@@ -170,20 +174,20 @@ class Teammate:
         """Read what became of the agent's tasks, and link each with the tasks that were delegated for it."""
         await self._leases.refresh()
         self._known.intersection_update(self._agent.leases.values())
-        for kept in list(self._agent.leases.values()):
-            if kept.held.lease.attempts > 1 and kept not in self._known:
-                await self._take_over(kept)
+        for heartbeats in list(self._agent.leases.values()):
+            if heartbeats.held.lease.attempts > 1 and heartbeats not in self._known:
+                await self._take_over(heartbeats)
         waiters = self._sender.waiters(self._held())
-        for task_id, kept in self._agent.leases.items():
-            kept.has_delegated = task_id in waiters
+        for task_id, heartbeats in self._agent.leases.items():
+            heartbeats.has_delegated = task_id in waiters
         await asyncio.to_thread(self._session.note_work, holds_task=bool(self._held()), leads=None in waiters)
 
-    async def _take_over(self, kept: Heartbeats) -> None:
-        task_id = kept.held.lease.task_id
+    async def _take_over(self, heartbeats: Heartbeats) -> None:
+        task_id = heartbeats.held.lease.task_id
         async with self._sending:
-            if kept not in self._known and await asyncio.to_thread(self._sender.take_over, task_id):
+            if heartbeats not in self._known and await asyncio.to_thread(self._sender.take_over, task_id):
                 self._remarks.append(_TAKEN_OVER.format(task_id=task_id))
-            self._known.add(kept)
+            self._known.add(heartbeats)
 
     async def _announce(self) -> None:
         current = await self._prompts() if self._session.is_present else []
@@ -201,7 +205,11 @@ class Teammate:
 
     async def _interrupted(self) -> list[str]:
         leases = list(self._agent.leases.items())
-        return [task_id for task_id, kept in leases if await kept.interruptions.observe(kept.conversation)]
+        return [
+            task_id
+            for task_id, heartbeats in leases
+            if await heartbeats.interruptions.observe(heartbeats.conversation)
+        ]
 
     async def _notices(self, *, without: str = "") -> list[notices.Notice]:
         """Return the agent's news, except what the result of the tool `without` already says."""
@@ -218,7 +226,7 @@ class Teammate:
         return None
 
     def _held(self) -> Held:
-        return {task_id: kept.held.lease for task_id, kept in self._agent.leases.items()}
+        return {task_id: heartbeats.held.lease for task_id, heartbeats in self._agent.leases.items()}
 
 
 async def _repeat(

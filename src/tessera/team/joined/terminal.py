@@ -1,4 +1,4 @@
-"""The terminal of a joined session, and how much of a form its program shows there."""
+"""The size of a joined session's terminal, which limits how much text a dialog for the user can show."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Apply all rules repeatedly, through outages of the store and of the wake service."""
+"""The loop of `tessera wake bridge`. It applies all rules, and outlasts outages of either service."""
 
 from __future__ import annotations
 

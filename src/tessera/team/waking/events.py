@@ -135,14 +135,13 @@ class EventWakes:
             agents = recipients(
                 self._client.call("endpoints", live=True)["endpoints"], wake.repo, wake.endpoint
             )
+            least_busy = min(agents, key=lambda each: (reports_busy(each), each["pending"]))
             self._client.call(
                 "send",
                 idempotency_key=wake.key,
                 correlation_id=wake.correlation,
                 target_repo=wake.repo,
-                endpoint_id=min(agents, key=lambda each: (reports_busy(each), each["pending"]))[
-                    "endpoint_id"
-                ],
+                endpoint_id=least_busy["endpoint_id"],
                 body=wake.body,
                 **SENDER,
             )

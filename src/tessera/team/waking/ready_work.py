@@ -49,7 +49,7 @@ class ReadyWork:
     def step(self, live: list[Endpoint]) -> list[str]:
         """Withdraw the wakes that have lost their reason, and wake one idle agent per claimable task.
 
-        Return a description of each agent that is woken in vain.
+        Return a description of each agent that ignores its wakes.
         """
         self._wakes.read()
         try:
@@ -62,24 +62,24 @@ class ReadyWork:
         if idle or self._wakes.open:  # else asking would reserve locks and resources that no agent can use
             self._find_tasks(len(agents))
             self._wakes.withdraw(
-                w for w in self._wakes.open if w.endpoint_id not in present or self._is_moot(w)
+                w for w in self._wakes.open if w.endpoint_id not in present or self._is_obsolete(w)
             )
             while self._wake_one({agent: present[agent] for agent in idle}, present):
                 self._wakes.read()
         troubles = {
-            each["name"]: self._hindrance(each) or self.trouble(each["endpoint_id"]) for each in agents
+            each["name"]: self._approval_problem(each) or self.trouble(each["endpoint_id"]) for each in agents
         }
         return [f"{name} {trouble}" for name, trouble in troubles.items() if trouble]
 
     def trouble(self, agent: str) -> str | None:
         """Describe how an agent has failed to act on its wakes, or return None."""
-        count = self._wakes_in_vain(agent)
+        count = self._ignored_wakes(agent)
         if count <= REMINDERS_UNTIL_REPORTED:
             return None
         task_id = self._wakes.latest[agent].reason.task.task_id
         return f"was woken {count} times for task {task_id}, but does not claim it or keeps releasing it"
 
-    def _hindrance(self, agent: Endpoint) -> str | None:
+    def _approval_problem(self, agent: Endpoint) -> str | None:
         """Explain it if Claude Code holds an open wake for approval."""
         is_open = any(wake.endpoint_id == agent["endpoint_id"] for wake in self._wakes.open)
         if not is_open or agent["harness"] != claude.PROGRAM or agent["kind"] != states.FOUND_KIND:
@@ -111,10 +111,10 @@ class ReadyWork:
             progress = found.attempts
         return Task(found.queue, found.task_id, found.attempts, progress)
 
-    def _is_moot(self, wake: Wake) -> bool:
+    def _is_obsolete(self, wake: Wake) -> bool:
         return all(task.queue != wake.reason.task.queue for task in self._tasks)
 
-    def _wakes_in_vain(self, agent: str) -> int:
+    def _ignored_wakes(self, agent: str) -> int:
         last = self._wakes.latest.get(agent)
         return last.reason.reminders + 1 if last and last.undone(self._tasks) else 0
 
@@ -127,15 +127,15 @@ class ReadyWork:
         """
         now_ms = self._now_ms()
         latest = self._wakes.latest
-        promised = [
-            w.reason.task for w in latest.values() if w.endpoint_id in trusted and w.is_promising(now_ms)
+        covered = [
+            w.reason.task for w in latest.values() if w.endpoint_id in trusted and w.may_lead_to_claim(now_ms)
         ]
-        task = next((task for task in self._tasks if task not in promised), None)
+        task = next((task for task in self._tasks if task not in covered), None)
         free = [each for each in idle if task is not None and self._may_wake(each, task)]
         if task is None or not free:
             return False
         agent = min(free, key=lambda each: latest[each].seq if each in latest else 0)
-        if not self._wakes.send(agent, Reason(task, self._wakes_in_vain(agent))):
+        if not self._wakes.send(agent, Reason(task, self._ignored_wakes(agent))):
             return False
         log.info("rule %s: waking %s for task %s", self._rule.name, idle[agent], task.task_id)
         return True
@@ -168,7 +168,7 @@ class Task(msgspec.Struct, frozen=True):
 
 
 class Reason(msgspec.Struct, frozen=True):
-    """A wake's metadata: its task, and how many wakes in a row had been in vain for the agent before."""
+    """A wake's metadata: its task, and how many wakes in a row the agent had ignored before."""
 
     task: Task
     reminders: int
@@ -191,7 +191,7 @@ class Wake(msgspec.Struct, frozen=True, rename={"reason": "metadata"}):
         """True if the agent has not started on the wake, but still may."""
         return self.state in _OPEN
 
-    def is_promising(self, now_ms: int) -> bool:
+    def may_lead_to_claim(self, now_ms: int) -> bool:
         """Return True if the wake's agent can still be expected to claim a task."""
         is_stuck = self.state == states.FAILED or self.deferred_reason is not None or self.total_attempts > 1
         return not is_stuck and 0 <= now_ms - self.updated_at < RESPONSE_MS

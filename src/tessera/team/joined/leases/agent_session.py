@@ -1,7 +1,7 @@
 """Run one conversation's operations on the store, and keep the leases that they return.
 
-The store recognizes the asker by its API key, and exempts admins. An agent on a store file has no key, so the
-stdio server also remembers what its connection has asked.
+Each claimed task gets `Heartbeats`, which run in the background until its lease ends. A later call with the
+fencing token that the agent knows is sent with the lease's current token.
 """
 
 from __future__ import annotations
@@ -70,8 +70,8 @@ class AgentSession:
             if is_transient(error):
                 raise
             return False
-        kept = await self._keep(lease, chain, claimed_at)
-        kept.renew_early()
+        heartbeats = await self._keep(lease, chain, claimed_at)
+        heartbeats.renew_early()
         return True
 
     async def _run(self, tool: Tool, arguments: dict[str, Any]) -> Any:
@@ -85,14 +85,14 @@ class AgentSession:
         response = await self._execute(tool, arguments)
         match tool.row.name:
             case "claim":
-                return await self._claimed(await self._startable(response, tool, arguments), arguments)
+                return await self._claimed(await self._skip_held_back(response, tool, arguments), arguments)
             case "note":
                 self._own_notes.add(response.note_id)
-            case "handover" if (kept := self.leases.get(str(task_id))) and kept.news:
-                return kept.news.show(response)
+            case "handover" if (heartbeats := self.leases.get(str(task_id))) and heartbeats.news:
+                return heartbeats.news.show(response)
         return response
 
-    async def _startable(self, response: Any, tool: Tool, arguments: dict[str, Any]) -> Any:
+    async def _skip_held_back(self, response: Any, tool: Tool, arguments: dict[str, Any]) -> Any:
         """Claim again for as long as a joined agent gets a task that must wait, so that it never sees one."""
         holder = self._holder
         while isinstance(holder, JoinedSession) and isinstance(response, Lease) and response.attempts > 1:
@@ -109,16 +109,18 @@ class AgentSession:
             is_woken = await asyncio.to_thread(self._holder.is_woken_for, queues)
             return WillBeWoken(response.retry_after_seconds) if is_woken else response
         token = response.fencing_token
-        kept = self.leases.get(response.task_id)
-        if kept is None or kept.held.lease.attempts != response.attempts:  # else a repeated idempotency key
-            await self._keep(response, TokenChain(token, token, token))
+        heartbeats = self.leases.get(response.task_id)
+        if (
+            heartbeats is None or heartbeats.held.lease.attempts != response.attempts
+        ):  # else a repeated idempotency key
+            await self._keep(response, TokenChain.starting_at(token))
         return response
 
     async def _under_lease(self, tool: Tool, arguments: dict[str, Any], task_id: str, token: int) -> Any:
-        kept = self.leases.get(task_id)
-        if kept is not None and kept.held.chain.first <= token <= kept.held.chain.last:
-            kept.conversation = self._holder.conversation()
-            response = await self._under_kept_lease(kept, tool, arguments)
+        heartbeats = self.leases.get(task_id)
+        if heartbeats is not None and heartbeats.held.chain.first <= token <= heartbeats.held.chain.last:
+            heartbeats.conversation = self._holder.conversation()
+            response = await self._under_own_lease(heartbeats, tool, arguments)
         else:
             chain = self._tokens.chain(task_id, token)
             current = {**arguments, "fencing_token": chain.current}
@@ -127,23 +129,23 @@ class AgentSession:
                 await declines.note_release(self._execute, task_id, None, arguments.get("reason"))
             if not isinstance(response, Lease):
                 return response
-            renewed = TokenChain(response.fencing_token, response.fencing_token, response.fencing_token)
-            kept = await self._keep(response, renewed if arguments.get("renew") else chain)
-            kept.renew_early()
-        if kept.held.has_ended:
+            renewed = TokenChain.starting_at(response.fencing_token)
+            heartbeats = await self._keep(response, renewed if arguments.get("renew") else chain)
+            heartbeats.renew_early()
+        if heartbeats.held.has_ended:
             await self.stop(task_id)
         elif any(arguments.get(name) is not None for name in _PROGRESS):
-            kept.report_progress()
+            heartbeats.report_progress()
         return response
 
-    async def _under_kept_lease(self, kept: Heartbeats, tool: Tool, arguments: dict[str, Any]) -> Any:
+    async def _under_own_lease(self, heartbeats: Heartbeats, tool: Tool, arguments: dict[str, Any]) -> Any:
         if tool.row.name == "submit" and arguments.get("ok") is not False:
-            await _require_no_news(kept)
+            await _require_no_news(heartbeats)
         if not (tool.row.reads or tool.row.name == "heartbeat") or any(map(arguments.get, _PROGRESS)):
-            await kept.interruptions.end(kept.conversation)
+            await heartbeats.interruptions.end(heartbeats.conversation)
         if tool.row.name == "release":
-            return await self._release(kept.held, tool, arguments)
-        return await kept.held.run(tool, arguments)
+            return await self._release(heartbeats.held, tool, arguments)
+        return await heartbeats.held.run(tool, arguments)
 
     async def _release(self, held: HeldLease, tool: Tool, arguments: dict[str, Any]) -> Any:
         """Release a task. It counts as declined if the agent would be woken for it again."""
@@ -165,18 +167,20 @@ class AgentSession:
         await self.stop(lease.task_id)
         held = HeldLease(self._execute, self._tokens, lease, chain)
         news = News(lease, self._own_notes, claimed_at) if self._shows_news else None
-        kept = self.leases[lease.task_id] = Heartbeats(self._execute, held, self._holder, news, self._runtime)
-        self._timers[lease.task_id] = asyncio.create_task(self._run_until_over(kept))
-        return kept
+        heartbeats = self.leases[lease.task_id] = Heartbeats(
+            self._execute, held, self._holder, news, self._runtime
+        )
+        self._timers[lease.task_id] = asyncio.create_task(self._run_until_over(heartbeats))
+        return heartbeats
 
-    async def _run_until_over(self, kept: Heartbeats) -> None:
-        await kept.run()
-        if self.leases.get(kept.held.lease.task_id) is kept:
-            del self.leases[kept.held.lease.task_id], self._timers[kept.held.lease.task_id]
+    async def _run_until_over(self, heartbeats: Heartbeats) -> None:
+        await heartbeats.run()
+        if self.leases.get(heartbeats.held.lease.task_id) is heartbeats:
+            del self.leases[heartbeats.held.lease.task_id], self._timers[heartbeats.held.lease.task_id]
 
 
 def _with_own_pause(session: JoinedSession, lease: Lease, arguments: dict[str, Any]) -> dict[str, Any]:
-    """Confine a pause to the agent's program. It would otherwise cover the one kind of all tasks in words."""
+    """Limit a pause to the agent's program. It would otherwise cover all plain-text tasks."""
     if (
         arguments.get("resource")
         or lease.kind != text_tasks.DEFAULT_KIND
@@ -187,9 +191,9 @@ def _with_own_pause(session: JoinedSession, lease: Lease, arguments: dict[str, A
     return {**arguments, "resource": resource}
 
 
-async def _require_no_news(kept: Heartbeats) -> None:
+async def _require_no_news(heartbeats: Heartbeats) -> None:
     """Raise `InvalidState` if a coding agent would finish without having seen a note or an answer."""
-    if kept.conversation and await kept.read_news():
+    if heartbeats.conversation and await heartbeats.read_news():
         raise InvalidState(
             "nothing was submitted, because the task has a note or an answer that you have not seen",
             next="Call heartbeat to read it, take it into account, then submit again.",
@@ -197,7 +201,11 @@ async def _require_no_news(kept: Heartbeats) -> None:
 
 
 class OwnQuestions:
-    """Runs one agent's operations, except answers to the questions that it asked."""
+    """Runs one agent's operations, except answers to the questions that it asked.
+
+    The store recognizes the asker by its API key, and exempts admins. An agent on a store file has no key, so
+    the MCP server also remembers what its connection has asked.
+    """
 
     def __init__(self, execute: Execute) -> None:
         self._execute = execute

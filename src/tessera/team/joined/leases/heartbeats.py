@@ -1,10 +1,7 @@
 """Keep an agent's lease while it works, because it cannot call a tool during a long command.
 
-`lease_policy` decides, and this module acts: it sends heartbeats, renews, reminds and releases.
-
-The hold is a question in the store, so the user and the sender see it, and it outlasts the agent.
-
-Why: docs/decisions/clients-and-workers.md#stop-means-stop
+`lease_policy` decides, and `Heartbeats` acts: it sends heartbeats, renews, reminds and releases. While it
+does, it watches for `News` (notes and answers on the task) and for `Interruptions` by the user.
 """
 
 from __future__ import annotations
@@ -249,7 +246,10 @@ def is_transient(error: TesseraError) -> bool:
 
 
 class News:
-    """The news for one lease. `own_notes` has the ids of the notes that the agent wrote."""
+    """The notes and answers that have arrived since an agent claimed a task, and which of them it has seen.
+
+    `own_notes` has the ids of the notes that the agent wrote.
+    """
 
     def __init__(self, lease: Lease, own_notes: Container[str], since: str | None = None) -> None:
         self.since = since or lease.claimed_at
@@ -287,7 +287,13 @@ class News:
 
 
 class Interruptions:
-    """The interruptions of one lease, which was claimed at `claimed_at`. Each is known by its time."""
+    """Holds a task whose agent the user has interrupted, until the user decides.
+
+    The hold is a question in the store, so the user and the sender see it, and it outlasts the agent. Each
+    interruption is identified by its time. The lease was claimed at `claimed_at`.
+
+    Why: docs/decisions/clients-and-workers.md#stop-means-stop
+    """
 
     def __init__(self, execute: Execute, held: HeldLease, holder: Holder, claimed_at: str) -> None:
         self._execute = execute

@@ -39,7 +39,7 @@ class HeldLease:
         async with self._in_order:
             response = await self._run(tool, arguments)
             if arguments.get("renew"):  # the agent gets this token, so its earlier ones are stale
-                self._set(TokenChain(response.fencing_token, response.fencing_token, response.fencing_token))
+                self._set(TokenChain.starting_at(response.fencing_token))
             return response
 
     async def extend(self, *, renew: bool) -> None:

@@ -1,7 +1,8 @@
 """The files that let an agent keep its leases when its MCP server is restarted or replaced.
 
-A renewal replaces the token while the agent is busy, so the agent never learns the new one. The mapping is
-also kept in files, because the agent may continue after its MCP server has been restarted.
+A renewal replaces a lease's fencing token while the agent is busy, so the agent never learns the new one.
+`LeaseTokens` maps the token that the agent knows to the current one. `LeaseRecords` stores which conversation
+holds which lease, so that a resumed conversation gets its leases back.
 """
 
 from __future__ import annotations
@@ -31,6 +32,11 @@ class TokenChain(msgspec.Struct, frozen=True):
     last: int
     current: int
 
+    @classmethod
+    def starting_at(cls, token: int) -> TokenChain:
+        """Return a chain with only this token."""
+        return cls(token, token, token)
+
 
 class LeaseTokens:
     """The chains of one store's tasks. Without a writable `directory`, they last only for this process."""
@@ -42,7 +48,7 @@ class LeaseTokens:
     def chain(self, task_id: str, token: int) -> TokenChain:
         """Return the chain that contains `token`, which may be just that token."""
         chain = self._chains.get(task_id) or self._read(task_id)
-        return chain if chain and chain.first <= token <= chain.last else TokenChain(token, token, token)
+        return chain if chain and chain.first <= token <= chain.last else TokenChain.starting_at(token)
 
     def save(self, task_id: str, chain: TokenChain) -> None:
         """Replace a task's chain."""

@@ -1,4 +1,4 @@
-"""Follow a joined conversation's leases: into a new MCP server, and to their end.
+"""Track a joined conversation's leases: adopt those of an earlier MCP server, and notice when one is lost.
 
 A conversation gets a new server when it is resumed or moves to the background. The old one may still run.
 """
@@ -50,9 +50,11 @@ class OwnLeases:
         """Adopt the leases of a resumed conversation, record new ones, and read what became of each."""
         async with self._in_order:
             await self._adopt()
-            for kept in self._session.leases.values():
-                self._follow(kept)
-            found = [await self._check(kept, record) for kept, record in list(self._followed.values())]
+            for heartbeats in self._session.leases.values():
+                self._follow(heartbeats)
+            found = [
+                await self._check(heartbeats, record) for heartbeats, record in list(self._followed.values())
+            ]
             self._unseen = list(filter(None, found))
 
     async def _adopt(self) -> None:
@@ -69,45 +71,47 @@ class OwnLeases:
                 self._records.remove(record)
         self._conversation = conversation
 
-    def _follow(self, kept: Heartbeats) -> None:
-        task_id = kept.held.lease.task_id
-        record = Record(task_id, kept.held.chain.first, kept.claimed_at, kept.conversation, self._keeper)
+    def _follow(self, heartbeats: Heartbeats) -> None:
+        task_id = heartbeats.held.lease.task_id
+        record = Record(
+            task_id, heartbeats.held.chain.first, heartbeats.claimed_at, heartbeats.conversation, self._keeper
+        )
         before = self._followed.get(task_id)
-        if before == (kept, record):
+        if before == (heartbeats, record):
             return
         if before is not None:
             self._records.remove(before[1])
         if record.conversation:
             self._records.save(record)
-        self._followed[task_id] = kept, record
+        self._followed[task_id] = heartbeats, record
         self.lost.pop(task_id, None)
 
-    async def _check(self, kept: Heartbeats, record: Record) -> Notice | None:
+    async def _check(self, heartbeats: Heartbeats, record: Record) -> Notice | None:
         task_id = record.task_id
         is_taken_over = self._records.is_taken_over(record)
-        if not (is_taken_over or await self._is_over(kept)):
-            return await _unseen_news(kept)
+        if not (is_taken_over or await self._is_over(heartbeats)):
+            return await _unseen_news(heartbeats)
         if not is_taken_over:
             self._records.remove(record)
         del self._followed[task_id]
-        if self._session.leases.get(task_id) is kept:
+        if self._session.leases.get(task_id) is heartbeats:
             await self._session.stop(task_id)
         return None
 
-    async def _is_over(self, kept: Heartbeats) -> bool:
-        task_id = kept.held.lease.task_id
-        if kept.held.has_ended or await self._check_loss(task_id, kept):
+    async def _is_over(self, heartbeats: Heartbeats) -> bool:
+        task_id = heartbeats.held.lease.task_id
+        if heartbeats.held.has_ended or await self._check_loss(task_id, heartbeats):
             return True
         return task_id not in self._session.leases
 
-    async def _check_loss(self, task_id: str, kept: Heartbeats | None) -> bool:
-        """Return True if the agent has lost a task. `kept` is None if the lease could not be adopted."""
+    async def _check_loss(self, task_id: str, heartbeats: Heartbeats | None) -> bool:
+        """Return True if the agent has lost a task. `heartbeats` is None if its adoption failed."""
         task = await agent_session.readable_task(self._session.execute, task_id)
         if task is None:
             return False
         if task.state == "cancelled":
             self.cancelled.add(task_id)
-        elif kept is not None and task.worker in (None, kept.held.lease.worker):
+        elif heartbeats is not None and task.worker in (None, heartbeats.held.lease.worker):
             return False
         self.lost[task_id] = Notice(
             f"lost {task_id}", f"{agent_session.describe_loss(task)} {agent_session.LOSS_ADVICE}", _AT_WORK
@@ -115,9 +119,9 @@ class OwnLeases:
         return True
 
 
-async def _unseen_news(kept: Heartbeats) -> Notice | None:
+async def _unseen_news(heartbeats: Heartbeats) -> Notice | None:
     """Return a notice for a working agent. `Heartbeats` itself wakes an idle one."""
     with suppress(TesseraError):
-        if notice := await kept.read_news(IN_TURN):
-            return notice._replace(prompts_when=()) if kept.announcer.has_prompted(notice) else notice
+        if notice := await heartbeats.read_news(IN_TURN):
+            return notice._replace(prompts_when=()) if heartbeats.announcer.has_prompted(notice) else notice
     return None

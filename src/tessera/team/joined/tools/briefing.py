@@ -1,4 +1,7 @@
-"""Look up the background of a task that a joined agent has claimed: failures, lessons, checkouts and titles."""
+"""Look up the background of a claimed task: earlier failures, lessons, checkouts and related titles.
+
+Every lookup is optional. The task is already leased, so its agent must get it even if one fails or stalls.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""The tool with which a task costs its work and one request: it submits a result, and claims the next task.
+"""The `next_task` tool, which submits a result and claims the next task in one call to save model requests.
 
-The last task's result can be the agent's final message, if that has a mark with the task's id.
+For the last task, the agent needs no call at all: its final message is submitted as the result, if a line of
+it starts with `RESULT TASK_ID:`.
 
 Why: docs/decisions/clients-and-workers.md#a-task-costs-its-work-and-one-request
 """
@@ -97,21 +98,21 @@ class NextTasks:
         if claimed.is_error:
             return Result("\n".join(lines), is_error=not arguments)
         lease = msgspec.json.decode(bytes(claimed.structured))["lease"]
-        if kept := lease and self._agent.leases.get(lease["task_id"]):
-            lines.append(await self._how_to_submit(kept))
+        if heartbeats := lease and self._agent.leases.get(lease["task_id"]):
+            lines.append(await self._how_to_submit(heartbeats))
         return Result("\n".join(lines))
 
     async def close(self) -> None:
         """Stop waiting for final messages."""
         await cancel_all(self._watches)
 
-    async def _how_to_submit(self, kept: Heartbeats) -> str:
-        lease = kept.held.lease
+    async def _how_to_submit(self, heartbeats: Heartbeats) -> str:
+        lease = heartbeats.held.lease
         may_write = self._session.records_messages and text_tasks.is_text(lease.labels)
         if not may_write or await asyncio.to_thread(self._has_more):
             return _CALL
         self._marked_ids.add(lease.task_id)
-        watch = asyncio.create_task(self._submit_messages(kept))
+        watch = asyncio.create_task(self._submit_messages(heartbeats))
         self._watches = {each for each in self._watches if not each.done()} | {watch}
         return _WRITE.format(task_id=lease.task_id)
 
@@ -126,22 +127,22 @@ class NextTasks:
         except TesseraError:  # the task is leased, so the agent must get it
             return True
 
-    async def _submit_messages(self, kept: Heartbeats) -> None:
-        task_id = kept.held.lease.task_id
+    async def _submit_messages(self, heartbeats: Heartbeats) -> None:
+        task_id = heartbeats.held.lease.task_id
         read_us = self._runtime.now_us()
-        while self._agent.leases.get(task_id) is kept:
-            turn = await asyncio.to_thread(self._session.last_turn, kept.conversation)
+        while self._agent.leases.get(task_id) is heartbeats:
+            turn = await asyncio.to_thread(self._session.last_turn, heartbeats.conversation)
             output = (
                 _marked(turn.message, self._marked_ids).get(task_id) if turn.finished_us > read_us else ""
             )
             read_us = max(read_us, turn.finished_us)
             if output:
-                await self._submit(kept, output)
+                await self._submit(heartbeats, output)
             await asyncio.sleep(WATCH_SECONDS)
 
-    async def _submit(self, kept: Heartbeats, output: str) -> None:
-        task_id = kept.held.lease.task_id
-        request = {"task_id": task_id, "fencing_token": kept.held.chain.first, "output": output}
+    async def _submit(self, heartbeats: Heartbeats, output: str) -> None:
+        task_id = heartbeats.held.lease.task_id
+        request = {"task_id": task_id, "fencing_token": heartbeats.held.chain.first, "output": output}
         receipt = await self._call("submit", request)
         if receipt.is_error:
             text = _REFUSED.format(task_id=task_id, error=receipt.text)

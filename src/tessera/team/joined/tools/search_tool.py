@@ -1,9 +1,10 @@
-"""The tool with which a joined agent searches what its team knows, and reads a hit.
+"""The `search` tool, with which a joined agent searches what its team knows, and reads a hit in slices.
 
-Others wrote the hits. Each is one line of JSON, so that its text cannot pass for another hit or for advice.
+Other agents wrote the hits. Each is listed as one line of JSON, so that its text cannot pass for another hit
+or for advice. Secrets are redacted from a hit that is read.
 
-An agent names a hit with one string. A record's is `store/key`, and the others start with their kind, as in
-`result:t_1`. No store has a colon in its name.
+An agent names a hit with one string, its ref. A record's is `store/key`, and the others start with their
+kind, as in `result:t_1`. No store has a colon in its name.
 """
 
 from __future__ import annotations
@@ -43,6 +44,16 @@ class Search(Model, frozen=True):
     first: After = 0
 
 
+TOOL: Final = own_tool(
+    "search",
+    Search,
+    lambda session, request: Result(run(session.store(), request)),
+    "Find solutions and failures in earlier results, notes, records and files. To read a hit, pass its ref "
+    "and first.",
+    query="a question or error",
+)
+
+
 def run(store: Tessera, request: Search) -> str:
     """Carry out a call of the tool, and return its result. This blocks."""
     if request.ref:
@@ -70,16 +81,6 @@ def _read(store: Tessera, ref: str, first: int) -> str:
     part = read_hit(store, ref, first)
     rest = [f"[For the rest, call search with ref {ref} and first {part.next}.]"] if part.next else []
     return "\n".join([_UNTRUSTED, part.text, *rest])
-
-
-TOOL: Final = own_tool(
-    "search",
-    Search,
-    lambda session, request: Result(run(session.store(), request)),
-    "Find solutions and failures in earlier results, notes, records and files. To read a hit, pass its ref "
-    "and first.",
-    query="a question or error",
-)
 
 
 class Part(NamedTuple):

@@ -1,4 +1,4 @@
-"""The tool with which a lead tries settings, and has the user accept them.
+"""The `propose_settings` tool, with which a lead tries changes to `swarm.toml` and has the user accept them.
 
 The dialog's text is made from the very values that are applied, and the reply comes from the client.
 """

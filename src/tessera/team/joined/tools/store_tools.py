@@ -1,4 +1,4 @@
-"""Call a joined agent's tools on the store, under its name, and add a briefing to each task that it claims."""
+"""Call a joined agent's tools on the store under its name, and add a briefing to each task that it claims."""
 
 from __future__ import annotations
 

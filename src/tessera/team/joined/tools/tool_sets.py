@@ -1,6 +1,7 @@
-"""List and call the tools of any set, including those of joined agents.
+"""List and call the tools of an MCP tool set (`Form`), and define the set for joined agents.
 
-They are the tools of `short_tools`, with shared records, and without what a joined agent does not need.
+A joined agent gets the tools of `short_tools`, with shared records, and without the arguments that the server
+supplies, such as its name and queue. It also gets `own_tools`, which the MCP server itself carries out.
 """
 
 from __future__ import annotations
