@@ -1,7 +1,8 @@
-"""The lifecycle of a coding task: the one place that decides what has become of it.
+"""Follow a change through its rounds, and decide whether and how it has ended.
 
 A chain holds a task that the user added and its follow-up tasks. Each round has an agent's task, and then a
-landing that merges or accepts its work. Either can be requeued. The newest round decides the status.
+landing that merges or accepts its work. Either can be requeued. The newest round decides the status, except
+that a round which changes nothing leaves landed work landed. `state` adds what an unfinished change waits for.
 
 Why: docs/decisions/coding-agents.md#one-state-machine-follows-a-task
 """
@@ -12,11 +13,11 @@ from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 from functools import cached_property
-from typing import Generic, Protocol, TypeVar
+from typing import Final, Generic, Protocol, TypeVar
 
 from tessera.changes.calls import CALL_KIND
 from tessera.changes.names import JOIN_KIND, derived_id, next_round_id, round_of
-from tessera.changes.stored import Accepted, Outcome, Refused, SentBack
+from tessera.changes.stored import Accepted, Landed, Outcome, Refused, SentBack
 from tessera.core.credentials.redaction import redact
 
 
@@ -32,9 +33,14 @@ class Status(StrEnum):
     BLOCKED = "blocked"
     WAITING = "waiting"  # for an answer, another task or a pull request
     TO_DO = "to do"
+    REJECTED = "rejected"  # a person has decided that it must not land
     CANCELLED = "cancelled"
     DISMISSED = "dismissed"
     REPLACED = "replaced"  # by a later task of the same issue; the summary omits it
+
+
+UNFINISHED: Final = (Status.BLOCKED, Status.WAITING, Status.TO_DO)
+STOPPED: Final = (Status.FAILED, Status.REJECTED, Status.CANCELLED, Status.DISMISSED)
 
 
 class Member(Protocol):
@@ -82,6 +88,15 @@ class Records(Protocol[M_co]):
 
 
 @dataclass(frozen=True)
+class LandedRound(Generic[M]):
+    """A round that has added a commit."""
+
+    task: M
+    landing: M
+    outcome: Landed
+
+
+@dataclass(frozen=True)
 class Chain(Generic[M]):
     """A task that the user added, together with its follow-up tasks."""
 
@@ -89,6 +104,7 @@ class Chain(Generic[M]):
     landings: list[M]
     landing: M | None  # of the newest round
     outcome: Outcome | None  # of that landing
+    landed_rounds: list[LandedRound[M]]  # oldest first; each follow-up can add one
     is_dismissed: bool
     has_expired: bool  # retention has removed the record of how it ended
 
@@ -99,7 +115,7 @@ class Chain(Generic[M]):
 
     @cached_property
     def status(self) -> Status:
-        """The status of the work as a whole. Open questions and git can refine it, as to `BLOCKED`."""
+        """The status of the work as a whole. `state.state_of` refines that of an unfinished change."""
         match self.last.state, self.outcome:
             case "cancelled", _:
                 return Status.CANCELLED
@@ -108,18 +124,43 @@ class Chain(Generic[M]):
             case "waiting", _:
                 return Status.WAITING
             case "done", Refused():
-                return Status.FAILED
+                return Status.REJECTED
             case "done", None | SentBack() if self.tasks[-1].kind == CALL_KIND and not self.has_expired:
                 return Status.RETURNED
             case "done", outcome if self.has_expired or not isinstance(outcome, SentBack):
-                return (
-                    Status.LANDED if self.landing and not isinstance(outcome, Accepted) else Status.UNCHANGED
-                )
+                has_commit = self.landing is not None and not isinstance(outcome, Accepted)
+                return Status.LANDED if has_commit or self.landed_rounds else Status.UNCHANGED
         return Status.TO_DO  # also if the next round was enqueued just after the tasks were read
 
     @property
+    def has_ended(self) -> bool:
+        """True if nothing more happens, unless a person retries or continues the work."""
+        return self.status not in UNFINISHED
+
+    @property
+    def landed_round(self) -> LandedRound[M] | None:
+        """The round of the newest commit if the status is `LANDED`, unless retention has removed that."""
+        is_known = self.status is Status.LANDED and not self.has_expired
+        return self.landed_rounds[-1] if self.landed_rounds and (is_known or self.has_new_commit) else None
+
+    @property
+    def landed(self) -> Landed | None:
+        """The outcome of `landed_round`."""
+        return self.landed_round.outcome if self.landed_round else None
+
+    @property
+    def has_new_commit(self) -> bool:
+        """True if the newest round has itself landed."""
+        return isinstance(self.outcome, Landed)
+
+    @property
+    def is_only_answer(self) -> bool:
+        """True if the task has ended with nothing to land, and no person had to accept that."""
+        return self.status is Status.UNCHANGED and self.outcome in (None, Accepted(None))
+
+    @property
     def reason(self) -> str:
-        """Why the work failed, or an empty string."""
+        """Why the work failed or was rejected, or an empty string."""
         if isinstance(self.outcome, Refused):
             return self.outcome.why
         return redact(self.last.last_error or "") if self.last.state == "dead" else ""
@@ -136,6 +177,7 @@ def follow(records: Records[M], task_id: str) -> Chain[M] | None:
         return None
     tasks: list[M] = []
     landings: list[M] = []
+    landed_rounds: list[LandedRound[M]] = []
     while lineage and lineage[-1] not in tasks:
         tasks += lineage
         landing_id = derived_id("land", lineage[-1].task_id)
@@ -148,6 +190,8 @@ def follow(records: Records[M], task_id: str) -> Chain[M] | None:
         if tries and (landing := tries[-1]).state == "done":
             outcome = records.outcome(tries[-1].task_id)
             has_expired = outcome is None
+            if isinstance(outcome, Landed):
+                landed_rounds.append(LandedRound(lineage[-1], tries[-1], outcome))
         # Rounds are named after the requeue that did the first work.
         named = lineage[0] if round_of(lineage[0].task_id)[0] else lineage[-1]
         next_id = outcome.sent_back_as if isinstance(outcome, SentBack) else next_round_id(named.task_id)
@@ -155,7 +199,7 @@ def follow(records: Records[M], task_id: str) -> Chain[M] | None:
             next_id = next_round_id(next_id)
             has_expired = True
     is_dismissed = records.is_dismissed((landing or tasks[-1]).task_id)
-    return Chain(tasks, landings, landing, outcome, is_dismissed, has_expired)
+    return Chain(tasks, landings, landing, outcome, landed_rounds, is_dismissed, has_expired)
 
 
 class Snapshot(Generic[M]):

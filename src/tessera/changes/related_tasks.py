@@ -9,6 +9,15 @@ Follow-ups are requeues, and tasks whose ids derive from an earlier task's id:
 
 from __future__ import annotations
 
+from functools import partial
+from typing import TYPE_CHECKING, Any
+import msgspec
+from tessera.changes.state import Facts
+from tessera.changes.names import LANDING_QUEUE_SUFFIX, LEFT_PLAN
+from tessera.core.documents import lenient
+from tessera.core.limits import PAGE_MAX
+from tessera.core.operations.paging import all_items
+from collections.abc import Iterator
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
@@ -18,8 +27,67 @@ from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.queue.models import TaskView
 from tessera.queue.state.removed_tasks import was_removed
 
+if TYPE_CHECKING:
+    from tessera.library import Tessera
+    from tessera.models import FoundTask
+
 REQUEUES_MAX: Final = 20  # earlier tasks that are followed back
 Lookup = Callable[[str, bool], TaskView]  # gets a task by its id, or with True its latest replacement
+
+
+def chain_of(store: Tessera, task_id: str) -> chains.Chain[TaskView]:
+    """Follow a task to its newest round. Raise `NotFound` if it cannot be read."""
+    records = Lookups(lambda name, follow: store.task(name, follow=follow), partial(output_of, store))
+    chain = chains.follow(records, task_id)
+    if chain is None:
+        raise NotFound("this team has no task with this id, or retention has removed it")
+    return chain
+
+
+def chains_in(store: Tessera, queue: str) -> list[chains.Chain[FoundTask]]:
+    """Return a chain for each of the user's tasks in a team's queue, oldest first."""
+
+    def find(name: str, **filters: Any) -> Iterator[FoundTask]:
+        return all_items(store.find_tasks, queue=name, sort="oldest", limit=PAGE_MAX, **filters)
+
+    def outcome_of(landing: FoundTask) -> stored.Outcome | None:
+        if landing.output_json is msgspec.UNSET:  # too long for a list
+            return stored.outcome_in(output_of(store, landing.task_id))
+        return stored.outcome_in(lenient.decode(landing.output_json, object))
+
+    landing_queue = queue + LANDING_QUEUE_SUFFIX
+    rounds = list(find(queue))
+    landings = list(find(landing_queue, outputs=True))
+    unresolved = {
+        task.task_id for name in (queue, landing_queue) for task in find(name, state="dead", unresolved=True)
+    }
+    cancelled = all_items(store.tasks, queue, "cancelled", limit=PAGE_MAX)
+    replaced = {task.task_id for task in cancelled if task.cancel_reason in LEFT_PLAN}
+    outcomes = {task.task_id: outcome_of(task) for task in landings if task.state == "done"}
+    members = [(task, task.requeued_as) for task in (*rounds, *landings)]
+    return chains.Snapshot(members, outcomes, unresolved).chains([queue], replaced)
+
+
+def facts_of(store: Tessera, chain: chains.Chain[TaskView]) -> Facts:
+    """Read the questions and the progress of one change. Its dependencies and its issue are not read."""
+    if chain.has_ended:
+        return Facts()
+    last = chain.last
+    questions = store.questions(last.task_id, open=True).questions
+    saved = checkpoint_of(store, last.task_id) if chain.landing else stored.Checkpoint()
+    return Facts(questions, last.wait_reason, saved)
+
+
+def checkpoint_of(store: Tessera, task_id: str) -> stored.Checkpoint:
+    """Read the checkpoint of a round or a landing. It is empty if it has another format."""
+    encoded = msgspec.json.encode(store.handover(task_id).checkpoint)
+    return lenient.decode(encoded, stored.Checkpoint) or stored.Checkpoint()
+
+
+def output_of(store: Tessera, task_id: str) -> dict[str, Any]:
+    """Read the fields of a task's output. Empty unless the task is done."""
+    output = next((each.output for each in store.results(task_id) if each.ok), None)
+    return output if isinstance(output, dict) else {}
 
 
 class RelatedTask(NamedTuple):

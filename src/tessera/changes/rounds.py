@@ -12,10 +12,8 @@ from typing import Any, Final
 
 from tessera.changes.attempts import DROPPED
 from tessera.changes.calls import CALL_KIND, call_in
-from tessera.changes.chains import Chain
 from tessera.changes.names import CONTINUED, LANDING_QUEUE_SUFFIX, RETURNED, WORK_FIELDS, Cause, derived_id
-from tessera.changes.related_tasks import steps_of
-from tessera.changes.stored import Landed, outcome_in
+from tessera.changes.related_tasks import output_of, steps_of
 from tessera.core.errors import InvalidState
 from tessera.core.task_addresses import recipient_of
 from tessera.library import Tessera
@@ -160,18 +158,6 @@ def addressing(task: TaskView, output: dict[str, Any]) -> dict[str, Any]:
         return {}
     earlier = [] if task.state == "done" else task.depends_on
     return {"recipient": output.get(AUTHOR) or recipient_of(task.labels), "depends_on": earlier}
-
-
-def landed_rounds(store: Tessera, chain: Chain[TaskView]) -> list[tuple[TaskView, Landed]]:
-    """Return each landing of a task that has added a commit, oldest first. A follow-up adds another."""
-    done = (each for each in chain.landings if each.state == "done")
-    outcomes = ((each, outcome_in(output_of(store, each.task_id))) for each in done)
-    return [(landing, outcome) for landing, outcome in outcomes if isinstance(outcome, Landed)]
-
-
-def output_of(store: Tessera, task_id: str) -> dict[str, Any]:
-    """Read the fields of a task's output. Empty unless the task is done."""
-    return _fields(next((each.output for each in store.results(task_id) if each.ok), None))
 
 
 def _fields(document: Any) -> dict[str, Any]:

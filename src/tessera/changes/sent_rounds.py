@@ -6,15 +6,14 @@ The work may still have to land, may go back to an agent, or may be continued wi
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import cache, partial
+from functools import cache
 from typing import Final
 
 from msgspec.structs import replace
 
-from tessera.changes.chains import Chain, Status, follow
+from tessera.changes.chains import Chain, Status
 from tessera.changes.names import TEAM_QUEUE, with_landings
-from tessera.changes.related_tasks import Lookups
-from tessera.changes.rounds import output_of
+from tessera.changes.related_tasks import chain_of
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import RECIPIENT, recipient_of
@@ -27,8 +26,10 @@ _ENDINGS: Final = {
     Status.RETURNED: "done",
     Status.FAILED: "dead",
     Status.DISMISSED: "dead",
+    Status.REJECTED: "cancelled",
     Status.CANCELLED: "cancelled",
 }
+_REJECTED: Final = "The work was rejected: "  # starts the reason, since a sent task has no such state
 
 
 class Rounds:
@@ -67,7 +68,7 @@ class Rounds:
         last = chain.last
         if last.task_id == task.task_id:
             return task
-        state = state_of(chain)
+        state = sent_state(chain)
         asked = None if state in ENDED_STATES else store.questions(last.task_id, open=True, limit=1).questions
         labels = {key: value for key, value in task.labels.items() if key != RECIPIENT}
         return replace(
@@ -84,15 +85,6 @@ class Rounds:
         )
 
 
-def chain_of(store: Tessera, task_id: str) -> Chain[TaskView]:
-    """Follow a task to its newest round. Raise `NotFound` if it cannot be read."""
-    records = Lookups(lambda name, follow: store.task(name, follow=follow), partial(output_of, store))
-    chain = follow(records, task_id)
-    if chain is None:
-        raise NotFound("this team has no task with this id, or retention has removed it")
-    return chain
-
-
 def started_as_now(store: Tessera, tasks: list[SentTask]) -> list[SentTask]:
     """Return sent tasks, of which those of started agents have the state of their work as a whole."""
     started = [task for task in tasks if task.queue == TEAM_QUEUE]
@@ -100,15 +92,22 @@ def started_as_now(store: Tessera, tasks: list[SentTask]) -> list[SentTask]:
     return [current.get(task.task_id, task) for task in tasks]
 
 
-def state_of(chain: Chain[TaskView]) -> str:
-    """Return the state of a task's work as a whole. Between two rounds, it counts as running."""
+def sent_state(chain: Chain[TaskView]) -> str:
+    """Return the state in which a sender sees a task's work. Between two rounds, it counts as running."""
     return _ENDINGS.get(chain.status) or ("leased" if chain.last.state in ENDED_STATES else chain.last.state)
 
 
 def reason_of(chain: Chain[TaskView]) -> str | None:
-    """Return why the work was cancelled, or else its last error."""
+    """Return why the work was cancelled or rejected, or else its last error."""
     last = chain.last
+    if chain.status is Status.REJECTED:
+        return _REJECTED + chain.reason
     return last.cancel_reason if last.state == "cancelled" else chain.reason or last.last_error
+
+
+def is_rejected(task: SentTask) -> bool:
+    """Return True if `Rounds` has found that a person rejected a task's work."""
+    return task.state == "cancelled" and (task.reason or "").startswith(_REJECTED)
 
 
 def _coding_queues(store: Tessera) -> list[str]:

@@ -1,54 +1,28 @@
-"""Decide which column (stage) of the team's kanban board each task is in, and why."""
+"""Read the facts about loaded changes, and describe the state of each for its card."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from enum import StrEnum
 from typing import Final
 
 from msgspec import Struct
 
 from tessera.changes import problems, stored
-from tessera.changes.chains import Chain, Status
+from tessera.changes.chains import STOPPED, Chain
 from tessera.changes.loading import TASKS_MAX, CardTask, Loader, by_serial
 from tessera.changes.names import JOIN_KIND, LANDING_QUEUE_SUFFIX, WITHDRAWN
-from tessera.changes.stored import Awaited
+from tessera.changes.state import FINAL_STAGES, Facts, Stage, State, state_of
+from tessera.core.times.timestamps import instant_us
+from tessera.queue.models import Question
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
 from tessera.core.documents import lenient
-from tessera.core.states import CHILDREN, ENDED, INPUT
+from tessera.core.states import CHILDREN, ENDED, WAIT_REASONS
 from tessera.queue.lifecycle import handover
-from tessera.queue.rows import ProgressRow, QuestionRow
+from tessera.queue.rows import ProgressRow
 from tessera.queue.state import tasks
 
 _LINKS_MAX: Final = 10 * TASKS_MAX
-
-
-class Stage(StrEnum):
-    """A column of the team's kanban board."""
-
-    QUEUED = "queued"
-    BLOCKED = "blocked"
-    WORKING = "working"
-    NEEDS_YOU = "needs-you"
-    IN_REVIEW = "in-review"
-    CHECKING = "checking"
-    LANDED = "landed"
-    UNCHANGED = "unchanged"
-    RETURNED = "returned"
-    FAILED = "failed"
-    CANCELLED = "cancelled"
-
-
-_FINAL: Final = {
-    Status.LANDED: Stage.LANDED,
-    Status.UNCHANGED: Stage.UNCHANGED,
-    Status.RETURNED: Stage.RETURNED,
-    Status.FAILED: Stage.FAILED,
-    Status.CANCELLED: Stage.CANCELLED,
-    Status.DISMISSED: Stage.CANCELLED,
-}
-FINAL_STAGES: Final = frozenset(_FINAL.values())
 
 
 class Ask(Struct, frozen=True):
@@ -68,21 +42,26 @@ class Ask(Struct, frozen=True):
 
 
 class Position(Struct, frozen=True):
-    """A task's place on the kanban board: its column (`stage`) and what it is doing or waiting for.
+    """A change's state, with the details that its card shows.
 
-    `since` is when the task entered the column, in microseconds since the Unix epoch.
+    `since` is when the change entered its stage, in microseconds since the Unix epoch.
     """
 
-    stage: Stage
+    state: State
     since: int
     note: str = ""
     fraction: float | None = None
     ask: Ask | None = None
     waits_for: tuple[Chain[CardTask], ...] = ()
 
+    @property
+    def stage(self) -> Stage:
+        """The card's column."""
+        return self.state.stage
+
 
 class Stages:
-    """Works out each loaded task's column on the kanban board.
+    """Gives each loaded change its `Position`.
 
     The constructor reads the open questions, progress and dependencies that this requires.
     """
@@ -98,10 +77,10 @@ class Stages:
         self._progress: dict[int, ProgressRow] = by_serial(
             tx, "progress_of_tasks", (step for step in unfinished if step.row.attempts)
         )
-        failed = [chain.tasks[-1] for chain in self.chains if chain.status is Status.FAILED]
+        stopped = [chain.tasks[-1] for chain in self.chains if chain.status in STOPPED]
         self._withdrawn = {
             serial
-            for serial, row in by_serial(tx, "overview_of", failed).items()
+            for serial, row in by_serial(tx, "overview_of", stopped).items()
             if row.note_kind == "issue_closed"
         }
         queues = json_text(sorted({step.row.queue for step in unfinished}))
@@ -113,87 +92,72 @@ class Stages:
             now=tx.now,
             limit=_LINKS_MAX,
         )
-        self.questions: dict[int, list[QuestionRow]] = {}
+        self._questions: dict[int, list[Question]] = {}  # by serial
         for row in handover.question_rows(tx, [number.value for number in numbers]) if numbers else ():
-            self.questions.setdefault(row.serial, []).append(row)
+            self._questions.setdefault(row.serial, []).append(handover.question(row, tx.now))
 
     def position(self, chain: Chain[CardTask]) -> Position:
-        """Return the kanban column of a user's task, with a note on what the task is doing or waiting for."""
-        last = chain.last
+        """Return a change's state, with a note on what it is doing or waiting for."""
         row = chain.last.row
-        if last.state == "cancelled":
-            return Position(Stage.CANCELLED, row.updated_at, row.cancel_reason or "")
-        if chain.tasks[-1].row.serial in self._withdrawn:
-            return Position(Stage.CANCELLED, row.updated_at, WITHDRAWN)
-        if chain.status in _FINAL:
-            return Position(_FINAL[chain.status], row.updated_at, chain.reason)
-        asked = [self._asked(last, question) for question in self.questions.get(row.serial, ())]
-        if asked:
-            return min(asked, key=lambda position: position.stage is Stage.BLOCKED)
-        if last.state == "waiting" and row.wait_reason == INPUT:
-            return Position(Stage.NEEDS_YOU, row.updated_at, row.park_reason or "")
         progress = self._progress.get(row.serial)
-        is_current = progress and last.state == "leased" and progress.fencing_token == row.fencing_token
+        is_current = progress and chain.last.state == "leased" and progress.fencing_token == row.fencing_token
         line, fraction = (progress.line or "", progress.fraction) if progress and is_current else ("", None)
-        if last.queue not in self._loader.queues:
-            return self._landing(last, line)
-        if last.state == "waiting" and row.wait_reason == CHILDREN:
-            note = f"Waits for {row.pending_children:,} of {row.children:,} subtasks"
-            return Position(Stage.BLOCKED, row.updated_at, note)
         # A task is claimed and released again and again until the work of its dependencies has landed.
-        awaited = (
-            () if line else tuple({id(each): each for each in self._awaited(row.serial, set())}.values())
+        awaited = {} if line else {id(each): each for each in self._awaited(row.serial, set())}
+        saved = lenient.decode(progress.checkpoint, stored.Checkpoint) if progress and chain.landing else None
+        questions = self._questions.get(row.serial, ())
+        facts = Facts(
+            questions=questions,
+            wait_reason=None if row.wait_reason is None else WAIT_REASONS[row.wait_reason],
+            checkpoint=saved or stored.Checkpoint(),
+            awaits_dependency=bool(awaited),
+            has_failed_dependency=any(each.purpose == "dependency" for each in questions),
+            is_withdrawn=chain.tasks[-1].row.serial in self._withdrawn,
         )
-        if awaited or last.state == "waiting":
+        state = state_of(chain, facts)
+
+        if state.stage in FINAL_STAGES:
+            return Position(state, row.updated_at, _ending_note(chain, facts))
+        if state.question:
+            return self._asking(state, state.question, chain.last)
+        if state.stage is Stage.NEEDS_YOU:
+            return Position(state, row.updated_at, row.park_reason or "")
+        if chain.landing:
+            return Position(state, row.created_at, _landing_note(chain.landing, facts.checkpoint, line))
+        if state.stage is Stage.BLOCKED and row.wait_reason == CHILDREN:
+            note = f"Waits for {row.pending_children:,} of {row.children:,} subtasks"
+            return Position(state, row.updated_at, note)
+        if state.stage is Stage.BLOCKED:
             note = "" if awaited else "Waits for other tasks"
-            return Position(Stage.BLOCKED, row.created_at, note, waits_for=awaited)
-        if last.state == "leased":
-            return Position(Stage.WORKING, row.claimed_at or row.updated_at, line, fraction)
+            return Position(state, row.created_at, note, waits_for=tuple(awaited.values()))
+        if state.stage is Stage.WORKING:
+            return Position(state, row.claimed_at or row.updated_at, line, fraction)
         note = f"Will be retried: {redact(row.last_error)}" if row.failures and row.last_error else ""
-        return Position(Stage.QUEUED, row.created_at, note)
+        return Position(state, row.created_at, note)
 
-    def _asked(self, step: CardTask, question: QuestionRow) -> Position:
-        asked = handover.question(question, self._tx.now)
+    def _asking(self, state: State, asked: Question, task: CardTask) -> Position:
         problem = problems.kind_of(asked)
-        is_review = asked.purpose == "review"
-        text = problems.description_in(question.text)[1] if problem else question.text
+        text = problems.description_in(asked.question)[1] if problem else asked.question
         ask = Ask(
-            question.question_id,
-            step.task_id,
-            text,
-            question.park is not None,
-            is_review,
-            problem,
-            asked.purpose == "acceptance",
+            question_id=asked.question_id,
+            task_id=task.task_id,
+            text=text,
+            is_parked=asked.park is not None,
+            is_review=asked.purpose == "review",
+            problem=problem,
+            is_acceptance=asked.purpose == "acceptance",
         )
-        if is_review:
-            return Position(Stage.IN_REVIEW, question.asked_at, "waiting for your review", ask=ask)
+        since = instant_us(asked.asked_at)
+        if ask.is_review:
+            return Position(state, since, "waiting for your review", ask=ask)
         if problem is problems.Kind.IDLE:
-            since = problems.idle_since(asked)
             source = "check" if asked.queue.endswith(LANDING_QUEUE_SUFFIX) else "agent"
-            return Position(Stage.NEEDS_YOU, since, f"Idle: no output from its {source}", ask=ask)
+            return Position(state, problems.idle_since(asked), f"Idle: no output from its {source}", ask=ask)
         if problem is problems.Kind.DEPENDENCY:
-            failed = self._chain_of.get(asked.subject.get("task", ""))
-            note = "" if failed else "Needs a task that has failed"
-            return Position(Stage.BLOCKED, question.asked_at, note, None, ask, (failed,) if failed else ())
-        return Position(Stage.BLOCKED if problem else Stage.NEEDS_YOU, question.asked_at, text, ask=ask)
-
-    def _landing(self, landing: CardTask, line: str) -> Position:
-        progress = self._progress.get(landing.row.serial)
-        since = landing.row.created_at
-        saved = lenient.decode(progress.checkpoint if progress else None, stored.Checkpoint)
-        if saved and saved.lands_after and landing.state == "ready":
-            return Position(
-                Stage.CHECKING, since, f'lands after "{saved.lands_after}", which changes the same files'
-            )
-        review = saved.review if saved else None
-        if saved and (not (review.approvers or review.awaits_check) if review else saved.awaits_reviewer):
-            idle = "the verdict is in" if review and review.was_asked else "waiting for a reviewer"
-            return Position(Stage.IN_REVIEW, since, line or idle)
-        if saved and saved.pull_request and (awaited := saved.pull_request.waiting_for):
-            stage = Stage.IN_REVIEW if awaited in (Awaited.REVIEW, Awaited.MERGE) else Stage.CHECKING
-            return Position(stage, since, line or stored.waiting_text(awaited, saved.pull_request.detail))
-        return Position(Stage.CHECKING, since, line or "waiting to land")
+            if failed := self._chain_of.get(asked.subject.get("task", "")):
+                return Position(state, since, ask=ask, waits_for=(failed,))
+            return Position(state, since, "Needs a task that has failed", ask=ask)
+        return Position(state, since, text, ask=ask)
 
     def _awaited(self, serial: int, seen: set[int]) -> Iterator[Chain[CardTask]]:
         """Yield the unfinished tasks that the task `serial` depends on.
@@ -205,7 +169,7 @@ class Stages:
                 seen.add(number)
                 if step.kind == JOIN_KIND:
                     yield from self._awaited(number, seen)
-                elif (chain := self._chain_of.get(step.task_id)) and chain.status not in _FINAL:
+                elif (chain := self._chain_of.get(step.task_id)) and not chain.has_ended:
                     yield chain
 
     def _load_dependencies(self) -> None:
@@ -230,3 +194,21 @@ class Stages:
                     self._needs.setdefault(link.dependent, []).append(link.dependency)
                 missing = {link.dependency for link in links} - loader.steps.keys()
                 loader.add(tasks.numbered(self._tx, missing).values())
+
+
+def _ending_note(chain: Chain[CardTask], facts: Facts) -> str:
+    if chain.last.state == "cancelled":
+        return chain.last.row.cancel_reason or ""
+    return WITHDRAWN if facts.is_withdrawn else chain.reason
+
+
+def _landing_note(landing: CardTask, saved: stored.Checkpoint, progress_line: str) -> str:
+    if saved.lands_after and landing.state == "ready":
+        return f'lands after "{saved.lands_after}", which changes the same files'
+    if progress_line:
+        return progress_line
+    if saved.is_in_review:
+        return "the verdict is in" if saved.review and saved.review.was_asked else "waiting for a reviewer"
+    if saved.pull_request and saved.pull_request.waiting_for:
+        return stored.waiting_text(saved.pull_request.waiting_for, saved.pull_request.detail)
+    return "waiting to land"

@@ -19,7 +19,6 @@ from tessera.core.task_addresses import sender_of
 from tessera.core.text import text_sizes
 from tessera.library import Tessera
 from tessera.models import TaskView
-from tessera.monitoring.triage.agent_list import GONE
 
 
 def is_coding_task(store: Tessera, task_id: str) -> bool:
@@ -59,17 +58,6 @@ def delivery(current: Round) -> str:
         return "The agent receives it once the task's question is answered: tessera answer"
     running = "now" if saved.get("session") else "when its current run ends, at the latest"
     return f"The agent receives it {running if task.state == 'leased' else 'when the task runs'}."
-
-
-def unseen_note(store: Tessera, task: TaskView) -> str | None:
-    """Return why a new note may not reach a task, or None if a joined agent holds the task and gets it."""
-    commands = "A command needs `tessera work --context`, unless it is an agent program."
-    if task.state in UNFINISHED and task.state != "leased":
-        return f"The agent that makes the next claim gets it. {commands}"
-    with suppress(TesseraError):  # the caller may not be allowed to list agents
-        if any(agent.name == task.worker and agent.state != GONE for agent in store.joined_agents()):
-            return None
-    return f"The task has already started, so it may get the note only on another attempt. {commands}"
 
 
 def redo(store: Tessera, task_id: str, comment: str, name: str) -> str:

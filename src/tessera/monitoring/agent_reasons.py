@@ -2,12 +2,19 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+from typing import TYPE_CHECKING
+from tessera.core.errors import TesseraError
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from tessera.monitoring.triage.agent_list import AgentList
+from tessera.monitoring.triage.agent_list import GONE, AgentList
 from tessera.monitoring.triage.models import AgentView
+
+if TYPE_CHECKING:
+    from tessera.library import Tessera
+    from tessera.models import TaskView
 
 
 class Reason(NamedTuple):
@@ -57,3 +64,14 @@ class AgentReasons:
         if any(queue in each.queues for each in self.listed.running):
             return Reason(f"no agent takes its tasks: {self.listed.absence(queue, None)}")
         return None
+
+
+def unseen_note(store: Tessera, task: TaskView) -> str | None:
+    """Return why a new note may not reach a task, or None if a joined agent holds the task and gets it."""
+    commands = "A command needs `tessera work --context`, unless it is an agent program."
+    if task.state in ("ready", "waiting"):
+        return f"The agent that makes the next claim gets it. {commands}"
+    with suppress(TesseraError):  # the caller may not be allowed to list agents
+        if any(agent.name == task.worker and agent.state != GONE for agent in store.joined_agents()):
+            return None
+    return f"The task has already started, so it may get the note only on another attempt. {commands}"

@@ -11,7 +11,7 @@ from tessera.changes.calls import CALL, Call, Change
 from tessera.changes.competing_attempts import Attempts
 from tessera.changes.names import TEAM_LANDINGS
 from tessera.changes.problems import Kind
-from tessera.changes.sent_rounds import chain_of
+from tessera.changes.related_tasks import chain_of
 from tessera.landing.merging import advances
 from tessera.landing.merging.destinations import Destination
 from tessera.repository.blockers import Blocked

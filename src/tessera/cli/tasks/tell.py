@@ -15,6 +15,7 @@ from tessera.core.errors import InvalidState
 from tessera.core.names import DEFAULT_MAILBOX
 from tessera.core.system.user_name import user_name
 from tessera.library import Tessera
+from tessera.monitoring.agent_reasons import unseen_note
 
 
 @click.command()
@@ -57,7 +58,7 @@ def tell(store: Tessera, task_id: str, text: str, mailbox: str | None, key: str 
         store.send_message(task_id, _value(text))
         store.note(note, task.task_id, worker=os.environ.get("TESSERA_WORKER") or user_name())
         task = store.task(task.task_id)  # a worker may have claimed it before the note was stored
-        caveat = steering.unseen_note(store, task)
+        caveat = unseen_note(store, task)
         click.echo(
             f"Saved as a message for a Python task's `context.receive`, and as a note.\n{caveat}"
             if caveat

@@ -7,13 +7,14 @@ from pathlib import Path
 from typing import Final
 
 from tessera import models
+from tessera.changes.chains import Status
 from tessera.changes.names import helper_queues
 from tessera.changes.state import Stage
 from tessera.cli.common import text_layout
 from tessera.cli.tasks.search_views import cost_tables
 from tessera.core.text.money import amount_text, measured_text
 from tessera.core.text.safe_text import one_line
-from tessera.landing.dependencies.task_status import Status, UserTask
+from tessera.landing.dependencies.task_status import UserTask
 from tessera.library import Tessera
 from tessera.repository.roots import root_of
 from tessera.team.supervisor import last_run, report, reported, summary

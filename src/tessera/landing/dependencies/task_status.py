@@ -1,144 +1,143 @@
-"""Work out the status of the user's tasks, through the public API of a local or remote store."""
+"""Read the state of every change in a team's queue, through the API of a local or remote store.
+
+This module collects the facts, including those that only the merge queue understands: failed dependencies
+and pull requests. `tessera.changes.state` decides what they mean. To keep polling cheap, it reads a landing's
+checkpoint only if that may wait for a pull request.
+"""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Container, Iterable, Mapping
-from dataclasses import dataclass
-from typing import Final
+from collections.abc import Container, Iterable
+from dataclasses import dataclass, replace
+from functools import cached_property
 
-from msgspec import UNSET
-
+from tessera.changes import state as change_state
 from tessera.changes import stored
-from tessera.changes.chains import Chain, Snapshot
+from tessera.changes.chains import UNFINISHED as UNFINISHED
+from tessera.changes.chains import Chain
 from tessera.changes.chains import Status as Status
-from tessera.changes.names import LEFT_PLAN
-from tessera.core.documents import lenient
+from tessera.changes.names import LANDING_QUEUE_SUFFIX, original_id
+from tessera.changes.related_tasks import chains_in
+from tessera.changes.state import Facts, State, state_of
+from tessera.core.grouping import group_by
+from tessera.core.limits import PAGE_MAX
+from tessera.core.operations.paging import all_items
 from tessera.landing.dependencies import blocked
 from tessera.landing.lifecycle import pull_request_state as pull_requests
-from tessera.landing.lifecycle import tasks as landing_tasks
-from tessera.landing.lifecycle.tasks import find_all, tasks_in
-from tessera.landing.lifecycle.work import stored_output
 from tessera.library import Tessera
-from tessera.monitoring.triage.models import FoundTask
-from tessera.repository import blockers
-
-UNFINISHED: Final = (Status.BLOCKED, Status.WAITING, Status.TO_DO)
+from tessera.models import FoundTask
 
 
 @dataclass(frozen=True)
 class UserTask:
-    """A task as the user sees it: the original task together with its retries and its merge tasks."""
+    """A task as the user sees it: the original task together with its retries, rounds and landings."""
 
-    task_ids: list[str]  # of the original, its requeues and its send-backs
-    first: FoundTask
-    last: FoundTask  # the task or landing that decides the status
-    status: Status
-    reason: str = ""  # why it failed or is blocked
+    chain: Chain[FoundTask]
+    facts: Facts
     blockage: blocked.Blockage | None = None  # set if a failed dependency blocks it
     pull_request: pull_requests.Link | None = None  # only while it is open
-    landed: stored.Landed | None = None
-    started_ids: tuple[str, ...] = ()  # of the tasks and landings that were claimed, and so may have costs
+
+    @cached_property
+    def state(self) -> State:
+        """Where the work is, and whether it needs the user."""
+        return state_of(self.chain, self.facts)
+
+    @property
+    def status(self) -> Status:
+        """The word for its state in reports."""
+        return self.state.status
+
+    @cached_property
+    def task_ids(self) -> list[str]:
+        """The ids of the original task, its requeues and its later rounds."""
+        return [task.task_id for task in self.chain.tasks]
+
+    @property
+    def first(self) -> FoundTask:
+        """The original task."""
+        return self.chain.tasks[0]
+
+    @property
+    def last(self) -> FoundTask:
+        """The task or landing that decides the status."""
+        return self.chain.last
+
+    @property
+    def landed(self) -> stored.Landed | None:
+        """Where the work has landed, if it has."""
+        return self.chain.landed
+
+    @property
+    def reason(self) -> str:
+        """Why it failed or was rejected, or the problem that blocks it."""
+        if self.status is Status.BLOCKED and self.facts.problem and not self.blockage:
+            return self.facts.problem.question
+        return "" if self.facts.is_withdrawn else self.chain.reason
 
     @property
     def own_id(self) -> str:
         """The id for commands: the original's, or that of its newest retry if it has stopped itself."""
         if self.first.state == "done":
             return self.task_ids[0]
-        retries = [each for each in self.task_ids if landing_tasks.original_id(each) == each]
+        retries = [each for each in self.task_ids if original_id(each) == each]
         return (retries or self.task_ids)[-1]
+
+    def with_pull_request(self, link: pull_requests.Link) -> UserTask:
+        """Return this task with its pull request, which may be what it waits for."""
+        record = stored.Record("", link.number, link.url)
+        saved = stored.Checkpoint(pull_request=stored.Publication(record, link.waiting_for))
+        return replace(self, facts=replace(self.facts, checkpoint=saved), pull_request=link)
 
 
 def of_queue(store: Tessera, queue: str) -> list[UserTask]:
-    """Return the status of each task in `queue`, oldest first.
-
-    Retries and merge tasks are folded into the entry of the original task.
-    """
-    landings = landing_tasks.queue_for(queue)
+    """Return each of the user's tasks in `queue`, oldest first."""
+    landings = queue + LANDING_QUEUE_SUFFIX
     queues = (queue, landings)
-    chains = _chains(store, queue, landings)
-    problems = {
-        asked.task_id: asked.question for name in queues for asked in blockers.open_questions(store, name)
-    }
-    links = {task.task_id: state.link for task, state in pull_requests.waiting(store, landings) if state.link}
+    chains = chains_in(store, queue)
+    asked = (each for name in queues for each in all_items(store.questions, queue=name, open=True, limit=PAGE_MAX))
+    questions = group_by(asked, lambda each: each.task_id)
+    links = {task.task_id: state.link for task, state in pull_requests.waiting(store, landings)}
     blockages = {task_id: each for each in blocked.read(store, queues) for task_id in each.task_ids}
-    # The store counts a dependent as ready while the work that it needs has yet to land.
-    pending = {
-        task.task_id
-        for chain in chains
-        if chain.status in UNFINISHED and chain.last is not chain.tasks[0]
-        for task in chain.tasks
-    }
-    ready = tasks_in(store, queue, "ready") if pending else ()
-    postponed = {task.task_id for task in ready if not pending.isdisjoint(task.depends_on)}
+    postponed = _awaiting_landings(store, queue, chains)
+
     found = []
     for chain in chains:
         last_id = chain.last.task_id
-        status = chain.status
-        reason = chain.reason
-        if status in UNFINISHED:
-            if last_id in blockages:
-                status = Status.BLOCKED
-            elif last_id in problems:
-                status = Status.BLOCKED
-                reason = problems[last_id]
-            elif last_id in links or last_id in postponed:
-                status = Status.WAITING
-        found.append(
-            UserTask(
-                task_ids=[task.task_id for task in chain.tasks],
-                first=chain.tasks[0],
-                last=chain.last,
-                status=status,
-                reason=reason,
-                blockage=blockages.get(last_id),
-                pull_request=links.get(last_id),
-                landed=chain.outcome if isinstance(chain.outcome, stored.Landed) else None,
-                started_ids=tuple(each.task_id for each in (*chain.tasks, *chain.landings) if each.attempts),
-            )
+        facts = Facts(
+            questions=questions.get(last_id, ()),
+            wait_reason=chain.last.wait_reason,
+            awaits_dependency=last_id in postponed,
+            has_failed_dependency=last_id in blockages,
         )
+        task = UserTask(chain, facts, blockages.get(last_id))
+        link = links.get(last_id)
+        found.append(task.with_pull_request(link) if link else task)
     return found
 
 
 def tally(tasks: Iterable[UserTask]) -> str:
     """Return the number of tasks with each status, such as "3 landed, 1 failed"."""
-    counts = Counter[Status](task.status for task in tasks if task.status is not Status.REPLACED)
-    return tally_of(counts) or "no tasks"
-
-
-def tally_of(counts: Mapping[Status, int]) -> str:
-    """Format numbers of tasks in the order of `Status`."""
-    return ", ".join(f"{counts[status]:,} {status}" for status in Status if counts.get(status))
+    return change_state.tally(Counter(task.status for task in tasks))
 
 
 def is_success(tasks: Iterable[UserTask], listed: Container[str], since: str) -> bool:
-    """Return False if a task is unfinished, has failed after `since`, or is in `listed` and has failed."""
-    return not any(
-        task.status in UNFINISHED
-        or (task.status is Status.FAILED and (task.task_ids[0] in listed or task.last.updated_at >= since))
-        for task in tasks
-    )
+    """Return True if a run that began at `since` has succeeded. `listed` has the tasks of its plan.
+
+    An earlier failure counts while it is listed. A rejection counts only in the run in which it happens.
+    """
+    for task in tasks:
+        is_recent = task.last.updated_at >= since
+        if task.status in UNFINISHED or (is_recent and task.status in (Status.FAILED, Status.REJECTED)):
+            return False
+        if task.status is Status.FAILED and task.task_ids[0] in listed:
+            return False
+    return True
 
 
-def _chains(store: Tessera, queue: str, landings: str) -> list[Chain[FoundTask]]:
-    members = [*find_all(store, queue), *find_all(store, landings, outputs=True)]
-    unresolved = {
-        task.task_id
-        for name in (queue, landings)
-        for task in find_all(store, name, state="dead", unresolved=True)
-    }
-    replaced = {
-        task.task_id for task in tasks_in(store, queue, "cancelled") if task.cancel_reason in LEFT_PLAN
-    }
-    outcomes = {
-        task.task_id: stored.outcome_in(
-            stored_output(store, task.task_id)
-            if task.output_json is UNSET
-            else lenient.decode(task.output_json, object)
-        )
-        for task in members
-        if task.queue == landings and task.state == "done"
-    }
-    return Snapshot([(task, task.requeued_as) for task in members], outcomes, unresolved).chains(
-        [queue], replaced
-    )
+def _awaiting_landings(store: Tessera, queue: str, chains: list[Chain[FoundTask]]) -> set[str]:
+    """Return the ids of the tasks that the store counts as ready, although work that they need has to land."""
+    continued = (chain for chain in chains if not chain.has_ended and chain.last is not chain.tasks[0])
+    pending = {task.task_id for chain in continued for task in chain.tasks}
+    ready = all_items(store.tasks, queue, "ready", limit=PAGE_MAX) if pending else ()
+    return {task.task_id for task in ready if not pending.isdisjoint(task.depends_on)}

@@ -12,6 +12,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Final
 
+from tessera.changes.chains import UNFINISHED
 from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.core.needs import RUN
@@ -19,7 +20,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import shortened
 from tessera.core.times.timestamps import instant_us
 from tessera.landing.dependencies import blocked
-from tessera.landing.dependencies.task_status import UNFINISHED, UserTask
+from tessera.landing.dependencies.task_status import UserTask
 from tessera.landing.issues import conversation, relay, status_comment, unread
 from tessera.landing.issues.admission import Admission, OtherTeams, read_issue
 from tessera.landing.issues.conversation import READS

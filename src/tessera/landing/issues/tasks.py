@@ -9,11 +9,12 @@ from contextlib import suppress
 import msgspec
 
 from tessera.changes.cancelling import Canceller
+from tessera.changes.chains import UNFINISHED
 from tessera.changes.names import WITHDRAWN
 from tessera.core.errors import InvalidState, NotFound
 from tessera.core.purposes import NoteKind
 from tessera.landing.dependencies import task_status
-from tessera.landing.dependencies.task_status import UNFINISHED, UserTask
+from tessera.landing.dependencies.task_status import UserTask
 from tessera.landing.issues.text import TaskText
 from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.landing.lifecycle.origin import ORIGIN, Origin, generation_of, withdrawn_at

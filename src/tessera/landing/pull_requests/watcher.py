@@ -21,6 +21,7 @@ from typing import Final
 import msgspec
 
 from tessera.api.admin_check import is_admin
+from tessera.changes.chains import UNFINISHED, Status
 from tessera.changes.names import Cause
 from tessera.changes.rounds import Round
 from tessera.changes.stored import BRANCH_PREFIX, Awaited, Record
@@ -29,7 +30,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.times.timestamps import instant_us
 from tessera.landing.dependencies import task_status
-from tessera.landing.dependencies.task_status import UNFINISHED, Status, UserTask
+from tessera.landing.dependencies.task_status import UserTask
 from tessera.landing.lifecycle import origin, tasks
 from tessera.landing.lifecycle import pull_request_state as state
 from tessera.landing.lifecycle.commit_message import summary_of

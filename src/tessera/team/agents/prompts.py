@@ -15,7 +15,8 @@ from tessera.changes.calls import Change, Snapshot, call_in
 from tessera.changes.competing_attempts import rivals_of
 from tessera.changes.names import REASONS, Cause, round_of
 from tessera.changes.problems import kind_of
-from tessera.changes.rounds import Round, output_of
+from tessera.changes.related_tasks import output_of
+from tessera.changes.rounds import Round
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied, TesseraError
 from tessera.core.task_addresses import team_of

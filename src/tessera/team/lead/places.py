@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from tessera.changes.calls import Change, call_in
+from tessera.changes.related_tasks import chain_of
 from tessera.changes.rounds import Round
-from tessera.changes.sent_rounds import chain_of
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.lead.branches import Branches

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from tessera.changes.calls import UNLANDED_DAYS
+from tessera.changes.chains import Status
 from tessera.changes.git_history.landed import FETCHED_REFS
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, ScopeDenied, TesseraError
 from tessera.core.limits import PAGE_MAX
@@ -21,7 +22,7 @@ from tessera.core.locations.worktree_owner import TRY_DIRECTORY
 from tessera.core.runtime import Runtime
 from tessera.core.states import JOB_ENDED
 from tessera.core.system.temporary_directories import sweep
-from tessera.landing.dependencies.task_status import Status, UserTask
+from tessera.landing.dependencies.task_status import UserTask
 from tessera.landing.lifecycle import call_branches
 from tessera.landing.provenance import archive
 from tessera.library import Tessera

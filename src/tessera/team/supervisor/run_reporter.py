@@ -10,6 +10,7 @@ from typing import Final
 
 from msgspec import structs
 
+from tessera.changes.chains import Status
 from tessera.core.credentials.redaction import redact
 from tessera.landing.dependencies import task_status
 from tessera.landing.lifecycle.tasks import read_title
@@ -62,9 +63,7 @@ class RunReporter:
             if task.last.task_id not in self._reported and task.task_ids[0] not in run.listed
         ]
         verdicts = report.verdicts_of(earlier, self._target)
-        if missing := {
-            task_id for task_id, verdict in verdicts.items() if verdict.status is task_status.Status.MISSING
-        }:
+        if missing := {task_id for task_id, verdict in verdicts.items() if verdict.status is Status.MISSING}:
             status = self._advice.command("status")
             self._say(
                 f"warning: earlier tasks that are no longer in {branch}: {len(missing):,}. See: {status}"
@@ -87,7 +86,7 @@ class RunReporter:
         """Print the report of `run`, given all `tasks` of its queues."""
         found = self._read(run, tasks, questions)
         self._say("\n".join(self._lines(found)))
-        missing = {row.last_id for row in found.tasks if row.status is task_status.Status.MISSING}
+        missing = {row.last_id for row in found.tasks if row.status is Status.MISSING}
         record = last_run.Record(run, self._target.branch, has_ended=True, missing=self._reported | missing)
         last_run.write(self._state, record)
 
@@ -103,9 +102,7 @@ class RunReporter:
         else:
             title = read_title(self._store, asked.task_id)
             commands = {"To answer": self._advice.command("answer", asked.question_id, "ANSWER")}
-        row = Row(
-            asked.task_id, asked.task_id, asked.queue, title, task_status.Status.WAITING, needs_you=True
-        )
+        row = Row(asked.task_id, asked.task_id, asked.queue, title, Status.WAITING, needs_you=True)
         return structs.replace(row, detail=redact(asked.question), commands=commands)
 
     def _lines(self, found: Report) -> Iterator[str]:

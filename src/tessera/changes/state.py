@@ -1,0 +1,177 @@
+"""The state of a change. The lead's tools, the commands and the web UI only format what `state_of` returns.
+
+The change's `Chain` decides whether and how it has ended. `Facts` about its newest task decide what an
+unfinished change waits for, and whether it needs the user. Two readers collect those facts: `lookups`
+through a store's API, and `loading` in one transaction. Git has the last word on landed work: see
+`git_history.landed`.
+
+Why: docs/decisions/coding-agents.md#one-state-machine-follows-a-task
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Any, Final
+
+from tessera.changes.chains import STOPPED, Chain, Status
+from tessera.changes.problems import Kind, kind_of
+from tessera.changes.stored import Awaited, Checkpoint
+from tessera.queue.models import Question
+
+_NO_CHECKPOINT: Final = Checkpoint()
+_NOT_BLOCKING: Final = (None, Kind.DEPENDENCY, Kind.IDLE)
+
+
+class Stage(StrEnum):
+    """Where a change is on its way. These are the columns of the team board, and the states in a job."""
+
+    QUEUED = "queued"
+    BLOCKED = "blocked"
+    WORKING = "working"
+    NEEDS_YOU = "needs-you"
+    IN_REVIEW = "in-review"
+    CHECKING = "checking"
+    LANDED = "landed"
+    UNCHANGED = "unchanged"
+    RETURNED = "returned"
+    FAILED = "failed"
+    REJECTED = "rejected"
+    CANCELLED = "cancelled"
+
+
+_FINAL_STAGE_OF: Final = {
+    Status.LANDED: Stage.LANDED,
+    Status.UNCHANGED: Stage.UNCHANGED,
+    Status.RETURNED: Stage.RETURNED,
+    Status.FAILED: Stage.FAILED,
+    Status.REJECTED: Stage.REJECTED,
+    Status.CANCELLED: Stage.CANCELLED,
+    Status.DISMISSED: Stage.CANCELLED,
+}
+FINAL_STAGES: Final = frozenset(_FINAL_STAGE_OF.values())
+_COUNTED_AS: Final = {
+    Stage.QUEUED: "ready",
+    Stage.LANDED: "done",
+    Stage.UNCHANGED: "done",
+    Stage.RETURNED: "done",
+    Stage.FAILED: "dead",
+    Stage.REJECTED: "cancelled",
+    Stage.CANCELLED: "cancelled",
+}
+
+
+@dataclass(frozen=True)
+class Facts:
+    """What the store shows about the newest round or landing of a change.
+
+    Attributes:
+        questions: Its open questions, oldest first. They include the reports of problems.
+        wait_reason: What it waits for if its state is `waiting`, such as "input".
+        checkpoint: The progress of its review or pull request, if it is a landing.
+        awaits_dependency: It needs another change, which has not landed yet.
+        has_failed_dependency: It needs a task that has failed, directly or through others.
+        is_withdrawn: Its issue was closed, or has lost its label.
+        is_replaced: That issue has a newer task.
+    """
+
+    questions: Sequence[Question] = ()
+    wait_reason: str | None = None
+    checkpoint: Checkpoint = _NO_CHECKPOINT
+    awaits_dependency: bool = False
+    has_failed_dependency: bool = False
+    is_withdrawn: bool = False
+    is_replaced: bool = False
+
+    @property
+    def problem(self) -> Question | None:
+        """The newest report of something that the user must fix, such as a failing setup command."""
+        reports = (each for each in reversed(self.questions) if kind_of(each) not in _NOT_BLOCKING)
+        return next(reports, None)
+
+    @property
+    def awaits_approval(self) -> bool:
+        """True if a person has to review or merge its pull request."""
+        return self.checkpoint.pull_request_waits_for in (Awaited.REVIEW, Awaited.MERGE)
+
+
+@dataclass(frozen=True)
+class State:
+    """The state of a change.
+
+    Attributes:
+        stage: Where it is, as the board and a job's tree show it.
+        status: The word that `tessera status` and the summary of `tessera up` use.
+        counted_as: The nearest state of a plain task, such as "ready", for totals that include both.
+        question: The open question to show.
+        needs_user: True if it cannot finish without a person. An idle agent may still continue by itself.
+    """
+
+    stage: Stage
+    status: Status
+    counted_as: str
+    question: Question | None = None
+    needs_user: bool = False
+
+
+def state_of(chain: Chain[Any], facts: Facts) -> State:
+    """Return the state of a change."""
+    if facts.is_withdrawn and chain.status in STOPPED:
+        return State(Stage.CANCELLED, Status.REPLACED if facts.is_replaced else Status.CANCELLED, "cancelled")
+    if stage := _FINAL_STAGE_OF.get(chain.status):
+        return State(stage, chain.status, _COUNTED_AS[stage])
+
+    question = min(facts.questions, key=_rank, default=None)
+    stage = _stage_of_question(question) if question else _stage_without_question(chain, facts)
+    status = _unfinished_status(chain, facts)
+    counted_as = "leased" if chain.last.state == "leased" else _COUNTED_AS.get(stage, "waiting")
+    needs_user = (
+        status is Status.BLOCKED
+        or (question is not None and kind_of(question) is None)
+        or facts.awaits_approval
+    )
+    return State(stage, status, counted_as, question, needs_user)
+
+
+def tally(counts: Mapping[Status, int]) -> str:
+    """Format numbers of changes, such as "3 landed, 1 failed". Replaced ones are left out."""
+    shown = (status for status in Status if counts.get(status) and status is not Status.REPLACED)
+    return ", ".join(f"{counts[status]:,} {status}" for status in shown) or "no tasks"
+
+
+def _rank(question: Question) -> int:
+    """Put real questions first, then the report of an idle agent, and then other problems."""
+    return {None: 0, Kind.IDLE: 1}.get(kind_of(question), 2)
+
+
+def _stage_of_question(question: Question) -> Stage:
+    if question.purpose == "review":
+        return Stage.IN_REVIEW
+    return Stage.NEEDS_YOU if kind_of(question) in (None, Kind.IDLE) else Stage.BLOCKED
+
+
+def _stage_without_question(chain: Chain[Any], facts: Facts) -> Stage:
+    task_state = chain.last.state
+    if task_state == "waiting" and facts.wait_reason == "input":
+        return Stage.NEEDS_YOU
+    if chain.landing:
+        return _stage_of_landing(task_state, facts)
+    if task_state == "waiting" or facts.awaits_dependency:
+        return Stage.BLOCKED
+    return Stage.WORKING if task_state == "leased" else Stage.QUEUED
+
+
+def _stage_of_landing(task_state: str, facts: Facts) -> Stage:
+    if facts.checkpoint.lands_after and task_state == "ready":
+        return Stage.CHECKING
+    return Stage.IN_REVIEW if facts.checkpoint.is_in_review or facts.awaits_approval else Stage.CHECKING
+
+
+def _unfinished_status(chain: Chain[Any], facts: Facts) -> Status:
+    if facts.has_failed_dependency or facts.problem:
+        return Status.BLOCKED
+    awaits_forge = facts.checkpoint.pull_request_waits_for not in (None, Awaited.AGENT)
+    if chain.last.state == "ready" and (awaits_forge or facts.awaits_dependency):
+        return Status.WAITING  # although the store counts the task as ready
+    return chain.status
