@@ -1,5 +1,5 @@
 -- name: view_key_hash
--- A hash as it is stored for a key with the `view` scope (see `key_lookup.py`).
+-- A hash as it is stored for a key with the `view` scope (see `api_keys.py`).
 $1 || '.view'
 
 -- name: is_view_key

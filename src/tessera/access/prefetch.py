@@ -1,4 +1,4 @@
-"""Tell the Cloudflare D1 backend which rows to prefetch for checking callers' API keys."""
+"""Predict the queries that check callers' API keys, so that D1 receives them in one round trip."""
 
 from __future__ import annotations
 

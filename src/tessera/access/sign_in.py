@@ -1,13 +1,13 @@
-"""Sign in to the web UI: single-use links for the store's owner, and the stored sessions.
+"""Sign in to the web UI: single-use links for the store's owner, and the sessions that follow.
 
-A link contains a random token, of which only the hash is stored. On a user's first sign-in, an API key is
-registered to represent that user, so that their actions are attributed and their access can be revoked. That
-key works only through browser sessions, never as a bearer token.
+A link contains a random token. On a user's first sign-in, an API key is registered to represent that user, so
+that their actions are attributed and their access can be revoked. That key works only through browser
+sessions, never as a bearer token.
 
-These operations receive and store only hashes of a session's secrets.
+Sessions are stored, so that all processes of a store share them. Only hashes of tokens and of sessions'
+secrets are stored.
 
 Why: docs/decisions/web-ui.md#sign-in-links
-
 Why: docs/decisions/web-ui.md#sessions-are-stored-as-hashes
 """
 
@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import os
 import re
+from types import SimpleNamespace
 from typing import Final
 from urllib.parse import quote, urlsplit
 
@@ -62,11 +63,6 @@ class Redemption(msgspec.Struct, frozen=True):
     uids: frozenset[int]
 
 
-class _LinkCutoff(msgspec.Struct, frozen=True):
-    prefix: str
-    now: int
-
-
 def current_user(url: str, *, any_user: bool = False) -> Recipient:
     """Return the current operating system user, as the recipient of a web UI sign-in link.
 
@@ -108,7 +104,7 @@ def issue_link(tx: Transaction, runtime: Runtime, caller: Caller, recipient: Rec
             next="Run it in your own checkout.",
         )
     token = LINK_PREFIX + runtime.token()
-    tx.save_any("delete_expired_links", [_LinkCutoff(LINK_PREFIX, tx.now)])
+    tx.save_any("delete_expired_links", [SimpleNamespace(prefix=LINK_PREFIX, now=tx.now)])
     tx.write(
         "add_approval",
         approval_sha256=LINK_PREFIX + api_keys.digest(token),
@@ -161,10 +157,6 @@ class SessionHashes(Struct, frozen=True):
     prefix_sha256: str
 
 
-class _SessionCutoff(Struct, frozen=True):
-    until: int
-
-
 def start_session(tx: Transaction, runtime: Runtime, caller: Caller, hashes: SessionHashes) -> None:
     """Store a session of the caller's API key, and delete expired sessions."""
     newest_first = [row.cookie_sha256 for row in tx.all("ui_sessions_of_key", key_id=caller.key_id)]
@@ -203,4 +195,4 @@ def end_all_sessions(tx: Transaction) -> None:
 
 
 def _delete_expiring(tx: Transaction, until: int) -> None:
-    tx.save_any("delete_expiring_ui_sessions", [_SessionCutoff(until)])
+    tx.save_any("delete_expiring_ui_sessions", [SimpleNamespace(until=until)])

@@ -25,7 +25,7 @@ from tessera.core.limits import (
 from tessera.core.names import REMOVED_QUEUE_PREFIX
 from tessera.core.operations import key_prefixes
 from tessera.core.runtime import Runtime
-from tessera.data.records import dead_ends as dead_end_removal
+from tessera.data.records import dead_ends
 from tessera.erasure import purging
 from tessera.erasure.models import RemovedQueue, RemoveQueue
 from tessera.erasure.rows import QueueBlockers
@@ -51,8 +51,8 @@ def _preview(tx: Transaction, runtime: Runtime, caller: Caller, request: RemoveQ
     if queue is None:
         return RemovedQueue(existed=False)
     contents = _contents(tx, queue)
-    if dead_ends := tx.one("count_dead_ends_of_queue", name=queue.name).value:
-        contents["dead_ends"] = dead_ends
+    if count := tx.one("count_dead_ends_of_queue", name=queue.name).value:
+        contents["dead_ends"] = count
     return RemovedQueue(existed=True, contents=contents)
 
 
@@ -68,8 +68,8 @@ def _remove_page(tx: Transaction, runtime: Runtime, caller: Caller, request: Rem
     queue = _removable(tx, caller, request.name)
     if queue is None:
         return True
-    if dead_ends := _dead_ends(tx, queue):
-        dead_end_removal.remove(tx, dead_ends)
+    if found := _dead_ends(tx, queue):
+        dead_ends.remove(tx, found)
         return False
     contents = _contents(tx, queue)
     # The settings go with the queue itself, so that a removal that fails leaves them in force.

@@ -31,7 +31,7 @@ from tessera.core.limits import INTEGER_MAX, PAGE_MAX, REMOVED_STEPS_PAGE, REMOV
 from tessera.core.runtime import Runtime
 from tessera.core.states import DONE, ENDED, STATES
 from tessera.core.text import label_text
-from tessera.data.records import dead_ends as dead_end_removal
+from tessera.data.records import dead_ends
 from tessera.erasure import purging
 from tessera.erasure.models import ErasedTasks, EraseTasks
 from tessera.erasure.rows import Dependent
@@ -118,7 +118,7 @@ def _delete_tasks(
             )
     deletion = TaskDeletion(tx, rows, walk.lineages) if rows else None
     resources = _ResourceRows(tx, locked.values())
-    dead_ends = dead_end_removal.find(tx, page)
+    tombstones = dead_ends.find(tx, page)
     # Only its clean-up task shows whether a crashed task can be retried.
     unretriable = set(crashed_originals(tx, rows).values()) - serials
     runtime.reach("erase_tasks.read")
@@ -126,7 +126,7 @@ def _delete_tasks(
     if deletion is not None:
         deletion.write(tx, may_be_newest=True)
     resources.remove_idle(tx)
-    dead_end_removal.remove(tx, dead_ends)
+    dead_ends.remove(tx, tombstones)
     for serial in sorted(unretriable):
         tx.write("note_missing_input", serial=serial)
     for statement in ("remove_owners", "clear_event_text"):

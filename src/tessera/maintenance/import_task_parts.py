@@ -36,7 +36,7 @@ from tessera.core.names import EFFECT_RANK
 from tessera.core.purposes import Subject
 from tessera.core.states import DEAD, DONE, ENDED, INPUT, STATE_NUMBER
 from tessera.core.text.text_sizes import check_text_size
-from tessera.data.files import blobs as stored_blobs
+from tessera.data.files.blobs import chunks_in
 from tessera.maintenance.entries import (
     BudgetEntry,
     EditEntry,
@@ -546,7 +546,7 @@ class _Steps:
         """Return True if the chunks already in `upload`, plus the chunk `last`, match the blob's hash."""
         digest = hashlib.sha256()
         added = self._chunks[upload]
-        for number in range(stored_blobs.chunks_in(last.size) - 1):
+        for number in range(chunks_in(last.size) - 1):
             digest.update(added.get(number) or self._plan.tx.one("chunk", upload=upload, chunk=number).bytes)
         digest.update(last.data)
         return digest.hexdigest() == last.sha256

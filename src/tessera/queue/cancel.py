@@ -1,8 +1,11 @@
-"""Decide the race between cancelling a landing and moving its target branch.
+"""The `cancel` operation, which ends a task, its unfinished descendants and their delegated parts.
 
-Git and the store share no transaction. A landing therefore announces the move in its checkpoint, which needs
-its lease. If the cancellation commits first, the announcement fails, and nothing lands. Otherwise the
-cancellation is rejected.
+`lifecycle/endings.py` finds and cancels those relatives.
+
+Cancelling a landing (a task of the merge queue) races with the move of its target branch, because git and the
+store share no transaction. A landing therefore announces the move in its checkpoint, which needs its lease.
+If the cancellation commits first, the announcement fails, and nothing lands. Otherwise the cancellation is
+rejected.
 """
 
 from __future__ import annotations

@@ -21,8 +21,12 @@ from tessera.core.limits import RETRY_AFTER_SECONDS_MAX
 from tessera.core.operations.batch_outcomes import only, result_or_error
 from tessera.core.runtime import Runtime
 from tessera.queue.claiming import candidates, queue_shares
-from tessera.queue.claiming import candidates as similar_claims
-from tessera.queue.claiming.candidates import CandidateTasks, LimitCapacity
+from tessera.queue.claiming.candidates import (
+    CandidateTasks,
+    LimitCapacity,
+    addresses_of,
+    tasks_wanted,
+)
 from tessera.queue.claiming.startable_tasks import Filters
 from tessera.queue.lifecycle import handover, leases, overdue
 from tessera.queue.limits import budgets, shared_usage
@@ -232,54 +236,6 @@ def _decide(
     return assigned or _empty(tx, runtime, queues, filters, group)
 
 
-def _require_needed_work(tx: Transaction, chosen: Iterable[TaskRow], runner: object) -> None:
-    if marked := [task for task in chosen if task.labels and blocked_tasks.is_marked(task)]:
-        from tessera.queue.claiming import needed_work  # imported lazily: most claims need nothing
-
-        needed_work.require_done(tx, marked, has_landings=runner != "swarm")
-
-
-def _write(tx: Transaction, assignments: list[Assignment]) -> None:
-    before = []
-    after = []
-    key_ids = []
-    shown: dict[tuple[int, str, str], ShownRow] = {}
-    for assignment in assignments:
-        before.append(assignment.before)
-        after.append(assignment.after)
-        key_ids.append(assignment.after.key_id)
-        for row in assignment.shown:
-            shown[row.queue, row.worker, row.kind] = row
-    tasks.move_all(tx, before, after, "claimed", key_ids)
-    if shown:
-        tx.save_all("show_instructions", list(shown.values()))
-
-
-def _require_current(tx: Transaction, runtime: Runtime, queues: list[QueueRow]) -> None:
-    """Raise `Overdue` if a queue has an expired lease, a due retry or a due schedule.
-
-    The storage engine then processes those items and reruns the claim.
-    """
-    if shared_usage.apply_to(tx, queues):
-        shared_usage.lock(tx)
-    for queue in queues:
-        overdue.require_none(tx, queue)
-        _require_no_due_schedule(tx, runtime, queue.queue)
-
-
-def _permitted_sources(tx: Transaction, caller: Caller, request: Claim) -> Sources:
-    queues = [tasks.get_queue(tx, caller, name) for name in _queue_names(request)]
-    for queue in queues:
-        require_queue_access(caller, queue.name)
-        reject_workspace_queue(queue.workspace_id)
-    return queues, _filters(caller, request)
-
-
-def _filters(caller: Caller, request: Claim) -> Filters:
-    kinds, effects = may_claim(caller, request)
-    return Filters(_json_or_none(kinds), _json_or_none(effects), similar_claims.addresses_of(request))
-
-
 def _choose(
     runtime: Runtime,
     caller: Caller,
@@ -300,7 +256,7 @@ def _choose(
         offers = [
             [] if queue.paused else candidates.first(queue, filters, caller, request) for queue in queues
         ]
-        draws = (runtime.uniform(0.0, 1.0) for _ in range(similar_claims.tasks_wanted(request)))
+        draws = (runtime.uniform(0.0, 1.0) for _ in range(tasks_wanted(request)))
         order = queue_shares.deal([queue.weight for queue in queues], [len(offer) for offer in offers], draws)
         remaining = [iter(offer) for offer in offers]
         chosen = [(next(remaining[index]), queues[index]) for index in order]
@@ -347,6 +303,54 @@ def _with_handover(
     assert leased.claimed_at is not None
     instructions, shown = handover.instructions_for(tx, queue, leased, leased.worker, leased.claimed_at)
     return structs.replace(contents, handover=handover.of_task(tx, queue, leased, instructions)), shown
+
+
+def _require_needed_work(tx: Transaction, chosen: Iterable[TaskRow], runner: object) -> None:
+    if marked := [task for task in chosen if task.labels and blocked_tasks.is_marked(task)]:
+        from tessera.queue.claiming import needed_work  # imported lazily: most claims need nothing
+
+        needed_work.require_done(tx, marked, has_landings=runner != "swarm")
+
+
+def _write(tx: Transaction, assignments: list[Assignment]) -> None:
+    before = []
+    after = []
+    key_ids = []
+    shown: dict[tuple[int, str, str], ShownRow] = {}
+    for assignment in assignments:
+        before.append(assignment.before)
+        after.append(assignment.after)
+        key_ids.append(assignment.after.key_id)
+        for row in assignment.shown:
+            shown[row.queue, row.worker, row.kind] = row
+    tasks.move_all(tx, before, after, "claimed", key_ids)
+    if shown:
+        tx.save_all("show_instructions", list(shown.values()))
+
+
+def _require_current(tx: Transaction, runtime: Runtime, queues: list[QueueRow]) -> None:
+    """Raise `Overdue` if a queue has an expired lease, a due retry or a due schedule.
+
+    The storage engine then processes those items and reruns the claim.
+    """
+    if shared_usage.apply_to(tx, queues):
+        shared_usage.lock(tx)
+    for queue in queues:
+        overdue.require_none(tx, queue)
+        _require_no_due_schedule(tx, runtime, queue.queue)
+
+
+def _permitted_sources(tx: Transaction, caller: Caller, request: Claim) -> Sources:
+    queues = [tasks.get_queue(tx, caller, name) for name in _queue_names(request)]
+    for queue in queues:
+        require_queue_access(caller, queue.name)
+        reject_workspace_queue(queue.workspace_id)
+    return queues, _filters(caller, request)
+
+
+def _filters(caller: Caller, request: Claim) -> Filters:
+    kinds, effects = may_claim(caller, request)
+    return Filters(_json_or_none(kinds), _json_or_none(effects), addresses_of(request))
 
 
 def _response(request: Claim, outcome: list[Assignment] | list[Lease]) -> Lease | Leases:

@@ -12,6 +12,7 @@ from tessera.access.grants import Caller, require_admin, require_queue_access
 from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import Runtime
 from tessera.queue.limits import lines, task_groups
+from tessera.queue.limits.reservations import RESOURCE_LIMITS
 from tessera.queue.models import DefineQueue, QueueConfig, QueueRef
 from tessera.queue.rows import QueueRow
 from tessera.queue.state import queue_settings, tasks
@@ -38,7 +39,7 @@ def define_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
 
     queue_settings.save(tx, number, after)
     if after["turns_by"] and after["turns_by"] != before["turns_by"]:
-        task_groups.limit(tx, [(number, 1)])
+        task_groups.limit(tx, [(number, RESOURCE_LIMITS)])
     if queue is None:
         tx.write("start_counts", queue=number)
     caller.record(tx, "queue_defined", number)

@@ -17,8 +17,9 @@ from tessera.core.limits import PRIORITY_MAX
 from tessera.core.names import EFFECT_RANK
 from tessera.core.rows import Text
 from tessera.core.task_addresses import ORIGIN, origin_of
-from tessera.queue.claiming import candidates as similar_claims
+from tessera.queue.claiming.candidates import addresses_of, claim_signature, tasks_wanted
 from tessera.queue.limits import resources
+from tessera.queue.limits.reservations import RESOURCE_LIMITS
 from tessera.queue.limits.rows import GroupedRow
 from tessera.queue.models import (
     Claim,
@@ -202,11 +203,9 @@ def _claim_filter(calls: Calls) -> tuple[str | None, str | None, int] | None:
         )
     except TesseraError:
         return None
-    signature = similar_claims.claim_signature(*calls[0])
-    similar = (
-        request for caller, request in calls if similar_claims.claim_signature(caller, request) == signature
-    )
-    return kinds, effects, sum(map(similar_claims.tasks_wanted, similar))
+    signature = claim_signature(*calls[0])
+    similar = (request for caller, request in calls if claim_signature(caller, request) == signature)
+    return kinds, effects, sum(map(tasks_wanted, similar))
 
 
 def _queue_names(request: Claim) -> list[str]:
@@ -243,7 +242,7 @@ def _postgres_claim_reads(planner: Planner, calls: Calls, *, after_submits: bool
         yield ungrouped
     elif lanes is None:
         return
-    elif queue.limited == 1 and limit == 1 and planner.recall("shared_rules") == Text("[]"):
+    elif queue.limited == RESOURCE_LIMITS and limit == 1 and planner.recall("shared_rules") == Text("[]"):
         yield planner.read("next_grouped", queue=queue.queue, lanes=lanes.value)
     else:
         yield from (Read("hold_shared_rules", ()), Read("queue_states", (queue.queue,)), ungrouped)
@@ -279,7 +278,7 @@ def _d1_claim_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
         yield from (Read("earliest_due", (queue,)), Read("slot_clock", (queue,)))
         matching = planner.read("lanes_matching", queue=queue, kinds=kinds, effects=effects)
         lanes = ColumnOf(matching, "value")
-        if addresses := similar_claims.addresses_of(calls[0][1]):
+        if addresses := addresses_of(calls[0][1]):
             yield matching
             yield from _d1_address_reads(planner, queue, lanes, addresses, limit)
         elif row.limited:

@@ -48,14 +48,15 @@ def reclaim(tx: Transaction, runtime: Runtime, caller: Caller, request: Reclaim)
     key = None if caller.key_id in (None, lease.key_id) else tx.one("key_standing", key_id=lease.key_id)
     if key is None or (key.revoked_at is None and tx.now < key.expires_at):
         owns_lease(caller, lease.key_id)
-    is_due = task.cancel_at is not None and task.cancel_at <= tx.now
+    is_past_deadline = task.cancel_at is not None and task.cancel_at <= tx.now
     if task.state == LEASED:
         held = task if key is None else replace(task, key_id=caller.key_id, claim_key=claim_key)
-        if request.after_pause and not is_due and (task.expires_at or 0) <= tx.now:  # nobody has noticed
+        has_expired = (task.expires_at or 0) <= tx.now  # but the expiry is not recorded yet
+        if request.after_pause and has_expired and not is_past_deadline:
             held = replace(held, expires_at=tx.now + 1, claim_key=claim_key)
         beat = Heartbeat(task.task_id, task.fencing_token, renew=held is not task)
         return heartbeat.extend(tx, runtime, caller, beat, held)
-    if is_due:
+    if is_past_deadline:
         raise Overdue(partial(overdue.settle_task, task.serial))
     capacity = LimitCapacity(tx)
     may_start = not (queue.limited or task.uses) or capacity.try_take(queue, task)

@@ -32,8 +32,8 @@ def release(tx: Transaction, runtime: Runtime, caller: Caller, request: Release)
     running = stored_jobs.running(tx, [task.serial])
     pauses = []
     if request.pause_seconds:
-        things = queue_limits.pause_targets(task, request.resource)
-        pauses = queue_limits.plan_pauses(tx, queue, things, request.pause_seconds, None, may_shorten=False)
+        targets = queue_limits.pause_targets(task, request.resource)
+        pauses = queue_limits.plan_pauses(tx, queue, targets, request.pause_seconds, None, may_shorten=False)
     runtime.reach("release.read")
 
     tasks.move(tx, task, released, "released", caller.key_id)

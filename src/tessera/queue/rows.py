@@ -132,7 +132,7 @@ class TaskRow(PortableColumns, frozen=True):
     pending_deps: int
     requeued_from: int | None
     requirement: int | None
-    lapse: str | None  # in the format of `lapses.py`
+    lapse: str | None  # in the format of `overdue.py`
     budget: str | None  # see `queue/limits/budgets.py`
     kind: str
     effect: int

@@ -1,7 +1,8 @@
 """The `split` and `fan_out` operations, which create child tasks and make the parent wait for them.
 
-Only a workspace's private queues use requirements. Many tasks have the same requirement, so each distinct
-one is stored once per queue and has a numeric id.
+In a workspace's private queue, a child inherits its parent's *requirement*: the role and capabilities that an
+agent needs to claim it. Many tasks have the same requirement, so each distinct one is stored once per queue
+and has a numeric id.
 """
 
 from __future__ import annotations
@@ -148,7 +149,7 @@ def _child(
     tx: Transaction,
     caller: Caller,
     parent: TaskRow,
-    queue: QueueRow,
+    parent_queue: QueueRow,
     task_ids: tuple[str, ...],
     index: int,
     child: Child,
@@ -157,7 +158,7 @@ def _child(
 ) -> transitions.NewTask:
     """Build a child task with defaults from its parent, and check that the caller may create it."""
     effect = parent.effect if child.effect_class is None else EFFECT_RANK[child.effect_class]
-    parent_queue, queue = queue, queue if child.queue is None else tasks.get_queue(tx, caller, child.queue)
+    queue = parent_queue if child.queue is None else tasks.get_queue(tx, caller, child.queue)
     kind = child.kind or parent.kind
     require_task_access(caller, queue.name, kind)
     require_effect_class(caller, effect)
@@ -203,7 +204,7 @@ def _check_workspace(parent_queue: QueueRow, queue: QueueRow, kind: str, brief: 
     """Raise `InvalidRequest` if a child task breaks the rules of workspaces (tenants).
 
     The child must be in the same workspace as its parent, or both must be in none. Workspaces allow only one
-    task kind, named `lite`, and only inputs that `brief_details.of_brief` can parse.
+    task kind, named `lite`, and only inputs that `briefs.parse_details` can parse.
     """
     if queue.workspace_id != parent_queue.workspace_id:
         raise InvalidRequest(f"{place}.queue: must be in the same workspace as the parent's queue")
@@ -256,9 +257,8 @@ def _inherit_requirement(
     required: RequirementRow = tx.one("requirement_numbered", requirement=parent.requirement)
     wants = [(child.queue, required.role_id, required.capabilities) for child in children]
     numbers, missing = number_requirements(tx, wants)
-    return [
-        replace(child, requirement=numbers[want]) for child, want in zip(children, wants, strict=True)
-    ], missing
+    updated = [replace(child, requirement=numbers[want]) for child, want in zip(children, wants, strict=True)]
+    return updated, missing
 
 
 def add_requirements(tx: Transaction, missing: Sequence[RequirementRow]) -> None:

@@ -18,7 +18,7 @@ from tessera.core.models import Nothing
 from tessera.core.names import TOMBSTONES
 from tessera.core.runtime import Runtime
 from tessera.core.states import DEAD
-from tessera.data.records import dead_ends as dead_end_removal
+from tessera.data.records import dead_ends
 from tessera.monitoring.statistics import rollup
 from tessera.retention import owners, sweeps, task_deletion
 from tessera.retention.models import Removed
@@ -137,12 +137,12 @@ def remove_tasks(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
         return 0
     deletion = TaskDeletion(tx, to_remove, needs.lineages) if to_remove else None
     kept_owners = owners.owners_to_keep(tx, to_remove, needs.lineages)
-    dead_ends = dead_end_removal.find_inputs(tx, [task.task_id for task in to_remove if task.state == DEAD])
+    tombstones = dead_ends.find_inputs(tx, [task.task_id for task in to_remove if task.state == DEAD])
     runtime.reach("remove_tasks.read")
 
     if deletion is not None:
         deletion.write(tx)
-        dead_end_removal.remove_inputs(tx, dead_ends)
+        dead_ends.remove_inputs(tx, tombstones)
         if kept_owners:
             tx.save_all("add_owner", kept_owners)
         sweeps.log_removal(tx, sweep, len(to_remove), **deletion.receipts.event_data)
@@ -375,9 +375,9 @@ def remove_dead_end_inputs(tx: Transaction, runtime: Runtime, sweep: sweeps.Swee
     Version 0.5 leaves that copy when it removes a task. The dead ends stay, so this returns 0.
     """
     page = tx.all("dead_end_owners", store=TOMBSTONES, after=sweep.place, limit=REMOVED_TASKS_PAGE)
-    found = dead_end_removal.find_inputs(tx, [row.task_id for row in page if not row.has_task])
+    found = dead_ends.find_inputs(tx, [row.task_id for row in page if not row.has_task])
 
-    dead_end_removal.remove_inputs(tx, found)
+    dead_ends.remove_inputs(tx, found)
     place = page[-1].task_id if page else sweep.place
     sweeps.save_progress(tx, sweep, place, 0, is_finished=len(page) < REMOVED_TASKS_PAGE)
     return 0

@@ -18,8 +18,7 @@ from msgspec.structs import replace
 from tessera.core.runtime import Runtime
 from tessera.library import Tessera
 from tessera.queue.inbox import delivery
-from tessera.queue.inbox import entries as facts
-from tessera.queue.inbox.entries import Entry
+from tessera.queue.inbox.entries import Entry, read_snapshot
 from tessera.storage.app_connections import Exchange, Visibility, is_sqlalchemy
 from tessera.storage.port import Engine, Transaction
 
@@ -57,11 +56,11 @@ class TemporaryInbox:
         return Visibility(may_read=True, is_current=True)
 
     def facts(self, wanted: Any) -> Exchange[str]:
-        """Return the JSON of the wanted `Facts`."""
+        """Return the JSON of a `StoreSnapshot`."""
         yield from ()
         entries = (entry for each in self._pending() for entry in each.entries)
         payloads = (entry.payload for entry in entries if entry.task_id == wanted.task_id)
-        found = replace(self._engine.read(facts.read_snapshot, wanted), undelivered=next(payloads, None))
+        found = replace(self._engine.read(read_snapshot, wanted), undelivered=next(payloads, None))
         return msgspec.json.encode(found).decode()
 
     def insert(self, entries: Sequence[Entry], queue: str) -> Exchange[None]:

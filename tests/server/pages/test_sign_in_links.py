@@ -13,8 +13,7 @@ import pytest
 from click.testing import CliRunner
 
 import tessera
-from tessera.access import sign_in as sign_in_links
-from tessera.access.sign_in import Recipient, Redemption
+from tessera.access.sign_in import Recipient, Redemption, redeem_link
 from tessera.cli.access.sign_in import sign_in
 from tessera.core.errors import Forbidden, ScopeDenied, Unauthorized
 from tessera.core.limits import SIGN_IN_LINK_SECONDS
@@ -67,7 +66,7 @@ def test_link_expires_and_is_only_for_its_recipient(tmp_path: Path, monkeypatch:
 
         def redeem(token: str, uid: int) -> str:
             attempt = Redemption(token, frozenset({uid}))
-            caller = store.door._engine.submit(sign_in_links.redeem_link, attempt).result()
+            caller = store.door._engine.submit(redeem_link, attempt).result()
             (key,) = store.keys()
             assert key.key_id == caller.key_id
             return key.name

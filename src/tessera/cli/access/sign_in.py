@@ -26,7 +26,7 @@ def sign_in(url: str, emit: options.Body, page: str, address: str | None, any_us
       tessera sign-in
       tessera sign-in /work --url https://tessera.example.com
     """
-    from tessera.access import sign_in as sign_in_links
+    from tessera.access.sign_in import current_user, is_page, link
     from tessera.core.locations import service_address
     from tessera.core.locations.store_urls import is_service
     from tessera.opening import LocalTransport
@@ -36,7 +36,7 @@ def sign_in(url: str, emit: options.Body, page: str, address: str | None, any_us
             "cannot create a sign-in link through a service URL: set --store to the store's file or database"
         )
     page = "/" + page.lstrip("/")
-    if not sign_in_links.is_page(page):
+    if not is_page(page):
         raise InvalidRequest("PAGE must be a path of the web UI, such as /work or /admin/tasks")
     if address is not None and not is_service(address):
         raise InvalidRequest("--url must start with http:// or https://")
@@ -48,6 +48,6 @@ def sign_in(url: str, emit: options.Body, page: str, address: str | None, any_us
                 "or pass the web UI's address with --url"
             )
         assert isinstance(store.door, LocalTransport)
-        token = store.door.sign_in_token(sign_in_links.current_user(address, any_user=any_user))
-    link = sign_in_links.link(address, token, page)
-    options.report(emit, {"link": link, "expires_in_seconds": SIGN_IN_LINK_SECONDS}, link)
+        token = store.door.sign_in_token(current_user(address, any_user=any_user))
+    sign_in_url = link(address, token, page)
+    options.report(emit, {"link": sign_in_url, "expires_in_seconds": SIGN_IN_LINK_SECONDS}, sign_in_url)

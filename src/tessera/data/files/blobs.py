@@ -1,12 +1,12 @@
 """Store, verify and read blobs: content that is addressed by its SHA-256 hash.
 
-`put.py` runs the upload steps in order. Every read checks the blob against its hash.
+A blob's content is uploaded in chunks, which never change. `uploads.py` runs these steps in order. Publishing
+turns a finished upload into a readable blob. Until then, the upload has an expiry time in the `uploads`
+table, and a background cleanup (`sweep`) deletes the chunks of expired uploads.
 
-A blob's content is uploaded in chunks, which never change. Publishing turns a finished upload into a readable
-blob. Until then, the upload has an expiry time in the `uploads` table. A background cleanup (`sweep`) deletes
-the chunks of expired uploads.
+Every read checks the blob against its hash.
 
-See docs/decisions/files-and-search.md#uploads-are-staged-in-chunks.
+Why: docs/decisions/files-and-search.md#uploads-are-staged-in-chunks
 """
 
 from __future__ import annotations
@@ -37,6 +37,31 @@ class Chunk(Struct, frozen=True):
     upload: str | None
     number: int
     bytes: bytes
+
+
+class Staged(Struct, frozen=True):
+    """Content that has been uploaded in chunks but is not yet visible to readers.
+
+    Attributes:
+        upload: The id of the new chunks. None if the content is empty or was already stored.
+        damaged: The id of a corrupt copy of the same content, which the new chunks will replace.
+    """
+
+    sha256: str
+    size: int
+    chunks: int = 0
+    upload: str | None = None
+    damaged: str | None = None
+
+
+class Publication(Struct, frozen=True):
+    """The data that `publish()` needs to turn an upload into a blob.
+
+    `staged` is the uploaded content. `known` is the existing blob with the same hash, if any.
+    """
+
+    staged: Staged
+    known: BlobRow | None
 
 
 class StagedBlob(Struct, frozen=True):
@@ -129,31 +154,6 @@ def get_blob(tx: Transaction, runtime: Runtime, caller: Caller, request: GetBlob
     """Return a blob's content, or a byte range of it. The whole blob is verified against its hash first."""
     require_store_scope(caller)
     return content(tx, request.sha256, request.range)
-
-
-class Staged(Struct, frozen=True):
-    """Content that has been uploaded in chunks but is not yet visible to readers.
-
-    Attributes:
-        upload: The id of the new chunks. None if the content is empty or was already stored.
-        damaged: The id of a corrupt copy of the same content, which the new chunks will replace.
-    """
-
-    sha256: str
-    size: int
-    chunks: int = 0
-    upload: str | None = None
-    damaged: str | None = None
-
-
-class Publication(Struct, frozen=True):
-    """The data that `publish()` needs to turn an upload into a blob.
-
-    `staged` is the uploaded content. `known` is the existing blob with the same hash, if any.
-    """
-
-    staged: Staged
-    known: BlobRow | None
 
 
 def require_blob(tx: Transaction, sha256: str) -> BlobRow:

@@ -1,6 +1,6 @@
 """Operations on buckets and their versioned objects.
 
-`put.py` uploads a new version's content in chunks. This module then publishes the version, and updates the
+`uploads.py` stores a new version's content in chunks. This module then publishes the version, and updates the
 bucket's object count and size in the same transaction.
 """
 

@@ -1,4 +1,7 @@
-"""Query a full-text index for the candidates that a search ranks."""
+"""Query a full-text index for the candidates that a search ranks.
+
+The database selects them by its own approximate ranking. `relevance.py` then scores them.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,8 @@
 """Go back from a search result to its stored document, to redact its text and to locate a passage.
 
-A preview has neither the quotes nor the nesting by which a credential is recognised, and may cut one in two.
+The indexed text is not enough for either. It has neither the quotes nor the nesting by which a credential is
+recognised, and may cut one in two. It also lacks the markup, colours and escapes that shift the offsets in
+the stored bytes.
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@
 ) w)
 
 -- name: weighed_terms
--- The `terms` that `lookups.py` encodes, as a table on PostgreSQL.
+-- The `terms` that `candidates.py` encodes, as a table on PostgreSQL.
 select tsquery, weight, minor from json_to_recordset(cast(:terms as json)) t (tsquery tsquery, weight real, minor boolean)
 
 -- name: has_major_term

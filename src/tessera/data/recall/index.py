@@ -1,13 +1,14 @@
 """Maintain the search index of records and objects.
 
-The index is updated in the same transaction as each write. Indexing never causes a write to fail:
-unreadable content is indexed by its key only.
+The index is updated in the same transaction as each write. Indexing never causes a write to fail: unreadable
+content is indexed by its key only.
 
-See docs/decisions/files-and-search.md#one-index-for-records-and-objects.
+Reflexes (saved procedures) and dead tasks also get a text by which they are matched, with one wording per
+line. A reflex starts with its normalized trigger, for exact matches. A dead task starts with its kind and its
+error. Its input must be the last line, because that is the line which every version's retention removes. A
+tab separates the input's title from its body.
 
-It has one wording per line. A reflex starts with its normalized trigger, for exact matches. A dead task
-starts with its kind and its error. Its input must be the last line, because that is the line which every
-version's retention removes. A tab separates the input's title from its body.
+Why: docs/decisions/files-and-search.md#one-index-for-records-and-objects
 """
 
 from __future__ import annotations

@@ -154,7 +154,7 @@ from nouns where in_bucket = 0 and place = :store and key = :key;
 
 -- name: find_noun_counts
 -- row: Scalar
--- Count all entries (by an estimate above 2,000), and then those with each of the terms that `lookups.py` encodes.
+-- Count all entries (by an estimate above 2,000), and then those with each of the terms that `candidates.py` encodes.
 -- Here and below, tombstones are limited to `queues`, a JSON array of names, unless that is null.
 select value from (
   select -1 as place, case when count(*) < 2000 then count(*) else (select max(noun) from nouns) end as value

@@ -27,7 +27,7 @@ on conflict (noun) do update set step = excluded.step, dead_end = excluded.dead_
 
 -- name: find_noun_counts
 -- row: Scalar
--- Count all entries (by an estimate above 2,000), and then those with each of the terms that `lookups.py` encodes.
+-- Count all entries (by an estimate above 2,000), and then those with each of the terms that `candidates.py` encodes.
 -- Here and below, tombstones are limited to `queues`, a JSON array of names, unless that is null.
 -- Counting reads every match from the table, so a large store estimates its frequent terms from a sample.
 with total as materialized (

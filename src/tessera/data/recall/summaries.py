@@ -1,9 +1,4 @@
-"""Build the summary of a search result around the sentence that matches best, without an LLM.
-
-A tokenizer splits text into words, groups of three digits and runs of punctuation. It splits a word further
-if it is rare, which its spelling often shows. The costs below were fitted to OpenAI's o200k encoding, so that
-they are a little too high for prose and clearly too high for logs, tables and encoded data.
-"""
+"""Build the summary of a search result around the sentence that matches best, without an LLM."""
 
 from __future__ import annotations
 
@@ -160,7 +155,12 @@ def _last_words(text: str, room: int) -> str:
 
 
 def estimate_tokens(text: str) -> float:
-    """Return the number of tokens that `text` is unlikely to exceed."""
+    """Return the number of tokens that `text` is unlikely to exceed, without a tokenizer's vocabulary.
+
+    A tokenizer splits text into words, groups of three digits and runs of punctuation. It splits a word
+    further if it is rare, which its spelling often shows. `_TOKEN_COSTS` was fitted to OpenAI's o200k
+    encoding, to be a little too high for prose and clearly too high for logs, tables and encoded data.
+    """
     return min(sum(map(_word_cost, text.split(" "))), len(text.encode()))
 
 

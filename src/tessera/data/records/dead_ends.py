@@ -3,7 +3,7 @@
 Other records are shared by all queues. A tombstone quotes its task's error, so it belongs to the task's
 queue. The queue is read from the tombstone, which can outlive the task.
 
-A transaction reads before it writes, so each removal is a pair of functions.
+A transaction reads before it writes, so each removal is a pair of functions, such as `find` and `remove`.
 
 Why: docs/decisions/keys.md#dead-ends-belong-to-their-queue
 """

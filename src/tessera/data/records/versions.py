@@ -1,4 +1,4 @@
-"""Helpers for tracking and writing the versions of records (JSON documents stored by key).
+"""Track and write the versions of records (JSON documents stored by key).
 
 Also checks for reserved record stores, so that callers cannot forge Tessera's own records.
 """

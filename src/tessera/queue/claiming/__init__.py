@@ -1,4 +1,1 @@
-"""Choose ready tasks and lease them.
-
-The public `claim` is in `queue/schedules`, which first enqueues the scheduled tasks that are due.
-"""
+"""Find the ready tasks that a claim may lease. The operation itself is in `queue/claim.py`."""

@@ -1,10 +1,14 @@
 """Find the next tasks to lease, for all the claims in one transaction.
 
-A *suspect* is a task that has made no progress since its lease expired. The more often it was lost, the fewer
-suspects may share its worker. This applies only to workers that have called `announce_worker`.
+`CandidateTasks` reads a queue's first ready tasks. If the queue has limits or locks, `LimitCapacity` chooses
+among them. Two kinds of task are skipped for some workers:
+
+- A Python task that has a history is not given to commands and agents. Only its app can continue it.
+- A *suspect* is a task that has made no progress since its lease expired. Suspects are spread over the
+  workers, so that only the one that crashes its worker is dead-lettered. The more often it was lost, the
+  fewer suspects may share its worker. This applies only to workers that have called `announce_worker`.
 
 Why: docs/decisions/leases-and-claims.md#a-program-never-continues-a-python-task
-
 Why: docs/decisions/leases-and-claims.md#suspects-are-retried-apart
 """
 
@@ -26,6 +30,7 @@ from tessera.core.limits import RETRY_AFTER_SECONDS_MAX, SECOND_US
 from tessera.queue.claiming.startable_tasks import Filters, Start, StartableTasks, first_start
 from tessera.queue.lifecycle import overdue
 from tessera.queue.limits import shared_usage
+from tessera.queue.limits.reservations import RESOURCE_LIMITS
 from tessera.queue.limits.rows import GroupedRow
 from tessera.queue.limits.shared_usage import SharedResources
 from tessera.queue.models import Claim, ClaimBatch
@@ -39,87 +44,6 @@ SUSPECTS_SKIPPED_MAX: Final = 1_024  # how far a claim searches past crashed tas
 _LAPSE = attrgetter("lapse")
 Scan = tuple[int, Filters]  # the first item is a queue's number
 SUSPECT_SLOT_DIVISORS: Final = {1: 2, 2: 8}  # by crashes: such tasks may fill 1/n of a worker's slots
-
-
-class LimitCapacity(Struct):
-    """Enforces concurrency limits, rate limits and locks for all the claims in one transaction."""
-
-    tx: Transaction
-    _by_queue: dict[int, StartableTasks] = field(default_factory=dict)
-    _fast_starts: dict[int, Start] = field(default_factory=dict)  # by task serial
-    _fast_start_taken: Start | None = None
-    _shared: SharedResources | None = None
-
-    def first(
-        self, queue: QueueRow, filters: Filters, limit: int, demand: int, taken: set[int], *, single: bool
-    ) -> list[TaskRow]:
-        """Return up to `limit` tasks that may start now, given the queue's limits and locks.
-
-        Args:
-            demand: How many tasks to prefetch. Later claims in the same transaction use the extra tasks.
-            single: True if the whole transaction claims just one task, which allows a fast path.
-        """
-        startable = self._by_queue.get(queue.queue)
-        if startable is None:
-            shared = self._shared = self._shared or SharedResources(self.tx, overdue.require_none)
-            if (
-                single
-                and queue.limited == 1
-                and not shared.rules
-                and not filters.addresses
-                and (start := first_start(self.tx, queue, filters))
-            ):
-                self._fast_starts[start.task.serial] = start
-                return [start.task]
-            startable = self._by_queue[queue.queue] = StartableTasks(self.tx, queue, shared)
-        return startable.first(filters, limit, demand, taken)
-
-    def own_tasks(self, queue: QueueRow, filters: Filters) -> frozenset[int]:
-        """Return the serials of the tasks that `first` skipped because the claiming agent has sent them."""
-        return self._by_queue[queue.queue].own_tasks(filters) if filters.addresses else frozenset()
-
-    def admits(self, task: TaskRow) -> bool:
-        """Return True if the cross-queue limits still allow `task` to start.
-
-        The result can change during a transaction, because tasks from other queues use up the same limits.
-        """
-        return not (self._shared and self._shared.usages) or self._by_queue[task.queue].admits(task)
-
-    def take(self, task: TaskRow) -> None:
-        """Count a claimed task against the limits of its queue."""
-        if task.queue in self._by_queue:
-            self._by_queue[task.queue].take(task)
-        else:
-            self._fast_start_taken = self._fast_starts[task.serial]
-
-    def try_take(self, queue: QueueRow, task: TaskRow) -> bool | None:
-        """Count the transaction's only task against its limits, with `StartableTasks.try_take`."""
-        if shared_usage.apply_to(self.tx, [queue]):
-            shared_usage.lock(self.tx)
-        self._shared = SharedResources(self.tx, overdue.require_none)
-        self._by_queue[queue.queue] = StartableTasks(self.tx, queue, self._shared)
-        return self._by_queue[queue.queue].try_take(task)
-
-    def write(self) -> None:
-        """Save the updated usage of every limit."""
-        if self._fast_start_taken is not None:
-            self._fast_start_taken.write(self.tx)
-        for startable in self._by_queue.values():
-            startable.write()
-        if self._shared is not None:
-            self._shared.write()
-
-    def seconds_until_available(self, queue: QueueRow) -> int:
-        """Return how many seconds a worker should wait after one of the queue's limits blocked its claim."""
-        startable = self._by_queue.get(queue.queue)
-        if startable is None:
-            return RETRY_AFTER_SECONDS_MAX
-        if startable.passed_over():
-            return 1
-        seconds = retry_after(startable.soonest(), self.tx.now)
-        if startable.waits_for_turn():
-            return min(seconds, RETRY_SHARED_SECONDS)
-        return min(seconds, RETRY_HELD_SECONDS) if startable.waits_for_leases() else seconds
 
 
 class CandidateTasks(Struct):
@@ -151,6 +75,7 @@ class CandidateTasks(Struct):
     def _first_admitted(
         self, queue: QueueRow, filters: Filters, caller: Caller, request: Claim
     ) -> list[TaskRow]:
+        """Return the next tasks, searching past the suspects that this worker may not take."""
         depth = limit = tasks_wanted(request)
         demand = self._demand(caller, request, limit)
         found = self._first(queue, filters, limit, demand)
@@ -237,6 +162,87 @@ class CandidateTasks(Struct):
             self.intact_briefs |= briefs.each_intact(self.tx, found)
 
 
+class LimitCapacity(Struct):
+    """Enforces concurrency limits, rate limits and locks for all the claims in one transaction."""
+
+    tx: Transaction
+    _by_queue: dict[int, StartableTasks] = field(default_factory=dict)
+    _fast_starts: dict[int, Start] = field(default_factory=dict)  # by task serial
+    _fast_start_taken: Start | None = None
+    _shared: SharedResources | None = None
+
+    def first(
+        self, queue: QueueRow, filters: Filters, limit: int, demand: int, taken: set[int], *, single: bool
+    ) -> list[TaskRow]:
+        """Return up to `limit` tasks that may start now, given the queue's limits and locks.
+
+        Args:
+            demand: How many tasks to prefetch. Later claims in the same transaction use the extra tasks.
+            single: True if the whole transaction claims just one task, which allows a fast path.
+        """
+        startable = self._by_queue.get(queue.queue)
+        if startable is None:
+            shared = self._shared = self._shared or SharedResources(self.tx, overdue.require_none)
+            if (
+                single
+                and queue.limited == RESOURCE_LIMITS
+                and not shared.rules
+                and not filters.addresses
+                and (start := first_start(self.tx, queue, filters))
+            ):
+                self._fast_starts[start.task.serial] = start
+                return [start.task]
+            startable = self._by_queue[queue.queue] = StartableTasks(self.tx, queue, shared)
+        return startable.first(filters, limit, demand, taken)
+
+    def own_tasks(self, queue: QueueRow, filters: Filters) -> frozenset[int]:
+        """Return the serials of the tasks that `first` skipped because the claiming agent has sent them."""
+        return self._by_queue[queue.queue].own_tasks(filters) if filters.addresses else frozenset()
+
+    def admits(self, task: TaskRow) -> bool:
+        """Return True if the cross-queue limits still allow `task` to start.
+
+        The result can change during a transaction, because tasks from other queues use up the same limits.
+        """
+        return not (self._shared and self._shared.usages) or self._by_queue[task.queue].admits(task)
+
+    def take(self, task: TaskRow) -> None:
+        """Count a claimed task against the limits of its queue."""
+        if task.queue in self._by_queue:
+            self._by_queue[task.queue].take(task)
+        else:
+            self._fast_start_taken = self._fast_starts[task.serial]
+
+    def try_take(self, queue: QueueRow, task: TaskRow) -> bool | None:
+        """Count the transaction's only task against its limits, with `StartableTasks.try_take`."""
+        if shared_usage.apply_to(self.tx, [queue]):
+            shared_usage.lock(self.tx)
+        self._shared = SharedResources(self.tx, overdue.require_none)
+        self._by_queue[queue.queue] = StartableTasks(self.tx, queue, self._shared)
+        return self._by_queue[queue.queue].try_take(task)
+
+    def write(self) -> None:
+        """Save the updated usage of every limit."""
+        if self._fast_start_taken is not None:
+            self._fast_start_taken.write(self.tx)
+        for startable in self._by_queue.values():
+            startable.write()
+        if self._shared is not None:
+            self._shared.write()
+
+    def seconds_until_available(self, queue: QueueRow) -> int:
+        """Return how many seconds a worker should wait after one of the queue's limits blocked its claim."""
+        startable = self._by_queue.get(queue.queue)
+        if startable is None:
+            return RETRY_AFTER_SECONDS_MAX
+        if startable.passed_over():
+            return 1
+        seconds = retry_after(startable.soonest(), self.tx.now)
+        if startable.waits_for_turn():
+            return min(seconds, RETRY_SHARED_SECONDS)
+        return min(seconds, RETRY_HELD_SECONDS) if startable.waits_for_leases() else seconds
+
+
 def _without_python_tasks(
     tx: Transaction, queue: QueueRow, filters: Filters, found: Sequence[TaskRow]
 ) -> Filters | None:
@@ -271,7 +277,7 @@ class Suspects(Struct):
             slots = self.tx.one("slots_of_worker", worker=worker).value
             rows = self.tx.all("suspects_of_worker", worker=worker, now=self.tx.now) if slots else []
             self._workers[worker] = slots, {row.serial: self._suspect(row) for row in rows}
-        (slots, held) = self._workers[worker]
+        slots, held = self._workers[worker]
         new = self._suspect(task)
         if not slots or not new.crashes or task.serial in held:
             return True

@@ -23,6 +23,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.states import DONE, FAILED, READY, STATES
 from tessera.core.text import label_text
+from tessera.queue.lifecycle import handover
 from tessera.queue.parking import blocked_tasks
 from tessera.queue.parking.blocked_tasks import Blocker
 from tessera.queue.rows import OutcomeRow, TaskRow
@@ -98,9 +99,8 @@ class _Findings(Struct):
 
     blockers: list[Blocker] = field(default_factory=list)
     is_early: bool = False  # something that it needs is unfinished
-    replaced: dict[str, OutcomeRow] = field(
-        default_factory=dict
-    )  # dependencies, by the id of the final round
+    # Dependencies that were followed by further rounds of work, by the id of the final round.
+    replaced: dict[str, OutcomeRow] = field(default_factory=dict)
 
 
 def require_done(tx: Transaction, chosen: Iterable[TaskRow], *, has_landings: bool) -> None:
@@ -143,7 +143,7 @@ def _examine(tx: Transaction, task: TaskRow, has_landings: bool) -> _Findings:
 def _failure(tx: Transaction, given: OutcomeRow, chain: chains.Chain[_Member]) -> Blocker:
     last = chain.last.row
     outcome = "did not land" if chain.landing else blocked_tasks.outcome_of(last.state)
-    title = blocked_tasks.titles(tx, [given.serial])[given.serial]
+    title = handover.titles_of(tx, [given.serial])[given.serial]
     return blocked_tasks.failure(title, given.task_id, outcome, None if last.state == DONE else last.task_id)
 
 

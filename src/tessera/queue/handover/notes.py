@@ -1,4 +1,4 @@
-"""Operations on the texts that are left for workers: notes on tasks and queues, and a queue's instructions."""
+"""Operations on the texts that are left for workers: notes, and the instructions of a queue."""
 
 from __future__ import annotations
 
@@ -102,13 +102,6 @@ def notes(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNotes)
     return Notes([handover.note(row) for row in page], after)
 
 
-def _number(tx: Transaction, note_id: str, queues: str | None) -> int:
-    found = tx.one("note_numbered", note_id=note_id, queues=queues)
-    if found is None:
-        raise NotFound("the note does not exist")
-    return int(found.value)
-
-
 def set_instructions(
     tx: Transaction, runtime: Runtime, caller: Caller, request: SetInstructions
 ) -> Instructions:
@@ -141,3 +134,10 @@ def instructions(
     """Get a queue's instructions: first the general instructions, then those for individual task kinds."""
     queue = tasks.accessible_queue(tx, caller, request.queue)
     return QueueInstructions(handover.all_instructions(tx, queue))
+
+
+def _number(tx: Transaction, note_id: str, queues: str | None) -> int:
+    found = tx.one("note_numbered", note_id=note_id, queues=queues)
+    if found is None:
+        raise NotFound("the note does not exist")
+    return int(found.value)

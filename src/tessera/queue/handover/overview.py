@@ -1,6 +1,7 @@
-"""Operations that summarize tasks: for any reader, for the next worker, and for their sender.
+"""Operations that summarize tasks.
 
-`overview` lists the summaries. `handover` returns a task's notes, questions, instructions and saved progress.
+`overview` lists the summaries. `handover` returns what a task's next worker receives. With `sent_tasks` and
+`mark_sent_tasks`, a sender follows its tasks until it has read how they ended.
 
 Why: docs/decisions/limits.md#a-recipient-is-a-hidden-resource
 """
@@ -82,38 +83,6 @@ def overview(tx: Transaction, runtime: Runtime, caller: Caller, request: ListOve
     return Overview(lines, page[-1].task_id if len(page) < len(rows) else None)
 
 
-def _summary(
-    tx: Transaction, task: TaskRow, details: OverviewRow, title: str, wait_reason: str | None
-) -> TaskLine:
-    progress = None
-    if details.told_at is not None and details.fencing_token == task.fencing_token:
-        progress = Progress(details.line, details.fraction, rfc3339(details.told_at), task.fencing_token)
-    since = task.claimed_at if task.state == LEASED and task.claimed_at is not None else task.updated_at
-    return TaskLine(
-        task_id=task.task_id,
-        queue=tasks.queue_of(tx, task).name,
-        kind=task.kind,
-        title=title,
-        state=STATES[task.state],
-        wait_reason=wait_reason,
-        worker=task.worker or details.last_worker,
-        since=rfc3339(since),
-        progress=progress,
-        last_note=_excerpt(details.note),
-        open_question=_excerpt(details.question),
-        question_id=details.question_id,
-        last_error=_excerpt(task.last_error and redact(task.last_error)),
-    )
-
-
-def _excerpt(text: str | None) -> str | None:
-    """Collapse a text to one line and truncate it."""
-    if text is None:
-        return None
-    collapsed = line(text[: 4 * OVERVIEW_CHARS_MAX])
-    return collapsed if len(collapsed) <= OVERVIEW_CHARS_MAX else f"{collapsed[: OVERVIEW_CHARS_MAX - 1]}…"
-
-
 def sent_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: ListSentTasks) -> SentTasks:
     """List the tasks whose ending their sender has not read yet, oldest first.
 
@@ -162,6 +131,38 @@ def mark_sent_tasks(
             tx.ready(queue)  # the former sender may be waiting in a claim
     runtime.reach("mark_sent_tasks.written")
     return MarkedSentTasks(task_ids)
+
+
+def _summary(
+    tx: Transaction, task: TaskRow, details: OverviewRow, title: str, wait_reason: str | None
+) -> TaskLine:
+    progress = None
+    if details.told_at is not None and details.fencing_token == task.fencing_token:
+        progress = Progress(details.line, details.fraction, rfc3339(details.told_at), task.fencing_token)
+    since = task.claimed_at if task.state == LEASED and task.claimed_at is not None else task.updated_at
+    return TaskLine(
+        task_id=task.task_id,
+        queue=tasks.queue_of(tx, task).name,
+        kind=task.kind,
+        title=title,
+        state=STATES[task.state],
+        wait_reason=wait_reason,
+        worker=task.worker or details.last_worker,
+        since=rfc3339(since),
+        progress=progress,
+        last_note=_excerpt(details.note),
+        open_question=_excerpt(details.question),
+        question_id=details.question_id,
+        last_error=_excerpt(task.last_error and redact(task.last_error)),
+    )
+
+
+def _excerpt(text: str | None) -> str | None:
+    """Collapse a text to one line and truncate it."""
+    if text is None:
+        return None
+    collapsed = line(text[: 4 * OVERVIEW_CHARS_MAX])
+    return collapsed if len(collapsed) <= OVERVIEW_CHARS_MAX else f"{collapsed[: OVERVIEW_CHARS_MAX - 1]}…"
 
 
 def _sent_summaries(

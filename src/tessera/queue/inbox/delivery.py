@@ -1,12 +1,10 @@
 """Move committed tasks from the inbox to their queues, in order.
 
-A task that cannot be enqueued is replaced by a *substitute*: the same call, which never starts. A second pass
-fails or cancels the substitute, so that the problem appears wherever users look for the task.
-
-Each task was valid when the application inserted it. Since then, another one may have taken its id. Its
+Each task was valid when the application inserted it, but another one may have taken its id since then. Its
 unique key and its dependencies are checked only now.
 
-A row lists these in its `problem`. One that is known to need them has no `action`.
+A task that cannot be enqueued is replaced by a *substitute*: the same call, which never starts. A second pass
+fails or cancels the substitute, so that the problem appears wherever users look for the task.
 
 Why: docs/decisions/postgres.md#applications-enqueue-through-an-inbox
 """
@@ -47,7 +45,7 @@ from tessera.storage.port import Overdue, Transaction
 
 log = get_logger("tessera.storage")
 _PAGE_ROWS: Final = 250
-_TREATMENT: Final = attrgetter("action", "key_id")
+_ACTION_AND_KEY: Final = attrgetter("action", "key_id")
 ENQUEUE: Final = "enqueue"
 FAIL: Final = "fail"
 CANCEL: Final = "cancel"
@@ -63,7 +61,7 @@ def deliver(tx: Transaction, runtime: Runtime, last: int) -> None:
 
 def _deliver_page(tx: Transaction, runtime: Runtime) -> int:
     page: list[InboxRow] = tx.all("inbox_page", limit=_PAGE_ROWS, bytes=BATCH_BYTES_MAX)
-    rows = list(takewhile(lambda row: _TREATMENT(row) == _TREATMENT(page[0]), page))
+    rows = list(takewhile(lambda row: _ACTION_AND_KEY(row) == _ACTION_AND_KEY(page[0]), page))
     if not rows:  # another process was faster
         return 0
     if rows[0].action != ENQUEUE:
@@ -193,7 +191,11 @@ def _with_substitutes(
 
 
 class Prerequisites(Struct, frozen=True, omit_defaults=True):
-    """A queue's definition, and a function's version by the key of the record that lists its versions."""
+    """A queue's definition, and a function's version by the key of the record that lists its versions.
+
+    The delivery creates these if the application could not. A row lists them in its `problem`. One that is
+    known to need them has no `action`.
+    """
 
     queue: DefineQueue | None = None
     signatures: dict[str, dict[str, Any]] = {}

@@ -1,8 +1,12 @@
 """Check a task, and build the inbox row that an application inserts in its own transaction.
 
-`storage/postgres/inbox_insertion.py` reads the same facts on the application's connection.
+The application's transaction cannot run Tessera's operations. So it reads what the checks need into a
+`StoreSnapshot`: the queue, the API key and the tasks that the new one names. The checks then use only that
+snapshot. `storage/postgres/inbox_insertion.py` reads it on the application's connection, and `read_snapshot`
+on the store's own.
 
-Unique keys and unknown dependencies are left to the delivery, because they depend on when the commit happens.
+Unique keys and unknown dependencies are left to `delivery.py`, because they depend on when the commit
+happens.
 """
 
 from __future__ import annotations
@@ -16,7 +20,7 @@ from msgspec.structs import replace
 from tessera.access import api_keys, grants
 from tessera.access.grants import Caller
 from tessera.access.rows import KeyRow
-from tessera.core.errors import Forbidden, IdempotencyConflict, InvalidRequest, NotFound, Unauthorized
+from tessera.core.errors import Forbidden, IdempotencyConflict, InvalidRequest, NotFound
 from tessera.core.runtime import Runtime
 from tessera.core.text import label_text
 from tessera.queue import enqueue
@@ -28,12 +32,12 @@ from tessera.storage.port import Transaction
 
 
 class Lookup(Struct, frozen=True):
-    """What a call refers to. `packed_ids` maps its own id and its dependencies to their packed form."""
+    """The names to look up in the store before a task is added to the inbox."""
 
     queue: str
     task_id: str | None
-    packed_ids: dict[str, str]
-    key_sha256: str | None
+    packed_ids: dict[str, str]  # by the ids of the task and its dependencies: see `removed_tasks.packed`
+    key_sha256: str | None  # the hash of the application's API key
     signatures: tuple[str, str]  # the store and key of the record that lists the function's versions
 
 
@@ -51,36 +55,37 @@ class ExistingTask(Struct, frozen=True):
     kind: str | None = None
     labels: str | None = None
     cancel_reason: str | None = None
-    was_in_queue: bool = False  # an edit has moved it out of the wanted queue
+    was_in_queue: bool = False  # an edit has moved it out of the requested queue
     brief: str | None = None
     original_brief: str | None = None  # before the first edit
 
 
 class StoreSnapshot(Struct, frozen=True):
-    """What the store has of the `Lookup` things. `undelivered` is the payload of an inbox row with the id."""
+    """The result of a `Lookup`. Whatever does not exist is None, or is omitted from `tasks`."""
 
     now: int = 0
     queue: QueueInfo | None = None
     key: KeyRow | None = None
-    tasks: dict[str, ExistingTask] = {}
-    undelivered: str | None = None
-    signatures: str | None = None
+    tasks: dict[str, ExistingTask] = {}  # by id
+    undelivered: str | None = None  # the payload of an inbox row that already has the task's id
+    signatures: str | None = None  # the function's published versions, as JSON
 
 
-def read_snapshot(tx: Transaction, runtime: Runtime, wanted: Lookup) -> StoreSnapshot:
-    """Read the facts on the store's own connection, except for the signatures and the inbox."""
-    queue = tx.one("queue_named", name=wanted.queue)
+def read_snapshot(tx: Transaction, runtime: Runtime, lookup: Lookup) -> StoreSnapshot:
+    """Read a snapshot on the store's own connection, except for the signatures and the inbox."""
+    queue = tx.one("queue_named", name=lookup.queue)
     known = {
         task_id: ExistingTask(QueueInfo(task.queue_name, task.workspace_id))
-        for task_id, task in removed_tasks.named(tx, wanted.packed_ids).items()
+        for task_id, task in removed_tasks.named(tx, lookup.packed_ids).items()
     }
-    for task_id, task in tasks.tasks_by_id(tx, list(wanted.packed_ids)).items():
+    for task_id, task in tasks.tasks_by_id(tx, list(lookup.packed_ids)).items():
         known[task_id] = _existing_task(tx, task, queue and queue.queue)
-    key = tx.one("key_hashed", key_sha256=wanted.key_sha256) if wanted.key_sha256 else None
-    return StoreSnapshot(tx.now, queue and QueueInfo(queue.name, queue.workspace_id), key, known)
+    key = tx.one("key_hashed", key_sha256=lookup.key_sha256) if lookup.key_sha256 else None
+    queue_info = QueueInfo(queue.name, queue.workspace_id) if queue else None
+    return StoreSnapshot(tx.now, queue_info, key, known)
 
 
-def _existing_task(tx: Transaction, task: TaskRow, wanted_queue: int | None) -> ExistingTask:
+def _existing_task(tx: Transaction, task: TaskRow, requested_queue: int | None) -> ExistingTask:
     queue = tasks.queue_of(tx, task)
     original = briefs.before_edits(tx, task)
     return ExistingTask(
@@ -88,7 +93,7 @@ def _existing_task(tx: Transaction, task: TaskRow, wanted_queue: int | None) -> 
         kind=task.kind,
         labels=task.labels,
         cancel_reason=task.cancel_reason,
-        was_in_queue=bool(tx.one("was_in_queue", serial=task.serial, queue=wanted_queue)),
+        was_in_queue=bool(tx.one("was_in_queue", serial=task.serial, queue=requested_queue)),
         brief=briefs.for_holder(tx, task).text,
         original_brief=None if original is None else bytes(original).decode(),
     )
@@ -116,28 +121,24 @@ def validate(batch: Sequence[TaskSpec]) -> None:
             raise type(error)(f"tasks[{index}]: {error.detail}") from error
 
 
-def authenticate(facts: StoreSnapshot) -> Caller:
-    """Return the holder of the wanted API key. Raise `Unauthorized` if the key is not valid."""
-    key = facts.key
-    if key is None:
-        raise Unauthorized
-    grants.require_unexpired(key.expires_at, key.revoked_at, facts.now)
-    return grants.caller_of(key.key_id, api_keys.grant_of(key))
+def authenticate(snapshot: StoreSnapshot) -> Caller:
+    """Return the holder of the application's API key. Raise `Unauthorized` if the key is not valid."""
+    return api_keys.holder_of(snapshot.key, snapshot.now)
 
 
-def authorize(facts: StoreSnapshot, caller: Caller, spec: TaskSpec) -> None:
+def authorize(snapshot: StoreSnapshot, caller: Caller, spec: TaskSpec) -> None:
     """Raise an error if the caller may not enqueue this task in its queue."""
-    workspace_id = facts.queue.workspace_id if facts.queue else None
+    workspace_id = snapshot.queue.workspace_id if snapshot.queue else None
     if not grants.sees_workspace(caller, workspace_id):
         raise NotFound(f"no queue {spec.queue}: define it first")
     enqueue.authorize(caller, spec, workspace_id)
 
 
-def existing(facts: StoreSnapshot, spec: TaskSpec) -> ExistingTask | None:
+def existing(snapshot: StoreSnapshot, spec: TaskSpec) -> ExistingTask | None:
     """Return the task that has the spec's id. Raise `IdempotencyConflict` if it is in another queue."""
-    task = facts.tasks.get(spec.task_id or "")
-    if task is None and facts.undelivered:
-        earlier = msgspec.json.decode(facts.undelivered, type=KnownFields)
+    task = snapshot.tasks.get(spec.task_id or "")
+    if task is None and snapshot.undelivered:
+        earlier = msgspec.json.decode(snapshot.undelivered, type=KnownFields)
         labels = label_text.encode(earlier.labels)
         task = ExistingTask(
             QueueInfo(earlier.queue), earlier.kind, labels, brief=bytes(earlier.brief).decode()
@@ -147,9 +148,9 @@ def existing(facts: StoreSnapshot, spec: TaskSpec) -> ExistingTask | None:
     return task
 
 
-def entry(facts: StoreSnapshot, runtime: Runtime, caller: Caller, spec: TaskSpec) -> Entry:
+def entry(snapshot: StoreSnapshot, runtime: Runtime, caller: Caller, spec: TaskSpec) -> Entry:
     """Return the row for a new task."""
-    depends_on = [_dependency(facts, caller, *each) for each in enumerate(spec.depends_on)]
+    depends_on = [_dependency(snapshot, caller, *each) for each in enumerate(spec.depends_on)]
     stored = replace(spec, depends_on=[*dict.fromkeys(depends_on)])
     return Entry(
         task_id=spec.task_id or runtime.new_id("t_"),
@@ -159,9 +160,9 @@ def entry(facts: StoreSnapshot, runtime: Runtime, caller: Caller, spec: TaskSpec
     )
 
 
-def _dependency(facts: StoreSnapshot, caller: Caller, index: int, task_id: str) -> str:
+def _dependency(snapshot: StoreSnapshot, caller: Caller, index: int, task_id: str) -> str:
     """Check a dependency, and return the id to wait for."""
-    task = facts.tasks.get(task_id)
+    task = snapshot.tasks.get(task_id)
     if task is None or task.kind is None:
         return task_id
     if task.queue.workspace_id is not None:

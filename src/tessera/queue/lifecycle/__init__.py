@@ -1,1 +1,1 @@
-"""Check, renew, release and expire leases."""
+"""What the operations share: check a lease, process expired ones, and fail or end a task."""

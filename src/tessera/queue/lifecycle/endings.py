@@ -1,10 +1,10 @@
 """Apply the consequences of a task's end to its relatives.
 
-This takes two calls, because a transaction must finish all reads before its first write. Call `_waiters_of` in
-the read phase, and pass its result to `release_waiters` in the write phase.
+- Its parent and its dependents (the *waiters*) stop waiting for it.
+- Its unfinished descendants are cancelled, and so are the *parts* of it that its agent has delegated.
 
-Parents and dependents stop waiting for them, and their unfinished descendants are cancelled. Call `plan` in
-the read phase, and `write` after the tasks themselves have been saved.
+A transaction must finish all reads before its first write, so this takes two calls. Use `plan` and `write`
+for tasks that become done or dead, and `plan_cancellation` and `write_cancellation` to cancel tasks.
 
 Why: docs/decisions/team.md#the-store-cancels-delegated-parts
 """
@@ -47,6 +47,135 @@ class Waiter(Struct, frozen=True):
     ended: str | None = None  # for a suspended task: the serials of all finishing tasks, as JSON
     inherits: tuple[str, ...] = ()  # the ids of the dependencies that it takes over from cancelled tasks
     blocker: blocked_tasks.Blocker | None = None  # set if it needs one of them, which has failed
+
+
+class Cancellation(Struct, frozen=True):
+    """The planned changes to the relatives of tasks that are ending.
+
+    The tasks in `family` will be cancelled. `waiters` are other tasks, which will stop waiting for them.
+    """
+
+    waiters: list[Waiter] = []
+    roots: list[TaskRow] = []
+    under: dict[int, list[Descendant]] = {}  # descendants by the root's serial
+    branches: dict[Cause, list[Descendant]] = {}  # delegated parts, and the descendants of ended tasks
+    family: dict[int, TaskRow | Descendant] = {}  # all of these by serial
+    running: dict[int, int] = {}  # number of running model jobs by task serial
+    cleanups: dict[int, cleanup.Cleanup] = {}  # by the cancelled task's serial
+    reasons: dict[str, str] = {}  # by id, for roots that have their own; their descendants share it
+    locks: dict[int, HeldLocks] = {}  # by the serial of the running task that keeps them
+
+
+NONE: Final = Cancellation()
+
+
+def plan(tx: Transaction, changed: Sequence[TaskRow], *, stops_jobs: bool = False) -> Cancellation:
+    """Plan the changes to the relatives of the finished tasks in `changed`.
+
+    `changed` must have the new row of every task that the caller saves, because these tasks may be related to
+    each other. `stops_jobs` is true if the caller itself asks their model jobs to stop.
+    """
+    ended = [
+        row
+        for row in changed
+        if (row.parent or row.dependents or row.pending_children) and row.state in ENDED
+    ]
+    if not ended:
+        return NONE
+    rows = {row.serial: row for row in changed}
+    descendants = [
+        ((parent.task_id, PARENT_ENDED), task)
+        for parent in ended
+        if parent.pending_children
+        for task in tx.all("unfinished_under", serial=parent.serial)
+    ]
+    orphans: dict[int, TaskRow | Descendant] = {}
+    branches = _add_branches(tx, orphans, descendants, rows)
+    awaited = [row.serial for row in ended] + [task.serial for task in orphans.values() if task.dependents]
+    waiters = []
+    for waiter in _waiters_of(tx, awaited):
+        task = rows.get(waiter.task.serial, waiter.task)
+        if task.state not in ENDED and task.serial not in orphans:
+            waiters.append(replace(waiter, task=task))
+    if waiters:
+        failed = {row.serial: row.state for row in ended if row.state in FAILED}
+        waiters = _with_blockers(tx, waiters, failed | dict.fromkeys(orphans, CANCELLED))
+    if not orphans:
+        return Cancellation(waiters)
+    running = stored_jobs.running(tx, [serial for serial in orphans if not (stops_jobs and serial in rows)])
+    return Cancellation(
+        waiters,
+        branches=branches,
+        family=orphans,
+        running=running,
+        cleanups=cleanup.plan(tx, orphans),
+        locks=held_locks.plan(tx, orphans.values()),
+    )
+
+
+def write(tx: Transaction, planned: Cancellation) -> None:
+    """Cancel the unfinished descendants and their parts, and unblock the waiting tasks."""
+    if planned.family:
+        write_cancellation(tx, planned, PARENT_ENDED, None)
+    elif planned.waiters:
+        release_waiters(tx, planned.waiters)
+
+
+def plan_cancellation(tx: Transaction, rows: Sequence[TaskRow]) -> Cancellation:
+    """Plan the cancellation of unfinished tasks, their descendants and their delegated parts.
+
+    If `rows` contains both a task and its descendant, only the ancestor goes into the plan's `roots`. The
+    descendant is cancelled along with it.
+    """
+    under = {
+        row.serial: tx.all("unfinished_under", serial=row.serial) if row.children else [] for row in rows
+    }
+    below = {task.serial for descendants in under.values() for task in descendants}
+    roots = [row for row in rows if row.serial not in below]
+    family: dict[int, TaskRow | Descendant] = {
+        task.serial: task for row in roots for task in (row, *under[row.serial])
+    }
+    branches = _add_branches(tx, family, _parts_of(tx, family.values()), {})
+    # Skip needless lookups: a descendant's parent is cancelled too, a part has none, and a task that was
+    # never leased has no model jobs.
+    named = [row.serial for row in roots]
+    awaited = sorted({*named, *(task.serial for task in family.values() if task.dependents)})
+    ever_leased = sorted({*named, *(task.serial for task in family.values() if task.fencing_token)})
+    waiters = [task for task in _waiters_of(tx, awaited) if task.task.serial not in family]
+    if waiters and any(row.pending_deps for row in roots):
+        waiters = _with_inherited_dependencies(tx, waiters, named)
+    return Cancellation(
+        _with_blockers(tx, waiters, dict.fromkeys(awaited, CANCELLED)),
+        roots,
+        under,
+        branches,
+        family,
+        stored_jobs.running(tx, ever_leased),
+        cleanup.plan(tx, family),
+        locks=held_locks.plan(tx, family.values()),
+    )
+
+
+def write_cancellation(
+    tx: Transaction, planned: Cancellation, reason: str, key_id: str | None, **data: object
+) -> None:
+    """Cancel the tasks in `planned`, and unblock the tasks that were waiting for them."""
+    reasons: dict[int, str] = {}  # by serial
+    for row in planned.roots:
+        own_reason = reasons[row.serial] = planned.reasons.get(row.task_id, reason)
+        before = structs.replace(row, uses=None) if row.serial in planned.locks else row  # frees nothing
+        tasks.move(tx, before, transitions.cancelled(row, tx.now, own_reason), "cancelled", key_id, **data)
+        if planned.under[row.serial]:
+            descendants = {(row.task_id, own_reason): planned.under[row.serial]}
+            reasons |= _cancel_all(tx, key_id, descendants, {}, planned.locks)
+    if planned.branches:
+        reasons |= _cancel_all(tx, key_id, planned.branches, data, planned.locks)
+    held_locks.keep(tx, planned.locks.values())
+    cleanups = [planned.cleanups[serial] for serial in reasons if serial in planned.cleanups]
+    cleanup.write(tx, cleanups, reasons, key_id)
+    stored_jobs.request_stop(tx, planned.running, planned.family, key_id)
+    _pass_on_budget_questions(tx, planned.family.values())
+    release_waiters(tx, planned.waiters)
 
 
 def _waiters_of(tx: Transaction, serials: list[int]) -> list[Waiter]:
@@ -114,58 +243,6 @@ def release_waiters(tx: Transaction, waiters: list[Waiter]) -> None:
         tx.save_any("end_members", [SimpleNamespace(serials=ended)])
 
 
-class Cancellation(Struct, frozen=True):
-    """A planned cancellation.
-
-    The tasks in `family` will be cancelled. `waiters` are other tasks, which will stop waiting for them.
-    """
-
-    waiters: list[Waiter] = []
-    roots: list[TaskRow] = []
-    under: dict[int, list[Descendant]] = {}  # descendants by the root's serial
-    branches: dict[Cause, list[Descendant]] = {}  # delegated parts, and the descendants of ended tasks
-    family: dict[int, TaskRow | Descendant] = {}  # all of these by serial
-    running: dict[int, int] = {}  # number of running model jobs by task serial
-    cleanups: dict[int, cleanup.Cleanup] = {}  # by the cancelled task's serial
-    reasons: dict[str, str] = {}  # by id, for roots that have their own; their descendants share it
-    locks: dict[int, HeldLocks] = {}  # by the serial of the running task that keeps them
-
-
-def plan_cancellation(tx: Transaction, rows: Sequence[TaskRow]) -> Cancellation:
-    """Plan the cancellation of unfinished tasks, their descendants and their delegated parts.
-
-    If `rows` contains both a task and its descendant, only the ancestor goes into the plan's `roots`. The
-    descendant is cancelled along with it.
-    """
-    under = {
-        row.serial: tx.all("unfinished_under", serial=row.serial) if row.children else [] for row in rows
-    }
-    below = {task.serial for descendants in under.values() for task in descendants}
-    roots = [row for row in rows if row.serial not in below]
-    family: dict[int, TaskRow | Descendant] = {
-        task.serial: task for row in roots for task in (row, *under[row.serial])
-    }
-    branches = _add_branches(tx, family, _parts_of(tx, family.values()), {})
-    # Skip needless lookups: a descendant's parent is cancelled too, a part has none, and a task that was
-    # never leased has no model jobs.
-    named = [row.serial for row in roots]
-    awaited = sorted({*named, *(task.serial for task in family.values() if task.dependents)})
-    ever_leased = sorted({*named, *(task.serial for task in family.values() if task.fencing_token)})
-    waiters = [task for task in _waiters_of(tx, awaited) if task.task.serial not in family]
-    if waiters and any(row.pending_deps for row in roots):
-        waiters = _with_inherited_dependencies(tx, waiters, named)
-    return Cancellation(
-        _with_blockers(tx, waiters, dict.fromkeys(awaited, CANCELLED)),
-        roots,
-        under,
-        branches,
-        family,
-        stored_jobs.running(tx, ever_leased),
-        cleanup.plan(tx, family),
-        locks=held_locks.plan(tx, family.values()),
-    )
-
-
 def _add_branches(
     tx: Transaction,
     family: dict[int, TaskRow | Descendant],
@@ -201,28 +278,6 @@ def _parts_of(tx: Transaction, cancelled: Collection[TaskRow | Descendant]) -> l
     return [(causes[row.origin], row) for row in rows]
 
 
-def write_cancellation(
-    tx: Transaction, planned: Cancellation, reason: str, key_id: str | None, **data: object
-) -> None:
-    """Cancel the tasks in `planned`, and unblock the tasks that were waiting for them."""
-    reasons: dict[int, str] = {}  # by serial
-    for row in planned.roots:
-        own_reason = reasons[row.serial] = planned.reasons.get(row.task_id, reason)
-        before = structs.replace(row, uses=None) if row.serial in planned.locks else row  # frees nothing
-        tasks.move(tx, before, transitions.cancelled(row, tx.now, own_reason), "cancelled", key_id, **data)
-        if planned.under[row.serial]:
-            descendants = {(row.task_id, own_reason): planned.under[row.serial]}
-            reasons |= _cancel_all(tx, key_id, descendants, {}, planned.locks)
-    if planned.branches:
-        reasons |= _cancel_all(tx, key_id, planned.branches, data, planned.locks)
-    held_locks.keep(tx, planned.locks.values())
-    cleanups = [planned.cleanups[serial] for serial in reasons if serial in planned.cleanups]
-    cleanup.write(tx, cleanups, reasons, key_id)
-    stored_jobs.request_stop(tx, planned.running, planned.family, key_id)
-    _pass_on_budget_questions(tx, planned.family.values())
-    release_waiters(tx, planned.waiters)
-
-
 def _cancel_all(
     tx: Transaction,
     key_id: str | None,
@@ -254,61 +309,6 @@ def _cancel_all(
     for (queue, state), number in Counter((task.queue, task.state) for task in under).items():
         tx.count(queue, state, CANCELLED, number)
     return reasons
-
-
-NONE: Final = Cancellation()
-
-
-def plan(tx: Transaction, changed: Sequence[TaskRow], *, stops_jobs: bool = False) -> Cancellation:
-    """Plan the changes to the relatives of the finished tasks in `changed`.
-
-    `changed` must have the new row of every task that the caller saves, because these tasks may be related to
-    each other. `stops_jobs` is true if the caller itself asks their model jobs to stop.
-    """
-    ended = [
-        row
-        for row in changed
-        if (row.parent or row.dependents or row.pending_children) and row.state in ENDED
-    ]
-    if not ended:
-        return NONE
-    rows = {row.serial: row for row in changed}
-    descendants = [
-        ((parent.task_id, PARENT_ENDED), task)
-        for parent in ended
-        if parent.pending_children
-        for task in tx.all("unfinished_under", serial=parent.serial)
-    ]
-    orphans: dict[int, TaskRow | Descendant] = {}
-    branches = _add_branches(tx, orphans, descendants, rows)
-    awaited = [row.serial for row in ended] + [task.serial for task in orphans.values() if task.dependents]
-    waiters = []
-    for waiter in _waiters_of(tx, awaited):
-        task = rows.get(waiter.task.serial, waiter.task)
-        if task.state not in ENDED and task.serial not in orphans:
-            waiters.append(replace(waiter, task=task))
-    if waiters:
-        failed = {row.serial: row.state for row in ended if row.state in FAILED}
-        waiters = _with_blockers(tx, waiters, failed | dict.fromkeys(orphans, CANCELLED))
-    if not orphans:
-        return Cancellation(waiters)
-    running = stored_jobs.running(tx, [serial for serial in orphans if not (stops_jobs and serial in rows)])
-    return Cancellation(
-        waiters,
-        branches=branches,
-        family=orphans,
-        running=running,
-        cleanups=cleanup.plan(tx, orphans),
-        locks=held_locks.plan(tx, orphans.values()),
-    )
-
-
-def write(tx: Transaction, planned: Cancellation) -> None:
-    """Cancel the unfinished descendants and their parts, and unblock the waiting tasks."""
-    if planned.family:
-        write_cancellation(tx, planned, PARENT_ENDED, None)
-    elif planned.waiters:
-        release_waiters(tx, planned.waiters)
 
 
 def _pass_on_budget_questions(tx: Transaction, cancelled: Iterable[TaskRow | Descendant]) -> None:

@@ -1,4 +1,7 @@
-"""Check who holds a lease, and load the data that the worker receives with it."""
+"""Check who holds a lease, and load the data that the worker receives with it.
+
+The `read_lease` operation returns the same data in slices, for workers that cannot take it in one response.
+"""
 
 from __future__ import annotations
 

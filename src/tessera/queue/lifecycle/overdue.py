@@ -4,12 +4,10 @@ An operation that finds such a change pending aborts by raising `Overdue`. The e
 that applies the change. The storage engine runs the callback in its own transaction, and then reruns the
 operation.
 
-`overdue.py` finds expired leases, and writes what this module plans.
-
-A lapse is normally a failure. In a queue with `max_crashes`, missed heartbeats count as a *crash* instead.
+An expired lease (a *lapse*) normally counts as a failure. In a queue with `max_crashes`, missed heartbeats
+count as a *crash* instead.
 
 Why: docs/decisions/leases-and-claims.md#overdue-work-is-processed-first
-
 Why: docs/decisions/leases-and-claims.md#crashes-are-counted-apart-from-errors
 """
 
@@ -107,22 +105,23 @@ def _expire(tx: Transaction, runtime: Runtime, expired: list[TaskRow]) -> int:
     return len(expired)
 
 
-def _save_grace_periods(tx: Transaction, runtime: Runtime, reprieved: list[TaskRow]) -> int:
+def _save_grace_periods(tx: Transaction, runtime: Runtime, extended: list[TaskRow]) -> int:
     runtime.reach("settle.read")
-    tx.save_all("save_task", reprieved)
-    tx.save_all("extend_lease", reprieved)
-    tx.alarm(reprieved[0].queue, reprieved[0].expires_at or tx.now)
+    tx.save_all("save_task", extended)
+    tx.save_all("extend_lease", extended)
+    tx.alarm(extended[0].queue, extended[0].expires_at or tx.now)
     runtime.reach("settle.written")
-    return len(reprieved)
+    return len(extended)
 
 
 def _settle(tx: Transaction, runtime: Runtime, due: list[TaskRow]) -> int:
+    """Process tasks whose lease has expired or whose timer has fired. Return how many were changed."""
     expired = [task for task in due if task.cancel_at is not None and task.cancel_at <= tx.now]
     if expired:  # cancel these first, because that may also end the other due tasks
         return _expire(tx, runtime, expired)
     held = [task for task in due if task.state == LEASED and task.expires_at is not None]
-    if reprieved := [after for task in held if (after := _with_grace_period(tx, task))]:
-        return _save_grace_periods(tx, runtime, reprieved)
+    if extended := [after for task in held if (after := _with_grace_period(tx, task))]:
+        return _save_grace_periods(tx, runtime, extended)
     lapsed = [_plan_lapse(tx, runtime, task) for task in held]
     ended = endings.plan(tx, [item.after for item in lapsed], stops_jobs=True)
     cleanups = cleanup.after_crashes(tx, [item.after for item in lapsed])
@@ -218,6 +217,5 @@ def _plan_lapse(tx: Transaction, runtime: Runtime, task: TaskRow) -> failures.Fa
 
 def _hold_seconds(queue: QueueRow, task: TaskRow, last: Lapse) -> int:
     """Return how long to keep a task for its worker: not at all if the lease was already extended for it."""
-    return (
-        0 if last.expires_at == task.expires_at else min(RECLAIM_SECONDS_MAX, 2 * queue.backoff_base_seconds)
-    )
+    was_extended = last.expires_at == task.expires_at
+    return 0 if was_extended else min(RECLAIM_SECONDS_MAX, 2 * queue.backoff_base_seconds)

@@ -1,1 +1,1 @@
-"""Concurrency limits, rate limits, pauses and resource locks, which decide when a ready task may start."""
+"""Concurrency and rate limits, pauses, locks and budgets, which decide when a task or a step may start."""

@@ -3,7 +3,8 @@
 A task names its workflow's budget. The id of a child's own budget is a path, `PARENT/OWN`, so the enclosing
 budgets are known without a query. Budgets of other scopes are found by name (see `named_budgets.py`).
 
-Such a task is suspended as if a worker had called `update_waits` with `await_budget`, so claims skip it.
+A claim that finds a task with a spent budget suspends it, as if a worker had called `update_waits` with
+`await_budget`. Later claims then skip it.
 
 Why: docs/decisions/applications.md#budgets
 """
@@ -215,6 +216,15 @@ class Approval:
             suspensions.wake(tx, task, key_id)
 
 
+def require_unspent(tx: Transaction, chosen: Iterable[TaskRow]) -> None:
+    """Raise `Overdue` if a task must wait for its budget. The engine suspends it, and reruns the claim."""
+    found: Shortages = {}
+    for task in chosen:
+        shortage = _shortage(tx, task, found, asks=False) if task.budget or task.labels else None
+        if shortage and (shortage.is_spent or shortage.has_writes):
+            raise Overdue(partial(_suspend, task.serial))
+
+
 def _stored(budget: BudgetRow, question_id: str | None = None) -> BudgetRow:
     """Return the row to save, with its open question. That of a named budget has grants, but no amounts."""
     return replace(budget.resized(0, 0) if budget.name else budget, question_id=question_id)
@@ -276,15 +286,6 @@ def _dollars(usd: float | None) -> str:
 
 
 Shortages = dict[tuple[str | None, str | None], Shortage | None]  # by a task's budget and labels
-
-
-def require_unspent(tx: Transaction, chosen: Iterable[TaskRow]) -> None:
-    """Raise `Overdue` if a task must wait for its budget. The engine suspends it, and reruns the claim."""
-    found: Shortages = {}
-    for task in chosen:
-        shortage = _shortage(tx, task, found, asks=False) if task.budget or task.labels else None
-        if shortage and (shortage.is_spent or shortage.has_writes):
-            raise Overdue(partial(_suspend, task.serial))
 
 
 def _shortage(tx: Transaction, task: TaskRow, found: Shortages, *, asks: bool) -> Shortage | None:

@@ -1,11 +1,11 @@
 """Decide whether a task may start, or is blocked by a limit, a pause or a lock.
 
-Locks are fair: if a task is waiting to lock `db`, the tasks behind it that need `db` are blocked too.
+`Usage` tracks one limit: that of the whole queue, of a task kind or of a resource. `Capacity` checks tasks
+against all the limits of a queue. The code that claims tasks and the code that counts blocked tasks both use
+it, so the two always agree.
 
-Tasks with the same priority and requirements form a *task group*, and are checked together.
-
-The code that claims tasks and the code that counts blocked tasks both use this module, so the two always
-agree.
+Locks are fair: if a task is waiting to lock `db`, the tasks behind it that need `db` are blocked too. Tasks
+with the same priority and requirements form a *task group*, and are checked together.
 """
 
 from __future__ import annotations

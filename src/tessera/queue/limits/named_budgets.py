@@ -1,10 +1,11 @@
 """Declare and read the budgets that are found by name: those of labels, queues and agents' tasks.
 
-They are named budgets (see `named_budgets.py`) whose amounts come from stored rules. `budgets.py` charges and
-enforces them.
+A label's budget, such as a monthly amount for each tenant, gets its amounts from a stored rule. `budgets.py`
+charges and enforces it.
 
-Their amounts are settings of the workers, which may differ and change. The stored amount is therefore 0, and
-what the row allows is exactly what people have granted.
+The amounts for a queue or an agent's task are settings of the workers, which may differ and change. Workers
+pass them to `check_budget`, and enforce the result. The stored amount is therefore 0, and what the row allows
+is exactly what people have granted.
 
 Why: docs/decisions/applications.md#budgets
 """
@@ -62,9 +63,8 @@ def define_budget(tx: Transaction, runtime: Runtime, caller: Caller, request: De
     """
     require_admin_of_all_queues(caller, "a label's budget")
     rule = rule_row(request)
-    tx.all(
-        "label_budgets_to_change", names=json_text([rule.name])
-    )  # no task starts to wait under the old rule
+    # This takes a lock, so that no task starts to wait under the old rule.
+    tx.all("label_budgets_to_change", names=json_text([rule.name]))
     waiting = waiting_tasks(tx, rule.name)
     runtime.reach("define_budget.read")
 
@@ -96,9 +96,37 @@ def budgets(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBudge
     used = []
     for name in (each for each in names if "=" in each and _may_read(tx, caller, each)):
         budget = found.current(name)
-        (label, value) = name.split("=", 1)
+        label, value = name.split("=", 1)
         used.append(LabelBudget(**asdict(budget.to_model()), label=label, value=value, period=budget.period))
     return Budgets([rule_model(found.rules[name]) for name in names if name in found.rules], used, after)
+
+
+def check_budget(tx: Transaction, runtime: Runtime, caller: Caller, request: CheckBudget) -> Budget:
+    """Return what a queue or an agent's task has spent, and what it may spend with the given amounts.
+
+    The first request creates the budget from the recorded costs. Every request stores the amounts that people
+    have granted since the last one. The caller enforces the budget, and asks for more.
+    """
+    new = unspent(tx, request.scope, request.name, request.period, _queue(tx, caller, request))
+    stored: BudgetRow | None = tx.one("budget_to_change", budget=new.budget)
+    budget = stored.at(rfc3339(tx.now)) if stored else with_recorded_costs(tx, new)
+    others = _sharing(tx, caller, request)
+    usd, tokens = _approved_limits(tx, [budget, *others])
+    current = _combined(budget, others, request)
+    limits = ((usd, current.allowed_usd), (tokens, current.allowed_tokens))
+    # Only an approval of the current limit covers its overshoot. After any other, spending has continued.
+    if stored and any(
+        limit and isclose(asked, limit, abs_tol=_QUESTION_PRECISION) for asked, limit in limits
+    ):
+        budget = budget.granted(*current.exhausted)
+    budget = budget.granted(usd, tokens)
+    runtime.reach("check_budget.read")
+
+    if budget != stored:
+        tx.save("save_budget" if stored else "insert_named_budget", budget)
+        tx.save_any("flag_budgets", [budget])
+    runtime.reach("check_budget.written")
+    return _combined(budget, others, request).to_model()
 
 
 class LabelBudgets:
@@ -160,34 +188,6 @@ def _may_read(tx: Transaction, caller: Caller, label: str) -> bool:
     return caller.queues is None or all(
         sees_queue(caller, row.value) for row in tx.all("queues_of_label", name=label)
     )
-
-
-def check_budget(tx: Transaction, runtime: Runtime, caller: Caller, request: CheckBudget) -> Budget:
-    """Return what a queue or an agent's task has spent, and what it may spend with the given amounts.
-
-    The first request creates the budget from the recorded costs. Every request stores the amounts that people
-    have granted since the last one. The caller enforces the budget, and asks for more.
-    """
-    new = unspent(tx, request.scope, request.name, request.period, _queue(tx, caller, request))
-    stored: BudgetRow | None = tx.one("budget_to_change", budget=new.budget)
-    budget = stored.at(rfc3339(tx.now)) if stored else with_recorded_costs(tx, new)
-    others = _sharing(tx, caller, request)
-    usd, tokens = _approved_limits(tx, [budget, *others])
-    current = _combined(budget, others, request)
-    limits = ((usd, current.allowed_usd), (tokens, current.allowed_tokens))
-    # Only an approval of the current limit covers its overshoot. After any other, spending has continued.
-    if stored and any(
-        limit and isclose(asked, limit, abs_tol=_QUESTION_PRECISION) for asked, limit in limits
-    ):
-        budget = budget.granted(*current.exhausted)
-    budget = budget.granted(usd, tokens)
-    runtime.reach("check_budget.read")
-
-    if budget != stored:
-        tx.save("save_budget" if stored else "insert_named_budget", budget)
-        tx.save_any("flag_budgets", [budget])
-    runtime.reach("check_budget.written")
-    return _combined(budget, others, request).to_model()
 
 
 def _sharing(tx: Transaction, caller: Caller, request: CheckBudget) -> list[BudgetRow]:

@@ -97,7 +97,7 @@ def define_limit(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
         tx.write("remove_limit", queue=queue.queue, kind=kind, resource=resource)
     if not resource:
         tx.save_any("add_limit_state", [Known(queue.queue, "", kind)])
-    limited = 1 if resource else 2
+    limited = reservations.RESOURCE_LIMITS if resource else reservations.QUEUE_LIMITS
     if queue.limited < limited:
         tx.write("limit_queue", queue=queue.queue, limited=limited)
     if removes:
@@ -162,86 +162,6 @@ def pause_starts(tx: Transaction, runtime: Runtime, caller: Caller, request: Pau
     return PausedStarts(queue.name, request.kind, request.resource, paused_until, bool(shared.usages))
 
 
-def check_pause_length(caller: Caller, seconds: float) -> None:
-    """Raise `ScopeDenied` if a pause is too long for a caller without an admin key."""
-    if seconds > WORKER_PAUSE_SECONDS_MAX and not caller.admin:
-        raise ScopeDenied(f"a pause of more than {WORKER_PAUSE_SECONDS_MAX:,} seconds needs an admin key")
-
-
-def pause_targets(task: TaskRow, resource: str | None) -> list[tuple[str, str]]:
-    """Choose which tasks to pause when a worker releases `task` and asks for a pause.
-
-    Return a list of (kind, resource) pairs:
-
-    - `("", resource)`, if `resource` is given.
-    - Otherwise, `("", name)` for each resource that `task` uses in shared mode.
-    - `(task.kind, "")`, if `task` uses no resource in shared mode.
-    """
-    shared = resources.named(task.uses, TOGETHER) if resource is None else [resource]
-    return [("", name) for name in shared] or [(task.kind, "")]
-
-
-def plan_pauses(
-    tx: Transaction,
-    queue: QueueRow,
-    targets: list[tuple[str, str]],
-    seconds: float,
-    reason: str | None,
-    *,
-    may_shorten: bool,
-) -> list[Pause]:
-    """Build a pause for each (kind, resource) pair in `targets`, without saving anything.
-
-    If a target is already paused for longer than `seconds`, the longer pause is kept, unless `may_shorten`
-    is set.
-    """
-    until = tx.now + int(seconds * SECOND_US)
-    pauses = []
-    for kind, resource in targets:
-        row: LimitStateRow | None = tx.one("limit_state", queue=queue.queue, resource=resource, kind=kind)
-        before = 0 if row is None else row.paused_until or 0
-        is_shared = resource and SharedRules(tx).of(resource)
-        users = tx.all("queues_with_resource", resource=resource) if is_shared else ()
-        sharing = tuple(other for other in users if other.queue != queue.queue)
-        if before > until and not may_shorten:
-            assert row is not None
-            pauses.append(Pause(queue.queue, resource, kind, before, row.reason, sharing))
-        else:
-            queues = [each.queue for each in (queue, *sharing)]
-            calls = lines.affected_by_pause(tx, queues, resource) if before <= tx.now < until else ()
-            pauses.append(Pause(queue.queue, resource, kind, until, reason, sharing, tuple(calls)))
-    return pauses
-
-
-def write_pauses(tx: Transaction, caller: Caller, queue: QueueRow, pauses: list[Pause]) -> None:
-    """Save `pauses`, which temporarily stop tasks from starting, and log an event for each."""
-    limited = 1 if all(pause.resource for pause in pauses) else 2
-    if queue.limited < limited:
-        tx.write("limit_queue", queue=queue.queue, limited=limited)
-    tx.save_all("pause_starts", pauses)
-    for pause in pauses:
-        tx.alarm(queue.queue, pause.paused_until)
-        lines.call(tx, pause.calls)
-        caller.record(
-            tx,
-            "starts_paused",
-            queue.queue,
-            kind=pause.kind or None,
-            resource=pause.resource or None,
-            until=rfc3339(pause.paused_until),
-        )
-    if queue.limited == reservations.LOCKING:
-        reservations.recheck(tx, queue.queue)
-    if any(pause.paused_until <= tx.now for pause in pauses):
-        tx.ready(queue.queue)
-    for pause in pauses:
-        for other in pause.sharing:
-            if other.limited == reservations.LOCKING:
-                reservations.recheck_from(tx, other.queue, queue.queue)
-            if pause.paused_until <= tx.now:
-                tx.ready(other.queue)
-
-
 def limits(tx: Transaction, runtime: Runtime, caller: Caller, request: AskLimits) -> Limits:
     """Get a queue's limits and current usage.
 
@@ -269,37 +189,6 @@ def limits(tx: Transaction, runtime: Runtime, caller: Caller, request: AskLimits
         shared=matching_limits(tx, queue.queue),
         steps=lines.counts(tx, queue.queue),
     )
-
-
-def _used(tx: Transaction, rules: Rules, shared: SharedResources, row: LimitStateRow) -> InUse:
-    limit = rules.of(row.kind, row.resource)
-    paused = row.paused_until is not None and row.paused_until > tx.now
-    usage = shared.usages.get(row.resource)
-    paused_until = max(row.paused_until or 0, 0 if usage is None else usage.paused_until)
-    leased = row.leased + row.alone
-    if not row.resource:
-        leased = tx.one("leased_of_kind", queue=row.queue, kind=row.kind).value
-    return InUse(
-        kind=row.kind or None,
-        resource=row.resource or None,
-        leased=leased,
-        at_once=limit.at_once,
-        per_minute=limit.per_minute,
-        paused_until=rfc3339(paused_until) if paused_until > tx.now else None,
-        reason=row.reason if paused else None,  # never that of another queue
-    )
-
-
-def _queue(tx: Transaction, caller: Caller, name: str) -> QueueRow:
-    queue = tasks.accessible_queue(tx, caller, name)
-    if queue.workspace_id is not None:
-        raise Forbidden("limits and pauses are not supported in a queue that belongs to a workspace")
-    return queue
-
-
-def _check_single_target(kind: str | None, resource: str | None) -> None:
-    if kind is not None and resource is not None:
-        raise InvalidRequest("resource: specify either `resource` or `kind`, not both")
 
 
 def define_shared_limit(
@@ -367,6 +256,118 @@ def shared_limits(
         next=after,
         steps=lines.counts(tx),
     )
+
+
+def check_pause_length(caller: Caller, seconds: float) -> None:
+    """Raise `ScopeDenied` if a pause is too long for a caller without an admin key."""
+    if seconds > WORKER_PAUSE_SECONDS_MAX and not caller.admin:
+        raise ScopeDenied(f"a pause of more than {WORKER_PAUSE_SECONDS_MAX:,} seconds needs an admin key")
+
+
+def pause_targets(task: TaskRow, resource: str | None) -> list[tuple[str, str]]:
+    """Choose which tasks to pause when a worker releases `task` and asks for a pause.
+
+    Return a list of (kind, resource) pairs:
+
+    - `("", resource)`, if `resource` is given.
+    - Otherwise, `("", name)` for each resource that `task` uses in shared mode.
+    - `(task.kind, "")`, if `task` uses no resource in shared mode.
+    """
+    shared = resources.named(task.uses, TOGETHER) if resource is None else [resource]
+    return [("", name) for name in shared] or [(task.kind, "")]
+
+
+def plan_pauses(
+    tx: Transaction,
+    queue: QueueRow,
+    targets: list[tuple[str, str]],
+    seconds: float,
+    reason: str | None,
+    *,
+    may_shorten: bool,
+) -> list[Pause]:
+    """Build a pause for each (kind, resource) pair in `targets`, without saving anything.
+
+    If a target is already paused for longer than `seconds`, the longer pause is kept, unless `may_shorten`
+    is set.
+    """
+    until = tx.now + int(seconds * SECOND_US)
+    pauses = []
+    for kind, resource in targets:
+        row: LimitStateRow | None = tx.one("limit_state", queue=queue.queue, resource=resource, kind=kind)
+        before = 0 if row is None else row.paused_until or 0
+        is_shared = resource and SharedRules(tx).of(resource)
+        users = tx.all("queues_with_resource", resource=resource) if is_shared else ()
+        sharing = tuple(other for other in users if other.queue != queue.queue)
+        if before > until and not may_shorten:
+            assert row is not None
+            pauses.append(Pause(queue.queue, resource, kind, before, row.reason, sharing))
+        else:
+            queues = [each.queue for each in (queue, *sharing)]
+            calls = lines.affected_by_pause(tx, queues, resource) if before <= tx.now < until else ()
+            pauses.append(Pause(queue.queue, resource, kind, until, reason, sharing, tuple(calls)))
+    return pauses
+
+
+def write_pauses(tx: Transaction, caller: Caller, queue: QueueRow, pauses: list[Pause]) -> None:
+    """Save `pauses`, which temporarily stop tasks from starting, and log an event for each."""
+    only_resources = all(pause.resource for pause in pauses)
+    limited = reservations.RESOURCE_LIMITS if only_resources else reservations.QUEUE_LIMITS
+    if queue.limited < limited:
+        tx.write("limit_queue", queue=queue.queue, limited=limited)
+    tx.save_all("pause_starts", pauses)
+    for pause in pauses:
+        tx.alarm(queue.queue, pause.paused_until)
+        lines.call(tx, pause.calls)
+        caller.record(
+            tx,
+            "starts_paused",
+            queue.queue,
+            kind=pause.kind or None,
+            resource=pause.resource or None,
+            until=rfc3339(pause.paused_until),
+        )
+    if queue.limited == reservations.LOCKING:
+        reservations.recheck(tx, queue.queue)
+    if any(pause.paused_until <= tx.now for pause in pauses):
+        tx.ready(queue.queue)
+    for pause in pauses:
+        for other in pause.sharing:
+            if other.limited == reservations.LOCKING:
+                reservations.recheck_from(tx, other.queue, queue.queue)
+            if pause.paused_until <= tx.now:
+                tx.ready(other.queue)
+
+
+def _used(tx: Transaction, rules: Rules, shared: SharedResources, row: LimitStateRow) -> InUse:
+    limit = rules.of(row.kind, row.resource)
+    paused = row.paused_until is not None and row.paused_until > tx.now
+    usage = shared.usages.get(row.resource)
+    paused_until = max(row.paused_until or 0, 0 if usage is None else usage.paused_until)
+    leased = row.leased + row.alone
+    if not row.resource:
+        leased = tx.one("leased_of_kind", queue=row.queue, kind=row.kind).value
+    return InUse(
+        kind=row.kind or None,
+        resource=row.resource or None,
+        leased=leased,
+        at_once=limit.at_once,
+        per_minute=limit.per_minute,
+        paused_until=rfc3339(paused_until) if paused_until > tx.now else None,
+        reason=row.reason if paused else None,  # never that of another queue
+    )
+
+
+def _queue(tx: Transaction, caller: Caller, name: str) -> QueueRow:
+    queue = tasks.accessible_queue(tx, caller, name)
+    if queue.workspace_id is not None:
+        raise Forbidden("limits and pauses are not supported in a queue that belongs to a workspace")
+    return queue
+
+
+def _check_single_target(kind: str | None, resource: str | None) -> None:
+    if kind is not None and resource is not None:
+        raise InvalidRequest("resource: specify either `resource` or `kind`, not both")
 
 
 def matching_limits(tx: Transaction, queue: int) -> list[SharedLimit]:

@@ -24,7 +24,10 @@ from tessera.queue.limits.rows import LaneRow, NamedRank
 from tessera.queue.rows import QueueRow, TaskRow
 from tessera.storage.port import Transaction
 
-LOCKING: Final = 3  # the `limited` value of a queue that has had a task with an exclusive lock
+# The values of a queue's `limited` column: which checks its claims make. Each includes the ones before it.
+RESOURCE_LIMITS: Final = 1
+QUEUE_LIMITS: Final = 2  # limits on the whole queue or on a task kind
+LOCKING: Final = 3  # the queue has had a task with an exclusive lock
 LANE: Final = "*"  # followed by a lane number: the resource name that records the lane's last claim
 LAST: Final = "~"  # sorts after every rank
 NAMES_PER_STATEMENT_MAX: Final = 1_000  # keeps a JSON parameter below the size that D1 accepts

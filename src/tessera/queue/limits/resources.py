@@ -6,16 +6,15 @@ Each name starts with a *mark*, one character that gives the task's access mode:
 - `!db`: the task needs an exclusive lock on `db`.
 - `/db`: the task uses a part of `db`, such as `db/users`, so it must wait while `db` is locked.
 
-Such a task uses a hidden resource that names its recipient, which takes it out of the indexes of ordinary
-tasks. It joins no task group either, so it is found only through the index `tasks_ready_for`.
+Tessera adds two hidden resources, which no limit, pause, view or export includes:
 
-The resource's usage row is stored as locked, which claims ignore.
-
-Claims serve task groups in turn, and a task's resources decide its group. So each task in such a queue gets a
-resource that stands for its tenant. Its mark is `INSIDE`, which no limit, pause, view or export includes.
+- The task's *recipient*, if it has one. That takes the task out of the task groups and the indexes of
+  ordinary tasks, so only its recipient's claims find it, through the index `tasks_ready_for`. The resource's
+  usage row is stored as locked, which claims ignore.
+- The task's *tenant*, in a queue that has the setting `turns_by`. A task's resources decide its group, and
+  claims serve groups in turn, so tenants take turns.
 
 Why: docs/decisions/limits.md#a-recipient-is-a-hidden-resource
-
 Why: docs/decisions/limits.md#tenants-take-turns
 """
 
@@ -37,9 +36,9 @@ from tessera.queue.state import queue_settings
 from tessera.storage.port import Transaction
 
 PATH: Final = "path:"  # starts the name of a resource that is a file or directory
-TOGETHER: Final = "+"
-ALONE: Final = "!"
-INSIDE: Final = "/"
+TOGETHER: Final = "+"  # shared access
+ALONE: Final = "!"  # an exclusive lock
+INSIDE: Final = "/"  # an ancestor of a locked resource
 USED_INSIDE: Final = "~"  # stored as `INSIDE`: an ancestor of a resource that is shared, not locked
 RECIPIENT_PREFIX: Final = " *"  # a user's resource cannot contain `*`
 RECIPIENT_ENTRY_PREFIX: Final = (

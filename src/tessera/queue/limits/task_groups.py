@@ -95,7 +95,7 @@ def unlimited(tx: Transaction, new: Iterable[reservations.Requesting]) -> list[t
         if resources.has_lock(task.uses):
             needed[task.queue] = reservations.LOCKING
         elif not resources.has_only_recipient(task.uses):
-            needed.setdefault(task.queue, 1)
+            needed.setdefault(task.queue, reservations.RESOURCE_LIMITS)
     if not needed:
         return []
     rows: list[QueueRow] = [tx.one("queue_numbered", queue=queue) for queue in sorted(needed)]
@@ -105,11 +105,7 @@ def unlimited(tx: Transaction, new: Iterable[reservations.Requesting]) -> list[t
 def limit(tx: Transaction, queues: Iterable[tuple[int, int]]) -> None:
     """Turn on limit checks in the given queues.
 
-    `queues` holds (queue id, level) pairs. Each level adds to the previous one:
-
-    - 1: limits on resources.
-    - 2: limits on the whole queue or on a task kind.
-    - 3 (`LOCKING`): exclusive locks.
+    `queues` holds (queue id, level) pairs, where a level is a value such as `reservations.LOCKING`.
     """
     for queue, limited in queues:
         tx.write("limit_queue", queue=queue, limited=limited)

@@ -1,9 +1,9 @@
 """Report why a queue's ready tasks are not running: limits block them, or the queue is stalled.
 
 A task's stored "blocked" flag can be out of date, because it is not set until a worker tries to claim a task.
-These functions therefore recheck the limits for the tasks at the front of the queue.
+These functions therefore recheck the limits for the tasks at the front of the queue. They never write.
 
-A queue is stalled if it has a claimable task, but no worker has claimed a task, sent a heartbeat or ended a
+A queue is *stalled* if it has a claimable task, but no worker has claimed a task, sent a heartbeat or ended a
 lease for some time. Tasks blocked by a pause, a limit or a lock are not claimable.
 """
 

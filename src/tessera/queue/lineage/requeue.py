@@ -1,9 +1,9 @@
 """The `requeue` operation, which creates a replacement (successor) for a failed task.
 
-Each successor is linked into the workflow in place of the original task.
+`selection.py` chooses the tasks to requeue. `Succession` creates their successors, and links each into the
+workflow in place of the original task. The bulk operation `requeue_tasks` uses both too.
 
 Why: docs/decisions/leases-and-claims.md#commands-are-safe-to-repeat
-
 Why: docs/decisions/leases-and-claims.md#a-successor-takes-the-failed-tasks-place
 """
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from tessera.core.rows import Row
-from tessera.queue.rows import Member as Member
 
 
 class Link(Row, frozen=True):

@@ -1,9 +1,10 @@
 """Decide which recorded steps of a requeued durable task its successor may keep.
 
-The successor gets a copy of all steps, followed by steps that withdraw those in the plan.
+The successor gets a copy of all steps. With `from_failure`, further steps withdraw those in the task's retry
+plan (see `retry_plan.py`). A task's clean-up task continues the same steps, so `Cleanups` ensures that only
+one of the two runs.
 
 Why: docs/decisions/waits.md#a-retry-from-the-failure-follows-a-plan
-
 Why: docs/decisions/waits.md#clean-up-is-a-separate-task
 """
 
@@ -138,10 +139,7 @@ class Cleanups:
         """Read the clean-up tasks of finished tasks."""
         tx = self._tx
         lineages = self._links.lineages
-        first = {
-            row.serial: next((each.task_id for each in lineages.members(row.serial)), row.task_id)
-            for row in sources
-        }
+        first = {row.serial: lineages.original_id(row) for row in sources}
         prefixed = [serial for serial, task_id in first.items() if task_id.startswith(CLEANUP_PREFIX)]
         self._are_cleanups |= self._with_step("cancelled", prefixed)
         ended = {row.serial: self._links.with_history(row) for row in sources}

@@ -1,1 +1,1 @@
-"""Make a task wait for input, and resume it with the answer."""
+"""The questions that tasks wait on, and their answers. The operations are `queue/park.py` and `resume.py`."""

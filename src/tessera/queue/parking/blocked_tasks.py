@@ -66,11 +66,6 @@ def outcome_of(state: int) -> str:
     return "failed" if state == DEAD else "was cancelled"
 
 
-def titles(tx: Transaction, serials: Iterable[int]) -> dict[int, str]:
-    """Return the redacted titles of tasks by serial."""
-    return handover.titles_of(tx, sorted(serials))
-
-
 def questions(tx: Transaction, serials: Sequence[int]) -> list[DependencyQuestion]:
     """Return the questions about failed dependencies that the given tasks were parked with."""
     return tx.all("dependency_questions", serials=json_text(serials)) if serials else []
@@ -102,7 +97,7 @@ def blocked_by(tx: Transaction, waiting: Iterable[TaskRow], failed: Mapping[int,
     ]
     serials = {link.dependency for link in links}
     known = lineages.Lineages(tx, serials)
-    title_of = titles(tx, serials)
+    title_of = handover.titles_of(tx, sorted(serials))
     return {
         link.dependent: failure(
             title_of[link.dependency], link.task_id, outcome_of(failed[link.dependency]), link.task_id

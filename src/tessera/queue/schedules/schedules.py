@@ -1,6 +1,6 @@
 """Define schedules, and create a task whenever one is due.
 
-This code runs in the background maintenance job, and also whenever a worker asks for a task.
+Due schedules are processed by the background maintenance job, and also whenever a worker claims a task.
 
 A *slot* is one time at which a schedule is due. Each task's id contains the time of its slot, and task ids
 are unique. Each slot therefore gets at most one task, even if several processes run the schedule or the wall

@@ -3,8 +3,7 @@
 When a claim finds a task with a corrupt brief, the task is dead-lettered, so that it cannot block its queue
 forever. This does not count as a failed attempt.
 
-A workspace is one tenant's private set of queues. The input of its tasks is a JSON object, with one field for
-each of the three parts.
+In a workspace (one tenant's private set of queues), a brief has a fixed form: see `parse_details`.
 """
 
 from __future__ import annotations

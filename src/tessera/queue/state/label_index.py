@@ -1,4 +1,7 @@
-"""Maintain and search the indexes that are derived from tasks' labels.
+"""Maintain and search the two indexes that are derived from tasks' labels.
+
+One finds tasks by label, lane and state. The other is each sender's list of the tasks whose ending it has not
+read yet.
 
 Why: docs/decisions/applications.md#labels
 """

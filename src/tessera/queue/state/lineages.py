@@ -1,11 +1,12 @@
 """Find the task that runs in place of another, because that one was requeued or is a duplicate.
 
-The only stored link is `tasks.requeued_from`. A requeue always continues from the lineage's current task, so
-a lineage does not branch. Stores written by earlier releases can contain branches, however.
+A *lineage* is a chain of requeues: the original task, its replacement, and so on. The only stored link is
+`tasks.requeued_from`. A requeue always continues from the lineage's current task, so a lineage does not
+branch. Stores written by earlier releases can contain branches, however.
 
-A call in an application's transaction gets its id before its uniqueness is decided. If the key is then taken,
-that id belongs to a cancelled task whose reason names the survivor. Version 0.6 writes the same reason, so
-its wording must not change.
+A *duplicate* arises in an application's transaction, where a call gets its id before its uniqueness is
+decided. If the key is then taken, that id belongs to a cancelled task whose reason names the *survivor*.
+Version 0.6 writes the same reason, so its wording must not change.
 
 Why: docs/decisions/leases-and-claims.md#a-successor-takes-the-failed-tasks-place
 """

@@ -25,7 +25,7 @@ def build(
     uses: str | None = None,
     labels: str | None = None,
 ) -> NewTask:
-    """Build a task that has no links, timers or budget yet. `facts` comes from `task_facts.stored`."""
+    """Build a task that has no links, timers or budget yet. `facts` comes from `tasks.fact_values`."""
     sha256 = briefs.digest(brief)
     title = titles.of_task(title, brief)
     uses = resources.uses_in_queue(tx, queue, uses, labels)

@@ -1,7 +1,7 @@
 """Count and stop the stored model jobs (LLM calls) of tasks, and add up their tokens.
 
-This takes two calls, because a transaction must finish all reads before its first write. Call `running` in
-the read phase, and pass its result to `request_stop` in the write phase.
+A task's jobs are asked to stop when its lease ends. That takes two calls, because a transaction must finish
+all reads before its first write: call `running`, and later pass its result to `request_stop`.
 
 Why: docs/decisions/leases-and-claims.md#model-jobs
 """

@@ -83,6 +83,21 @@ def writable_task(tx: Transaction, caller: Caller, task_id: str) -> TaskRow:
     return task
 
 
+def task_with_readable_steps(tx: Transaction, caller: Caller, task_id: str) -> TaskRow:
+    """Return a task whose steps the caller may read.
+
+    Steps can reveal the task's input, so a caller who may not see the input gets `Forbidden`. Silently hiding
+    the steps instead would make a worker think that none had run, and run them again.
+    """
+    task = readable_task(tx, caller, task_id)
+    if not shows_brief(caller, task):
+        raise Forbidden(
+            "an API key that belongs to a workspace can read a task's steps only while it holds the task's "
+            "lease"
+        )
+    return task
+
+
 def is_visible(tx: Transaction, caller: Caller, task: TaskRow) -> bool:
     """Return True unless the task is in a workspace (tenant) that is hidden from the caller."""
     return sees_workspace(caller, queue_of(tx, task).workspace_id)
@@ -442,29 +457,14 @@ def id_of(tx: Transaction, serial: int | None) -> str | None:
 
 
 def facts_by_name(row: TaskFacts) -> dict[str, Any]:
-    """Return the facts that are not null, as keyword arguments for a model."""
+    """Return the `TaskFacts` columns that are not null, as keyword arguments for a model."""
     return {name: value for name in FACT_NAMES if (value := getattr(row, name)) is not None}
 
 
 def fact_values(source: object, parent: TaskFacts | None = None) -> list[Any]:
-    """Return a model's or a row's facts, in the order of `FACT_NAMES`. `parent` fills any gaps."""
+    """Return the `TaskFacts` columns of a model or a row, in order. `parent` fills any gaps."""
     values = []
     for name in FACT_NAMES:
         value = getattr(source, name, None)
         values.append(getattr(parent, name, None) if value is None or value is UNSET else value)
     return values
-
-
-def task_with_readable_steps(tx: Transaction, caller: Caller, task_id: str) -> TaskRow:
-    """Return a task whose steps the caller may read.
-
-    Steps can reveal the task's input, so a caller who may not see the input gets `Forbidden`. Silently hiding
-    the steps instead would make a worker think that none had run, and run them again.
-    """
-    task = readable_task(tx, caller, task_id)
-    if not shows_brief(caller, task):
-        raise Forbidden(
-            "an API key that belongs to a workspace can read a task's steps only while it holds the task's "
-            "lease"
-        )
-    return task

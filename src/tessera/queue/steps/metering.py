@@ -1,5 +1,8 @@
 """Check budgets and limits before a step starts, and charge what it has spent when it ends.
 
+`start_step` takes a permit for each limited resource that the step uses. `Charges` records the step's cost
+and returns its permits, for `record_steps` and for `record_costs`.
+
 Why: docs/decisions/applications.md#charges
 """
 
@@ -60,6 +63,32 @@ def start_many(
     return outcomes
 
 
+def record_costs(tx: Transaction, runtime: Runtime, caller: Caller, request: RecordCosts) -> StepsRecorded:
+    """Record the costs of steps whose outcomes cannot be recorded, even after their lease has ended.
+
+    This changes neither the task nor its steps. A key that this operation or `record_steps` has already
+    charged is ignored.
+    """
+    task = tasks.get_task(tx, caller, request.task_id)
+    queue = tasks.queue_of(tx, task)
+    require_task_access(caller, queue.name, task.kind)
+    if not 0 < request.fencing_token <= task.fencing_token:
+        raise InvalidRequest("fencing_token: the task has never had a lease with this token")
+    charges = Charges()
+    existing = charges.add(tx, caller.key_id, task, request.fencing_token, request.costs)
+    returns = charges.next_in_line(tx)
+    runtime.reach("record_costs.read")
+
+    charges.write(tx, returns)
+    if request.hold is not None:
+        held_until = tx.now + round(queue.heartbeat_seconds * SECOND_US)
+        tx.save_any(
+            "hold_permit", [SimpleNamespace(permit=request.hold, serial=task.serial, held_until=held_until)]
+        )
+    runtime.reach("record_costs.written")
+    return StepsRecorded(existing)
+
+
 class _Admissions(Struct):
     """The decisions that a transaction has made, but not written yet."""
 
@@ -117,32 +146,6 @@ class _Admissions(Struct):
         self.limits.call()
 
 
-def record_costs(tx: Transaction, runtime: Runtime, caller: Caller, request: RecordCosts) -> StepsRecorded:
-    """Record the costs of steps whose outcomes cannot be recorded, even after their lease has ended.
-
-    This changes neither the task nor its steps. A key that this operation or `record_steps` has already
-    charged is ignored.
-    """
-    task = tasks.get_task(tx, caller, request.task_id)
-    queue = tasks.queue_of(tx, task)
-    require_task_access(caller, queue.name, task.kind)
-    if not 0 < request.fencing_token <= task.fencing_token:
-        raise InvalidRequest("fencing_token: the task has never had a lease with this token")
-    charges = Charges()
-    existing = charges.add(tx, caller.key_id, task, request.fencing_token, request.costs)
-    returns = charges.next_in_line(tx)
-    runtime.reach("record_costs.read")
-
-    charges.write(tx, returns)
-    if request.hold is not None:
-        held_until = tx.now + round(queue.heartbeat_seconds * SECOND_US)
-        tx.save_any(
-            "hold_permit", [SimpleNamespace(permit=request.hold, serial=task.serial, held_until=held_until)]
-        )
-    runtime.reach("record_costs.written")
-    return StepsRecorded(existing)
-
-
 def costs_of(request: RecordSteps | RecordCosts) -> Sequence[NewStep | StepCost]:
     """Return the entries of a request that may have a cost or a permit."""
     return request.steps if isinstance(request, RecordSteps) else request.costs
@@ -194,9 +197,8 @@ class Charges:
                 known.add(job_id)
                 jobs.append(_job(job_id, key_id, task, token, cost, tx.now))
             if cost.permit:
-                tokens = min(
-                    (cost.input_tokens or 0) + (cost.output_tokens or 0), 2**31
-                )  # sums must not overflow
+                used = (cost.input_tokens or 0) + (cost.output_tokens or 0)
+                tokens = min(used, 2**31)  # sums must not overflow
                 self._permits.append(
                     SimpleNamespace(permit=cost.permit, serial=task.serial, now=tx.now, tokens=tokens)
                 )

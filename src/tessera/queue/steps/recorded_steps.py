@@ -61,6 +61,30 @@ def record_many(
     return outcomes
 
 
+def steps(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadSteps) -> Steps:
+    """Return a page of a task's steps, in the order in which they were recorded.
+
+    With `from_last`, the steps before the one with the greatest key that has this prefix are skipped.
+
+    A page ends after about 2 MiB. A caller whose API key is limited to one tenant must hold the task's lease.
+    """
+    serial = tasks.task_with_readable_steps(tx, caller, request.task_id).serial
+    after = request.after
+    prefix = request.from_last
+    if prefix is not None:
+        greatest = prefix.ljust(limits.STEP_NAME_CHARS_MAX, chr(sys.maxunicode))
+        if start := tx.one("last_step_with_prefix", serial=serial, first=prefix, last=greatest):
+            after = max(after, start.number - 1)
+    limit = min(request.limit, limits.PAGE_DEFAULT) if request.inputs else request.limit
+    sizes = tx.all("step_sizes", serial=serial, after=after, limit=limit + 1)
+    count = text_sizes.fitting((row.size for row in sizes[:limit]), limits.STEP_PAGE_BYTES_MAX)
+    last = sizes[count - 1].number if count else after
+    rows = tx.all("steps_between", serial=serial, after=after, last=last) if count else []
+    found = tx.all("step_inputs_between", serial=serial, after=after, last=last) if request.inputs else []
+    inputs = {row.number: row.input for row in found}
+    return Steps([to_model(row, inputs.get(row.number)) for row in rows], last, count < len(sizes))
+
+
 def _marks(tx: Transaction, steps: Sequence[tuple[TaskRow, NewStep]]) -> Appender:
     """Prepare to mark ended steps and received messages in their tasks' streams."""
     appender = Appender(tx, [task for task, _ in steps], is_stream=any(step.stream_end for _, step in steps))
@@ -141,30 +165,6 @@ class _NewSteps(msgspec.Struct):
             blobs.keep(tx, blob)
 
 
-def steps(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadSteps) -> Steps:
-    """Return a page of a task's steps, in the order in which they were recorded.
-
-    With `from_last`, the steps before the one with the greatest key that has this prefix are skipped.
-
-    A page ends after about 2 MiB. A caller whose API key is limited to one tenant must hold the task's lease.
-    """
-    serial = tasks.task_with_readable_steps(tx, caller, request.task_id).serial
-    after = request.after
-    prefix = request.from_last
-    if prefix is not None:
-        greatest = prefix.ljust(limits.STEP_NAME_CHARS_MAX, chr(sys.maxunicode))
-        if start := tx.one("last_step_with_prefix", serial=serial, first=prefix, last=greatest):
-            after = max(after, start.number - 1)
-    limit = min(request.limit, limits.PAGE_DEFAULT) if request.inputs else request.limit
-    sizes = tx.all("step_sizes", serial=serial, after=after, limit=limit + 1)
-    count = text_sizes.fitting((row.size for row in sizes[:limit]), limits.STEP_PAGE_BYTES_MAX)
-    last = sizes[count - 1].number if count else after
-    rows = tx.all("steps_between", serial=serial, after=after, last=last) if count else []
-    found = tx.all("step_inputs_between", serial=serial, after=after, last=last) if request.inputs else []
-    inputs = {row.number: row.input for row in found}
-    return Steps([to_model(row, inputs.get(row.number)) for row in rows], last, count < len(sizes))
-
-
 def columns_of(step: NewStep, where: str) -> dict[str, Any]:
     """Validate a step, and return its column values. The caller adds the task, attempt and time.
 
@@ -176,12 +176,9 @@ def columns_of(step: NewStep, where: str) -> dict[str, Any]:
     if step.blobs and output != b"null":
         raise InvalidRequest(f"{where}output: a step can have `output` or `blobs`, but not both")
     blobs = json_text(step.blobs).encode()
+    error = (step.error or "").encode()
     return structs.asdict(step) | {
-        "size": len(blobs)
-        + len(detail)
-        + len(output)
-        + len((step.error or "").encode())
-        + limits.STEP_OVERHEAD_BYTES,
+        "size": len(blobs) + len(detail) + len(output) + len(error) + limits.STEP_OVERHEAD_BYTES,
         "sha256": step_hash(step.key, blobs, detail, output),
         "blobs": blobs.decode(),
         "detail": detail.decode(),

@@ -30,9 +30,8 @@ from tessera.queue.transcripts.models import (
 )
 from tessera.storage.port import Transaction
 
-_COPIED_CHARS_MAX: Final = (
-    limits.TRANSCRIPT_ENTRY_BYTES_MAX // 8
-)  # in one entry, with room for JSON's escapes
+# How much of a message is copied into one entry. It leaves room for JSON's escapes.
+_COPIED_CHARS_MAX: Final = limits.TRANSCRIPT_ENTRY_BYTES_MAX // 8
 
 
 def append_transcript(

@@ -78,25 +78,6 @@ def append_streams(
     return StreamsAppended(stored)
 
 
-def _is_repeat(key: str, last_key: str) -> bool:
-    """Return True if an append is stored already. A request that timed out can arrive after later ones."""
-    new = _NUMBERED_KEY.fullmatch(key)
-    last = _NUMBERED_KEY.fullmatch(last_key)
-    return new[1] == last[1] and int(new[2]) <= int(last[2]) if new and last else key == last_key
-
-
-def _entry(key: str, part: StreamPart) -> Text:
-    label = " ".join((key, part.step, part.name))
-    if part.chunks is None:
-        return Text(RESET, "", label, None, part.omitted_bytes)
-    text_sizes.check_text_size(part.chunks, "chunks", limits.TRANSCRIPT_ENTRY_BYTES_MAX)
-    try:
-        msgspec.json.decode(part.chunks, type=list)
-    except (msgspec.MsgspecError, RecursionError):
-        raise InvalidRequest("chunks: must be the text of a JSON array") from None
-    return Text(CHUNK, part.chunks, label, None, part.omitted_bytes)
-
-
 def stream(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadStream) -> StreamPage:
     """Read the next events of a task's stream: the chunks that its steps have emitted, and resets.
 
@@ -134,6 +115,25 @@ def streams(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadStre
         tx, caller, (row for each in readers if each.wanted.children for row in each.rows)
     )
     return StreamPages([_page(tx, reader, targets, lineages) for reader in readers])
+
+
+def _is_repeat(key: str, last_key: str) -> bool:
+    """Return True if an append is stored already. A request that timed out can arrive after later ones."""
+    new = _NUMBERED_KEY.fullmatch(key)
+    last = _NUMBERED_KEY.fullmatch(last_key)
+    return new[1] == last[1] and int(new[2]) <= int(last[2]) if new and last else key == last_key
+
+
+def _entry(key: str, part: StreamPart) -> Text:
+    label = " ".join((key, part.step, part.name))
+    if part.chunks is None:
+        return Text(RESET, "", label, None, part.omitted_bytes)
+    text_sizes.check_text_size(part.chunks, "chunks", limits.TRANSCRIPT_ENTRY_BYTES_MAX)
+    try:
+        msgspec.json.decode(part.chunks, type=list)
+    except (msgspec.MsgspecError, RecursionError):
+        raise InvalidRequest("chunks: must be the text of a JSON array") from None
+    return Text(CHUNK, part.chunks, label, None, part.omitted_bytes)
 
 
 class _Reader(msgspec.Struct):
@@ -198,7 +198,7 @@ def _follow_links(tx: Transaction, caller: Caller, rows: Iterable[StreamRow]) ->
     lineages = Lineages(tx, (task.serial for task in linked.values() if task.requeued_from))
     # Events name a requeued task by the id that it had first.
     original_ids = {
-        task.task_id: next((each.task_id for each in lineages.members(task.serial)), task.task_id)
+        task.task_id: lineages.original_id(task)
         for task in linked.values()
         if tasks.is_visible(tx, caller, task)
         and sees_queue(caller, tasks.queue_of(tx, task).name)
@@ -293,7 +293,7 @@ def _stored_events(
 def _events_of_entry(row: StreamRow, entry: StreamRow, task_id: str | None) -> Iterator[_Event]:
     """Yield an entry's events at the place of `row`, which is the entry itself or a link to it."""
     end = (row.position, 0)
-    (_, step, name) = Label.parse(entry.label)
+    _, step, name = Label.parse(entry.label)
     if entry.kind == RESET or row.mark == Mark.WITHDRAWAL:
         yield _Event(end, RESET, step, name, NULL, task_id)
     elif entry.mark in _STATES:

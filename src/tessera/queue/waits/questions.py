@@ -117,6 +117,9 @@ def _new_question(
 ) -> KeyedQuestion:
     text_sizes.check_text_size(question.text, f"{where}.text", REASON_BYTES_MAX)
     seconds = question.expires_in
+    expires_at = None
+    if seconds is not None and seconds <= QUESTION_SECONDS_MAX:
+        expires_at = tx.now + round(max(seconds, 0) * SECOND_US)
     return KeyedQuestion(
         question=0,  # assigned by the database
         question_id=runtime.new_id("q_"),
@@ -129,9 +132,7 @@ def _new_question(
         asked_at=tx.now,
         text=question.text,
         answer_schema=input_schema.stored_text(question.schema, f"{where}.schema"),
-        expires_at=None
-        if seconds is None or seconds > QUESTION_SECONDS_MAX
-        else tx.now + round(max(seconds, 0) * SECOND_US),
+        expires_at=expires_at,
         is_withdrawn=0,
         answer=None,
         answered_at=None,

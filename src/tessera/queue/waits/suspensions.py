@@ -1,7 +1,8 @@
 """Find suspended tasks, report what they wait for, and wake them early.
 
-A task that waits only for a timer, a message, a limit or its budget is stored as ready, with a delay. The SQL
-view `suspended_tasks` identifies these tasks for every count, filter and row.
+A task is *suspended* if `update_waits` ended its last lease. One that waits only for a timer, a message, a
+limit or its budget is stored as ready, with a delay. The SQL view `suspended_tasks` identifies these tasks
+for every count, filter and row.
 
 Why: docs/decisions/applications.md#suspended-tasks
 """

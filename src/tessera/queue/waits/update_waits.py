@@ -135,13 +135,8 @@ def _suspend(
     """End the lease. `question` is the oldest open question, if the task has to wait for one."""
     is_over = _is_over(request, waits)
     if is_over or not (question or request.groups):
-        _delay(
-            tx,
-            key_id,
-            task,
-            0 if is_over else request.wake_in or (DELAY_SECONDS_MAX if request.mailboxes else 0),
-            awaited,
-        )
+        seconds = request.wake_in or (DELAY_SECONDS_MAX if request.mailboxes else 0)
+        _delay(tx, key_id, task, 0 if is_over else seconds, awaited)
         return
     if task.children:
         shared = "" if request.wake_on_all else None
@@ -249,9 +244,8 @@ def _report(names: Sequence[str], ends: Sequence[tuple[str, int | None]], now: i
     for name, ended_at in ends:
         if name in times:
             times[name].append(ended_at)
-    return [
-        WaitGroup(
-            name, len(each), rfc3339_or_none(None if None in each else max(filter(None, each), default=now))
-        )
-        for name, each in times.items()
-    ]
+    groups = []
+    for name, each in times.items():
+        ended_at = None if None in each else max(filter(None, each), default=now)
+        groups.append(WaitGroup(name, len(each), rfc3339_or_none(ended_at)))
+    return groups

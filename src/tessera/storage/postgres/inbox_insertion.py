@@ -141,7 +141,7 @@ class PostgresInbox:
         return Visibility()
 
     def facts(self, wanted: Any) -> Exchange[str]:
-        """Return the JSON of the `Facts` in `queue/inbox`."""
+        """Return the JSON of the `StoreSnapshot` in `queue/inbox`."""
         assert self._address is not None
         sql = _FACTS.replace("{tasks}", _TASKS if wanted.packed_ids else "json_build_object()")
         reply = yield self._query(sql, wanted, self._address.schema)
