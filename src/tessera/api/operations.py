@@ -253,7 +253,7 @@ _ROWS: tuple[Row, ...] = (
         "the key that claimed, holding each child's effect class", "fan-out",
     ),
     Row(
-        "queue.reading.child_results.child_results", "ListChildResults", "ChildResults",
+        "queue.steps.child_results.child_results", "ListChildResults", "ChildResults",
         "/v1/tasks/{task_id}/children", "key for the queue; unless it holds the task's lease, also for each "
         "child's queue", "tasks children", "GET",
     ),

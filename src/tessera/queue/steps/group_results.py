@@ -9,9 +9,8 @@ from tessera.core import limits
 from tessera.core.canonical_json import json_text
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes
-from tessera.queue.reading import child_results
 from tessera.queue.state import tasks
-from tessera.queue.steps import recorded_steps
+from tessera.queue.steps import child_results, recorded_steps
 from tessera.queue.steps.models import GroupResult, GroupResults, ListGroupResults
 from tessera.queue.steps.rows import GroupedChild
 from tessera.storage.port import Transaction
@@ -34,7 +33,7 @@ def group_results(
         return GroupResults([], request.after, False)
     sizes = (row.step_size or 0 for row in members[: request.limit])
     page = members[: text_sizes.fitting(sizes, limits.STEP_PAGE_BYTES_MAX)]
-    results = child_results.page_of(tx, caller, parent, {row.original_id: row.child for row in page})
+    results = child_results._page_of_results(tx, caller, parent, {row.original_id: row.child for row in page})
     page = page[: len(results)]
     serials = [row.child for row in page if row.step_size is not None]
     rows = tx.all("last_steps", serials=json_text(serials)) if serials else []

@@ -37,7 +37,7 @@ def child_results(
         return ChildResults([], request.after, False)
     lineages = Lineages(tx, (row.serial for row in originals))
     current = {row.task_id: lineages.current(row.serial) for row in originals[: request.limit]}
-    page = page_of(tx, caller, parent, current)
+    page = _page_of_results(tx, caller, parent, current)
     ready = {current[child.original_id]: child.task_id for child in page if child.state == "ready"}
     suspended = {ready[serial]: reason for serial, reason in reasons_of_delayed(tx, ready).items()}
     return ChildResults(
@@ -48,7 +48,7 @@ def child_results(
     )
 
 
-def page_of(
+def _page_of_results(
     tx: Transaction, caller: Caller, parent: TaskRow, current: Mapping[str, int]
 ) -> list[ChildResult]:
     """Return the results of as many leading children as fit in a page.
