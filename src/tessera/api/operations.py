@@ -262,7 +262,7 @@ _ROWS: tuple[Row, ...] = (
         "the key that claimed, holding each child's effect class", "work", idempotent=True,
     ),
     Row(
-        "queue.steps.group_results.group_results", "ListGroupResults", "GroupResults", "/v1/group-results",
+        "queue.steps.child_results.group_results", "ListGroupResults", "GroupResults", "/v1/group-results",
         "key for the queue; unless it holds the task's lease, also for each child's queue", "work",
         is_query=True, shows_steps=True,
     ),

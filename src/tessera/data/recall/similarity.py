@@ -14,8 +14,7 @@ from msgspec.structs import replace
 
 from tessera.data.recall import terms, words
 from tessera.data.recall.relevance import Text, bounded_weight
-from tessera.data.recall.stop_words import ROUTINE_WORDS
-from tessera.data.recall.terms import Role, Term, parse, without_frames
+from tessera.data.recall.terms import ROUTINE_WORDS, Role, Term, parse, without_frames
 
 _COSINE_MIN: Final = 1 / 3
 _ONE_WORD_COSINE_MIN: Final = 0.6
