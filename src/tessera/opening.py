@@ -40,8 +40,7 @@ from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.system.install_hints import HOW_TO_GET_POSTGRES
 from tessera.core.system.user_name import user_name
 from tessera.library import Tessera
-from tessera.queue import task_traces
-from tessera.queue.reading import long_polling
+from tessera.queue import long_polling, task_traces
 from tessera.storage.port import HasInbox, LoopCapable
 
 if TYPE_CHECKING:

@@ -8,8 +8,8 @@ from tessera.changes import cards, details, loading
 from tessera.changes.names import JOIN_KIND
 from tessera.landing.dependencies import task_status
 from tessera.library import Tessera
+from tessera.queue import dashboard_queries
 from tessera.queue.models import TaskRef
-from tessera.queue.reading import dashboard_queries
 from tessera.testing import World
 from tests.changes.board_queries import read
 from tests.monitoring.alerts.rules import poll_once

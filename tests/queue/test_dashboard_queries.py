@@ -11,8 +11,8 @@ from tessera.access.grants import OWNER, Caller
 from tessera.access.guard import Guarded
 from tessera.core import limits
 from tessera.core.errors import InvalidState
+from tessera.queue import dashboard_queries
 from tessera.queue.models import TaskRef
-from tessera.queue.reading import dashboard_queries
 from tests.support.harness import StoreHarness
 
 

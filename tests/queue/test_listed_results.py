@@ -6,7 +6,7 @@ import pytest
 
 import tessera
 from tessera.core.errors import Forbidden
-from tessera.queue.reading import queries
+from tessera.queue import queries
 
 
 @pytest.fixture(params=["sqlite", "postgres"])

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tessera.data.records.models import FeedItem, FeedPage, PollFeed
+from tessera.queue import long_polling
 from tessera.queue.models import AskTask, Claim, ClaimBatch, Empty, TaskRef
-from tessera.queue.reading import long_polling
 
 
 def test_how_long_a_request_waits() -> None:

@@ -12,9 +12,9 @@ import pytest
 from tessera.access.grants import OWNER
 from tessera.core.runtime import Runtime
 from tessera.models import Raw
+from tessera.queue import queries
 from tessera.queue.define_queue import define_queue
 from tessera.queue.models import AskCounts, DefineQueue, TaskSpec
-from tessera.queue.reading import queries
 from tessera.storage.sqlite.loop_engine import LoopEngine
 from tessera.testing import World
 

@@ -14,9 +14,9 @@ import pytest
 import tessera
 from tessera.access.grants import OWNER
 from tessera.core.runtime import real_runtime
+from tessera.queue import queries
 from tessera.queue.enqueue import enqueue
 from tessera.queue.models import AskCounts
-from tessera.queue.reading import queries
 from tessera.storage.sqlite import checkpoints, wal
 from tessera.storage.sqlite.checkpoints import Checkpointer
 from tessera.storage.sqlite.loop_engine import LoopEngine

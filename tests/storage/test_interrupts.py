@@ -17,10 +17,10 @@ from tessera.access.grants import OWNER
 from tessera.core.errors import Unavailable
 from tessera.core.runtime import real_runtime
 from tessera.models import Raw
+from tessera.queue import queries
 from tessera.queue.define_queue import define_queue
 from tessera.queue.enqueue import enqueue
 from tessera.queue.models import AskCounts, DefineQueue, TaskSpec
-from tessera.queue.reading import queries
 from tessera.storage.sqlite import group_commit, readers, thread_engine
 from tessera.storage.sqlite.thread_engine import DirectEngine
 

@@ -17,11 +17,11 @@ from tessera.api.operations import SURFACE
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.runtime import real_runtime
 from tessera.models import Raw
+from tessera.queue import queries
 from tessera.queue.claim import claim
 from tessera.queue.define_queue import define_queue
 from tessera.queue.enqueue import enqueue
 from tessera.queue.models import AskCounts, Claim, DefineQueue, TaskSpec
-from tessera.queue.reading import queries
 from tessera.storage.port import CommitSummary
 from tessera.storage.sqlite import wal
 from tessera.storage.sqlite.loop_engine import (

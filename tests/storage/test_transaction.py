@@ -12,10 +12,10 @@ import tessera
 from tessera.access.grants import OWNER
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.models import Raw
+from tessera.queue import queries
 from tessera.queue.define_queue import define_queue
 from tessera.queue.enqueue import enqueue
 from tessera.queue.models import AskCounts, DefineQueue, TaskSpec
-from tessera.queue.reading import queries
 from tessera.storage.port import LostRace, Overdue
 from tessera.storage.sqlite.thread_engine import DirectEngine
 from tessera.testing import World

@@ -159,11 +159,11 @@ _ROWS: tuple[Row, ...] = (
         "queues resume", idempotent=True,
     ),
     Row(
-        "queue.reading.queries.queues", "ListNames", "Queues", "/v1/queues", "any key", "queues list",
+        "queue.queries.queues", "ListNames", "Queues", "/v1/queues", "any key", "queues list",
         method="GET", tool="core",
     ),
     Row(
-        "queue.reading.queries.backlog", "AskBacklog", "Backlog", "/v1/queues/{name}/backlog", _QUEUE,
+        "queue.queries.backlog", "AskBacklog", "Backlog", "/v1/queues/{name}/backlog", _QUEUE,
         "queues backlog", "GET",
     ),
     Row(
@@ -559,23 +559,23 @@ _ROWS: tuple[Row, ...] = (
     ),
     Row("maintenance.reap.reap", "Nothing", "Reaped", "/v1/admin/reap", "admin", "reap", idempotent=True),
     Row(
-        "queue.reading.queries.task", "AskTask", "TaskView", "/v1/tasks/{task_id}", _QUEUE, "tasks show",
+        "queue.queries.task", "AskTask", "TaskView", "/v1/tasks/{task_id}", _QUEUE, "tasks show",
         "GET", tool="wide",
     ),
     Row(
-        "queue.reading.queries.tasks", "AskTasks", "Tasks", "/v1/tasks", _ANY,
+        "queue.queries.tasks", "AskTasks", "Tasks", "/v1/tasks", _ANY,
         "tasks list", "GET",
     ),
     Row(
-        "queue.reading.queries.results", "TaskRef", "Results", "/v1/tasks/{task_id}/results", _QUEUE,
+        "queue.queries.results", "TaskRef", "Results", "/v1/tasks/{task_id}/results", _QUEUE,
         "tasks results", "GET", tool="wide",
     ),
-    Row("queue.reading.queries.counts", "AskCounts", "Counts", "/v1/counts", "any key", "counts", "GET"),
+    Row("queue.queries.counts", "AskCounts", "Counts", "/v1/counts", "any key", "counts", "GET"),
     Row(
-        "queue.reading.queries.health", "Nothing", "Health", "/v1/health", "nothing", "health", "GET",
+        "queue.queries.health", "Nothing", "Health", "/v1/health", "nothing", "health", "GET",
         provisional=True,
     ),
-    Row("queue.reading.queries.events", "ListEvents", "Events", "/v1/events", "admin", "events", "GET"),
+    Row("queue.queries.events", "ListEvents", "Events", "/v1/events", "admin", "events", "GET"),
     Row(
         "monitoring.alerts.operations.alerts", "ListAlerts", "Alerts", "/v1/alerts", "admin", "alerts list",
         "GET",

@@ -8,8 +8,8 @@ from tessera.access.grants import Caller
 from tessera.changes import related_tasks
 from tessera.core.limits import PAGE_MAX
 from tessera.core.runtime import Runtime
+from tessera.queue import queries
 from tessera.queue.models import AskTask, TaskRef, TaskView
-from tessera.queue.reading import queries
 from tessera.queue.state import tasks
 from tessera.queue.transcripts import operations
 from tessera.queue.transcripts.models import ReadTranscript, TranscriptEntry

@@ -16,8 +16,8 @@ from tessera.maintenance import health
 from tessera.maintenance.models import Advice, Diagnosis, FileFigures, TimeFigures
 from tessera.monitoring.triage.models import AskFailures
 from tessera.monitoring.triage.search import failures
+from tessera.queue.dashboard_queries import AskParked, parked
 from tessera.queue.limits import waiting
-from tessera.queue.reading.dashboard_queries import AskParked, parked
 from tessera.storage import file_systems
 from tessera.storage.disk_state import MOUNTED_READ_ONLY, SANDBOXED
 from tessera.storage.port import Transaction

@@ -21,7 +21,7 @@ from tessera.mcp.declarations import Declaration, Result, hints
 from tessera.mcp.redacted_errors import redact_errors
 from tessera.mcp.tool_schemas import input_schema, output_schema, tagged_output_schema
 from tessera.models import Claim, ClaimAnswer, Empty, Lease, Model, decode
-from tessera.queue.reading import long_polling
+from tessera.queue import long_polling
 
 _REPEATABLE: Final = frozenset({"heartbeat", "submit"})  # idempotent
 _DESTRUCTIVE: Final = frozenset({"cancel"})  # irreversible

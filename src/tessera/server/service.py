@@ -21,7 +21,7 @@ from tessera.core.errors import MethodNotAllowed, NotFound
 from tessera.core.runtime import Runtime
 from tessera.core.settings import Settings
 from tessera.models import Claim, ClaimNext, ClaimTask, Model, SubmitAndClaim
-from tessera.queue.reading import long_polling
+from tessera.queue import long_polling
 from tessera.queue.task_traces import of_tasks
 from tessera.server.callers.edge_secret import Edge
 from tessera.server.callers.key_cache import ANONYMOUS, KeyCache, bearer_token

@@ -25,8 +25,8 @@ from tessera.core.limits import LARGE_BATCH_MIN
 from tessera.core.names import LEASE_KEEPERS
 from tessera.library import Door, Tessera
 from tessera.opening import LocalTransport, decode_operation
+from tessera.queue import long_polling
 from tessera.queue.models import Empty, SubmitAndClaim
-from tessera.queue.reading import long_polling
 from tessera.queue.submit_and_claim import BehindWaitingClaims
 from tessera.storage.port import FileLoopWrites, LoopWrites, NotifyingLoopWrites, Verb
 

@@ -134,7 +134,7 @@ class _Local:
         Polling is needed because this process is not notified when another process changes the store.
         """
         from tessera.opening import POLL_SECONDS
-        from tessera.queue.reading import long_polling
+        from tessera.queue import long_polling
 
         clock = asyncio.get_running_loop().time
         until = clock() + long_polling.seconds(tool.ask(arguments)[0])

@@ -22,6 +22,7 @@ from tessera.core.task_addresses import SENDER
 from tessera.core.text import label_text
 from tessera.core.times.timestamps import rfc3339
 from tessera.data.recall.plain_text import line
+from tessera.queue import queries
 from tessera.queue.handover.models import (
     ListOverview,
     ListSentTasks,
@@ -35,7 +36,6 @@ from tessera.queue.handover.models import (
 from tessera.queue.handover.rows import FamilyQuestion, OverviewRow
 from tessera.queue.lifecycle import handover as task_handover
 from tessera.queue.models import Handover, Progress, TaskRef
-from tessera.queue.reading import queries
 from tessera.queue.rows import TaskRow
 from tessera.queue.state import label_index, tasks
 from tessera.queue.state.lineages import successors

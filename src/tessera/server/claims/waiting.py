@@ -37,7 +37,7 @@ from tessera.models import (
     SubmitAndClaim,
     SubmittedAndClaimed,
 )
-from tessera.queue.reading import long_polling
+from tessera.queue import long_polling
 from tessera.server.claims.admission import AdmissionQueue
 from tessera.server.claims.chained_claims import ChainedClaims
 from tessera.server.claims.claim_withdrawal import OpenClaim, OpenClaims, WithdrawnError

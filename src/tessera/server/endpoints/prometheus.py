@@ -29,7 +29,7 @@ from tessera.core.network.proxies import LOOPBACK_NAMES
 from tessera.core.states import STATES
 from tessera.maintenance.health import file_figures, time_figures
 from tessera.models import ExpiringKey, FileFigures, Health, Nothing, QueueConfig, TimeFigures
-from tessera.queue.reading.dashboard_queries import every_queue
+from tessera.queue.dashboard_queries import every_queue
 from tessera.server.callers.key_cache import ANONYMOUS
 from tessera.server.claims.admission import AdmissionQueue
 from tessera.server.http import responses

@@ -25,7 +25,7 @@ from tessera.monitoring.agent_reasons import AgentReasons
 from tessera.monitoring.triage.agent_list import AgentList
 from tessera.monitoring.triage.causes import root_causes
 from tessera.monitoring.triage.filters import Handled, all_handled
-from tessera.queue.reading import dashboard_queries
+from tessera.queue import dashboard_queries
 from tessera.server.http.responses import Response
 from tessera.server.pages.access import user_mail
 from tessera.server.pages.monitoring.joined_agents import read_agents

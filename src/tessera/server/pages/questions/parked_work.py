@@ -16,9 +16,9 @@ from msgspec.json import decode, encode
 from tessera import models
 from tessera.access.guard import Guarded
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound, ScopeDenied
+from tessera.queue import dashboard_queries
 from tessera.queue.models import Resume, TaskRef
 from tessera.queue.parking import input_schema
-from tessera.queue.reading import dashboard_queries
 from tessera.server.http.responses import Response
 from tessera.server.pages.handlers import Handlers
 from tessera.server.pages.monitoring.attention import LABELS, TITLES, read_questions

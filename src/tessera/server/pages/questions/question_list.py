@@ -7,8 +7,8 @@ from msgspec.json import decode, encode
 
 from tessera import models
 from tessera.core.times.timestamps import rfc3339
+from tessera.queue.dashboard_queries import ParkedTasks
 from tessera.queue.parking import input_schema
-from tessera.queue.reading.dashboard_queries import ParkedTasks
 from tessera.server.pages.questions import reviews, schema_form
 from tessera.server.pages.templates_rendering import path_of
 from tessera.server.pages.wording import yes_or_no

@@ -20,10 +20,10 @@ from tessera.core.names import ADMIN_EFFECTS, EFFECT_RANK
 from tessera.core.runtime import Runtime
 from tessera.core.text import label_text
 from tessera.core.times.timestamps import rfc3339_or_none
+from tessera.queue import queries
 from tessera.queue.define_queue import shown
 from tessera.queue.lifecycle import handover
 from tessera.queue.models import AskTask, Event, QueueConfig, Result, TaskRef, TaskView
-from tessera.queue.reading import queries
 from tessera.queue.resume import resumable_task
 from tessera.queue.rows import EventRow, InputRow, ParkedRow, TaskRow
 from tessera.queue.state import stored_results

@@ -1,1 +1,0 @@
-"""Read-only operations on queues, tasks, results and events."""
