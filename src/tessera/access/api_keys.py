@@ -41,7 +41,7 @@ def issue_key(tx: Transaction, runtime: Runtime, caller: Caller, request: IssueK
     approval = _check_approval(tx, request.approval, grant) if "public" in grant.effect_classes else None
     key_id = runtime.new_id("k_")
     secret = f"tessera_{runtime.token()}"
-    stored_hash, stored_grant = stored_form(secret, grant)
+    stored_hash, stored_grant = _stored_form(secret, grant)
     key = KeyRow(
         key_id=key_id,
         name=request.name,
@@ -147,7 +147,7 @@ def digest(secret: str) -> str:
     return hashlib.sha256(secret.encode(errors="surrogatepass")).hexdigest()
 
 
-def stored_form(secret: str, grant: ApprovalBody) -> tuple[str, ApprovalBody]:
+def _stored_form(secret: str, grant: ApprovalBody) -> tuple[str, ApprovalBody]:
     """Return the hash and the permissions to store for a new API key.
 
     The `view` scope is stored as a suffix of the hash. A process that does not know the scope, and would let

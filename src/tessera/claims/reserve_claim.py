@@ -212,7 +212,7 @@ def _decide(
     if not isinstance(task, TaskRow):
         return task
     if briefs.intact(tx, task) is None:
-        raise Overdue(partial(overdue.settle_unreadable, task.serial))
+        raise Overdue(partial(overdue.dead_letter_unreadable, task.serial))
     return _build_claim(tx, runtime, caller, target, task, reserve)
 
 

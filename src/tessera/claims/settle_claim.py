@@ -72,7 +72,7 @@ def settle_claim(tx: Transaction, runtime: Runtime, caller: Caller, settle: Sett
     why = _loss_reason(tx, claim, task, queue, settle, is_open and request is not None)
     brief = briefs.intact(tx, task) if why is None else None
     if why is None and brief is None:
-        raise Overdue(partial(overdue.settle_unreadable, task.serial))
+        raise Overdue(partial(overdue.dead_letter_unreadable, task.serial))
     # If the winner is refused the lease, its entry is still first in the log, so no rival can win. A claim
     # that went missing could likewise turn up first. In both cases, the fencing token is incremented below.
     # Claims name the token that they compete for, so this cancels them all and starts a new contest.

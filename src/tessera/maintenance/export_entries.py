@@ -159,7 +159,7 @@ class _Reader:
                 )
                 for row in tx.all("limits_page", queue=queue.queue)
             ]
-            settings = to_builtins(define_queue.shown(tx, [queue])[0])
+            settings = to_builtins(define_queue.to_models(tx, [queue])[0])
             yield queue.name, [{"type": "queue", **settings, "instructions": instructions, "limits": limits}]
 
     def _count_omissions(self) -> None:

@@ -161,7 +161,7 @@ class Settings:
             next_at=instant_or_none(entry.next_at, "next_at"),
             last_task_id=entry.last_task_id,
         )
-        slots.checked(schedules.times_of(row))
+        slots.checked(schedules._times_of(row))
         stored = self._schedules.get(row.name)
         if stored is not None:
             if _definition(stored) != _definition(row):
@@ -224,7 +224,7 @@ class Settings:
 
 
 def _definition(row: ScheduleRow) -> tuple[object, ...]:
-    return row.task, schedules.times_of(row), row.missed, row.overlap
+    return row.task, schedules._times_of(row), row.missed, row.overlap
 
 
 def _day_or_zero(text: str) -> int:

@@ -161,8 +161,8 @@ class Tasks:
         """
         for _, row in sorted(self._keys.items()):
             self._plan.add("hold_unique_key", **row)
-        unlimited = task_groups.unlimited(self._tx, self.new.values())
-        self._plan.then(partial(task_groups.limit, self._tx, unlimited))
+        unlimited = task_groups.missing_checks(self._tx, self.new.values())
+        self._plan.then(partial(task_groups.enable_checks, self._tx, unlimited))
         self._plan.then(partial(label_index.add_to_sent_lists, self._tx, self._unread_by))
         self._plan.then(self._count_and_log)
 

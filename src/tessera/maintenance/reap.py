@@ -25,10 +25,10 @@ def reap(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) ->
     """
     require_admin(caller)
     if queues := [row.value for row in tx.all("overdue_queues", now=tx.now) if not tx.quiet(row.value)]:
-        raise Overdue(*(partial(overdue.settle_queue, queue) for queue in queues))
+        raise Overdue(*(partial(overdue.process_queue, queue) for queue in queues))
     now = slot_clock.wall_clock(runtime)
     if due := tx.all("queues_with_slots", now=now, ahead=now + slot_clock.LATE_US):
-        raise Overdue(*(partial(schedules.settle_schedules, row.value) for row in due))
+        raise Overdue(*(partial(schedules.process_due_schedules, row.value) for row in due))
     if tx.one("upload_left_behind", now=tx.now) is not None:
         raise Overdue(blobs.sweep)
     if backfill.is_due(tx):

@@ -21,12 +21,7 @@ from tessera.core.limits import RETRY_AFTER_SECONDS_MAX
 from tessera.core.operations.batch_outcomes import only, result_or_error
 from tessera.core.runtime import Runtime
 from tessera.queue.claiming import candidates, queue_shares
-from tessera.queue.claiming.candidates import (
-    CandidateTasks,
-    LimitCapacity,
-    addresses_of,
-    tasks_wanted,
-)
+from tessera.queue.claiming.candidates import CandidateTasks, LimitCapacity, addresses_of, tasks_wanted
 from tessera.queue.claiming.startable_tasks import Filters
 from tessera.queue.lifecycle import handover, leases, overdue
 from tessera.queue.limits import budgets, shared_usage
@@ -280,9 +275,9 @@ def _assign(
     brief: briefs.Brief | None,
 ) -> Assignment:
     if brief is None:
-        raise Overdue(partial(overdue.settle_unreadable, task.serial))
+        raise Overdue(partial(overdue.dead_letter_unreadable, task.serial))
     if task.cancel_at is not None and task.cancel_at <= tx.now:  # another node is still expiring this queue
-        raise Overdue(partial(overdue.settle_task, task.serial))
+        raise Overdue(partial(overdue.process_task, task.serial))
     after = transitions.leased(task, queue, tx.now, request.worker, caller.key_id, request.idempotency_key)
     contents = leases.contents(tx, task, brief)
     if not request.handover:
@@ -360,7 +355,7 @@ def _response(request: Claim, outcome: list[Assignment] | list[Lease]) -> Lease 
 
 
 def _lease(item: Assignment | Lease) -> Lease:
-    return leases.shown(item.queue, item.after, item.contents) if isinstance(item, Assignment) else item
+    return leases.to_model(item.queue, item.after, item.contents) if isinstance(item, Assignment) else item
 
 
 def _queue_names(request: Claim) -> list[str]:
@@ -400,7 +395,7 @@ def _existing_leases(
             contents = leases.contents(tx, task, briefs.for_holder(tx, task))
             if request.handover:
                 contents, _ = _with_handover(tx, by_number[task.queue], task, contents)
-            found[task.serial] = task, leases.shown(by_number[task.queue], task, contents)
+            found[task.serial] = task, leases.to_model(by_number[task.queue], task, contents)
     in_order = sorted(found.values(), key=lambda pair: _claim_order(pair[0]))
     return [lease for _, lease in in_order]
 
@@ -454,7 +449,7 @@ def _next_scheduled(tx: Transaction, runtime: Runtime, queue: int) -> int | None
 
 def _run_due_schedules(queue: int, tx: Transaction, runtime: Runtime) -> int:
     from tessera.queue.schedules.schedules import (
-        settle_schedules,  # loads cronsim and zoneinfo, which are slow
+        process_due_schedules,  # loads cronsim and zoneinfo, which are slow
     )
 
-    return settle_schedules(queue, tx, runtime)
+    return process_due_schedules(queue, tx, runtime)

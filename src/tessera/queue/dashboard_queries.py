@@ -21,7 +21,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.text import label_text
 from tessera.core.times.timestamps import rfc3339_or_none
 from tessera.queue import queries
-from tessera.queue.define_queue import shown
+from tessera.queue.define_queue import to_models
 from tessera.queue.lifecycle import handover
 from tessera.queue.models import AskTask, Event, QueueConfig, Result, TaskRef, TaskView
 from tessera.queue.resume import resumable_task
@@ -100,7 +100,7 @@ class TaskPageRequest(Struct, frozen=True):
 
 def every_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> list[QueueConfig]:
     """Return the settings of every queue visible to the caller, sorted by name and not paginated."""
-    return shown(tx, task_rows.visible_queues(tx, caller))
+    return to_models(tx, task_rows.visible_queues(tx, caller))
 
 
 def parked(tx: Transaction, runtime: Runtime, caller: Caller, request: AskParked) -> ParkedTasks:
@@ -108,7 +108,7 @@ def parked(tx: Transaction, runtime: Runtime, caller: Caller, request: AskParked
 
     A `view` key can resume none, and gets those of every effect class.
     """
-    queues = task_rows.covered(tx, caller, request.queue)
+    queues = task_rows.queue_filter(tx, caller, request.queue)
     if queues is None:
         queues = json_text([row.queue for row in task_rows.visible_queues(tx, caller)])
     effects = caller.effects

@@ -39,7 +39,7 @@ def define_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
 
     queue_settings.save(tx, number, after)
     if after["turns_by"] and after["turns_by"] != before["turns_by"]:
-        task_groups.limit(tx, [(number, RESOURCE_LIMITS)])
+        task_groups.enable_checks(tx, [(number, RESOURCE_LIMITS)])
     if queue is None:
         tx.write("start_counts", queue=number)
     caller.record(tx, "queue_defined", number)
@@ -66,7 +66,7 @@ def resume_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Que
     return _set_paused(tx, runtime, caller, request.name, paused=False)
 
 
-def shown(tx: Transaction, queues: Sequence[QueueRow]) -> list[QueueConfig]:
+def to_models(tx: Transaction, queues: Sequence[QueueRow]) -> list[QueueConfig]:
     """Convert queue rows to their API models."""
     return [_config(settings) for settings in queue_settings.read(tx, queues)]
 

@@ -194,7 +194,7 @@ def plan(
             known.tasks.setdefault(spec.task_id, task)
         task_ids.append(task.task_id)
     lanes = tasks.missing_lanes(tx, {(task.queue, task.kind, task.effect) for task in new})
-    unlimited = task_groups.unlimited(tx, new)
+    unlimited = task_groups.missing_checks(tx, new)
     return NewTasks(
         task_ids, new, lanes, unlimited, event_data, _differing_briefs(tx, existing), known.failed
     )
@@ -215,7 +215,7 @@ def _differing_briefs(tx: Transaction, existing: dict[int, tuple[int, str]]) -> 
 def add(tx: Transaction, caller: Caller, planned: NewTasks) -> None:
     """Insert the planned tasks."""
     tasks.add_lanes(tx, planned.lanes)
-    task_groups.limit(tx, planned.unlimited)
+    task_groups.enable_checks(tx, planned.unlimited)
     tasks.add_all(tx, planned.tasks, "enqueued", caller.key_id, planned.event_data)
 
 

@@ -106,7 +106,7 @@ def _plan(
     if request.checkpoint != NULL:
         checkpoint = canonical(request.checkpoint, "checkpoint", CHECKPOINT_BYTES_MAX)
     is_replay = request.renew and _was_renewed(tx, request, row)
-    task, queue = leases.held(tx, caller, request.task_id, request.fencing_token + is_replay, row)
+    task, queue = leases.require_held(tx, caller, request.task_id, request.fencing_token + is_replay, row)
     renews = request.renew and not is_replay
     if renews and task.requirement is not None:
         raise Forbidden(
@@ -134,7 +134,7 @@ def _write(tx: Transaction, caller: Caller, planned: _Planned) -> Lease:
         _extend(tx, after, caller)
     if planned.progress is not None:
         tx.save("save_progress", planned.progress)
-    return leases.shown(planned.queue, after, planned.contents)
+    return leases.to_model(planned.queue, after, planned.contents)
 
 
 def _extend(tx: Transaction, after: TaskRow, caller: Caller) -> None:

@@ -129,7 +129,7 @@ def jobs(tx: Transaction, runtime: Runtime, caller: Caller, request: ListJobs) -
     The list covers one task, or every queue that the caller can access.
     """
     serial = None
-    queues = tasks.all_covered(tx, caller)
+    queues = tasks.accessible_queue_filter(tx, caller)
     if request.task_id is not None:
         serial = tasks.readable_task(tx, caller, request.task_id).serial
     last = 0 if not request.after else _get_job(tx, caller, request.after).job
@@ -193,7 +193,7 @@ def _require_unexpired(tx: Transaction, task: TaskRow) -> None:
     """
     assert task.expires_at is not None
     if tx.now >= task.expires_at:
-        raise Overdue(partial(overdue.settle_task, task.serial))
+        raise Overdue(partial(overdue.process_task, task.serial))
 
 
 def _note(tx: Transaction, caller: Caller, event: str, job: JobRow, task: TaskRow, status: str) -> None:

@@ -27,7 +27,7 @@ def park(tx: Transaction, runtime: Runtime, caller: Caller, request: Park) -> Ta
     """
     text_sizes.check_text_size(request.reason, "reason", REASON_BYTES_MAX)
     schema = stored_questions.checked_schema(request.input_schema, "input_schema", request.subject)
-    task, _ = leases.held(tx, caller, request.task_id, request.fencing_token)
+    task, _ = leases.require_held(tx, caller, request.task_id, request.fencing_token)
     parked = transitions.parked(task, tx.now, request.reason, caller.key_id, request.resume_within)
     view = tasks.view(tx, caller, parked)
     running = stored_jobs.running(tx, [task.serial])

@@ -19,7 +19,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import STATE_NUMBER, STATES
 from tessera.core.text import label_text
 from tessera.core.times.timestamps import rfc3339
-from tessera.queue.define_queue import shown
+from tessera.queue.define_queue import to_models
 from tessera.queue.lifecycle import leases
 from tessera.queue.limits import resources, waiting
 from tessera.queue.models import (
@@ -76,7 +76,7 @@ def queues(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames
         "queues_page", after=request.after or "", workspace_id=sight, limit=request.limit + 1
     )
     page, after = page_of(rows, request.limit, "name")
-    return Queues(queues=shown(tx, page), next=after)
+    return Queues(queues=to_models(tx, page), next=after)
 
 
 def task(tx: Transaction, runtime: Runtime, caller: Caller, request: AskTask) -> TaskView:
@@ -145,7 +145,7 @@ def _with_documents(
 def page_of_tasks(tx: Transaction, caller: Caller, request: ListTasks) -> list[TaskRow]:
     """Return the rows for a page of tasks, plus one extra row if there is a next page."""
     after = 0 if not request.after else task_rows.get_task(tx, caller, request.after).serial
-    queues = task_rows.covered(tx, caller, request.queue)
+    queues = task_rows.queue_filter(tx, caller, request.queue)
     labels = label_text.of_filter(request.labels)
     size = request.limit + 1
     if not labels and request.state is request.kind is queues is None:

@@ -70,12 +70,12 @@ def resumable_task(
     may_start(caller, task.effect)
     question = questions.open_question(tx, task, park)
     if question is None:
-        require_parked(tx, task)
+        _require_parked(tx, task)
     may_resume(caller, task.parked_by if question is None else question.key_id)
     return task, question
 
 
-def require_parked(tx: Transaction, task: TaskRow) -> None:
+def _require_parked(tx: Transaction, task: TaskRow) -> None:
     """Raise `InvalidState` if the task is not parked (waiting for input).
 
     The message tells the user whether the task was already resumed, has ended, or has not asked yet.

@@ -51,7 +51,7 @@ def fan_out(tx: Transaction, runtime: Runtime, caller: Caller, request: FanOut) 
 
 def _create_children(tx: Transaction, runtime: Runtime, caller: Caller, request: Split | FanOut) -> Children:
     documents = accepted_briefs(request.children)
-    parent, _ = leases.held(tx, caller, request.task_id, request.fencing_token)
+    parent, _ = leases.require_held(tx, caller, request.task_id, request.fencing_token)
     new = NewChildren(tx, runtime, caller, parent, request.children, documents, {})
     if isinstance(request, Split):
         _check_descendant_limit(tx, parent, len(documents))
@@ -105,14 +105,14 @@ class NewChildren:
         if queue.workspace_id is not None:
             _check_descendant_limit(tx, parent, len(children))
         self._lanes = tasks.missing_lanes(tx, {(child.queue, child.kind, child.effect) for child in children})
-        self._unlimited = task_groups.unlimited(tx, children)
+        self._unlimited = task_groups.missing_checks(tx, children)
         self._event_data = dict.fromkeys(task_ids, json_text({"parent": parent.task_id}))
         self.tasks, self._requirements = _inherit_requirement(tx, parent, children)
 
     def write(self, tx: Transaction, key_id: str | None) -> None:
         """Insert the children. The parent's row is not changed."""
         tasks.add_lanes(tx, self._lanes)
-        task_groups.limit(tx, self._unlimited)
+        task_groups.enable_checks(tx, self._unlimited)
         add_requirements(tx, self._requirements)
         tasks.add_all(tx, self.tasks, "enqueued", key_id, self._event_data)
 

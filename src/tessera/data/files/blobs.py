@@ -99,7 +99,7 @@ def add_chunk(tx: Transaction, runtime: Runtime, request: Chunk) -> str:
     if request.upload is not None:
         known = tx.one("upload_named", upload=request.upload)
         if known is None or known.chunks != request.number:
-            raise upload_expired()
+            raise _upload_expired()
     upload = runtime.new_id("u_") if known is None else known.upload
     size = len(request.bytes)
     expires_at = tx.now + UPLOAD_SECONDS * SECOND_US
@@ -212,7 +212,7 @@ def prepare(tx: Transaction, staged: Staged) -> Publication:
     blob: BlobRow | None = tx.one("blob_named", sha256=staged.sha256)
     require_complete(tx, staged)
     if staged.upload is None and blob is None and staged.size:
-        raise upload_expired()
+        raise _upload_expired()
     return Publication(staged, blob)
 
 
@@ -221,7 +221,7 @@ def require_complete(tx: Transaction, staged: Staged) -> None:
     if staged.upload is not None:
         upload: UploadRow | None = tx.one("upload_named", upload=staged.upload)
         if upload is None or (upload.chunks, upload.size) != (staged.chunks, staged.size):
-            raise upload_expired()
+            raise _upload_expired()
 
 
 def chunks_in(size: int) -> int:
@@ -281,7 +281,7 @@ def sweep(tx: Transaction, runtime: Runtime) -> int:
     return 0
 
 
-def upload_expired() -> Unavailable:
+def _upload_expired() -> Unavailable:
     """Build the error for an upload that expired before it was complete."""
     return Unavailable("the upload expired before it was complete: send the content again", definite=True)
 

@@ -53,7 +53,7 @@ def define_bucket(tx: Transaction, runtime: Runtime, caller: Caller, request: Bu
     bucket: BucketRow | None = tx.one("bucket_named", name=request.name)
     runtime.reach("define_bucket.read")
     if bucket is not None and request.description in (None, bucket.description):
-        return bucket_model(bucket)
+        return _bucket_model(bucket)
 
     if bucket is None:
         tx.write("add_bucket", name=request.name, description=request.description, now=tx.now)
@@ -63,7 +63,7 @@ def define_bucket(tx: Transaction, runtime: Runtime, caller: Caller, request: Bu
         bucket = replace(bucket, description=request.description)
     caller.record(tx, "bucket_defined", bucket=request.name)
     runtime.reach("define_bucket.written")
-    return bucket_model(bucket)
+    return _bucket_model(bucket)
 
 
 def buckets(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames) -> Buckets:
@@ -71,7 +71,7 @@ def buckets(tx: Transaction, runtime: Runtime, caller: Caller, request: ListName
     require_store_scope(caller)
     rows = tx.all("buckets_page", after=request.after or "", limit=request.limit + 1)
     page, after = page_of(rows, request.limit, "name")
-    return Buckets(buckets=[bucket_model(row) for row in page], next=after)
+    return Buckets(buckets=[_bucket_model(row) for row in page], next=after)
 
 
 def check_put(tx: Transaction, runtime: Runtime, caller: Caller, request: PutObject) -> None:
@@ -109,14 +109,14 @@ def publish_object(tx: Transaction, runtime: Runtime, caller: Caller, request: S
         tx, "object_stored", bucket=bucket.name, key=put.key, version=version.version, sha256=staged.sha256
     )
     runtime.reach("publish_object.written")
-    return object_model(bucket.name, version)
+    return _object_model(bucket.name, version)
 
 
 def object_meta(tx: Transaction, runtime: Runtime, caller: Caller, request: ObjectRef) -> ObjectMeta:
     """Return the metadata of an object's latest version, or of the given version."""
     require_store_scope(caller)
     bucket = require_bucket(tx, request.bucket)
-    return object_model(bucket.name, require_version(tx, bucket, request.key, request.version))
+    return _object_model(bucket.name, require_version(tx, bucket, request.key, request.version))
 
 
 def get_object(tx: Transaction, runtime: Runtime, caller: Caller, request: GetObject) -> Content:
@@ -148,7 +148,7 @@ def list_objects(tx: Transaction, runtime: Runtime, caller: Caller, request: Lis
         **key_prefixes.page(request.prefix, request.after),
     )
     page, after = page_of(rows, request.limit, "key")
-    return Objects(objects=[object_model(bucket.name, row) for row in page], next=after)
+    return Objects(objects=[_object_model(bucket.name, row) for row in page], next=after)
 
 
 def object_history(tx: Transaction, runtime: Runtime, caller: Caller, request: ObjectVersions) -> Versions:
@@ -160,7 +160,7 @@ def object_history(tx: Transaction, runtime: Runtime, caller: Caller, request: O
         "object_versions", bucket=bucket.bucket, key=request.key, after=request.after, limit=request.limit + 1
     )
     page, after = page_of(rows, request.limit, "version")
-    return Versions(versions=[object_model(bucket.name, row) for row in page], next=after)
+    return Versions(versions=[_object_model(bucket.name, row) for row in page], next=after)
 
 
 def _add_version(tx: Transaction, bucket: int, head: ObjectRow | None, version: ObjectRow) -> None:
@@ -212,7 +212,7 @@ def require_version(tx: Transaction, bucket: BucketRow, key: str, version: int |
     return row
 
 
-def object_model(bucket: str, row: ObjectRow) -> ObjectMeta:
+def _object_model(bucket: str, row: ObjectRow) -> ObjectMeta:
     """Convert an object version's row to its response model."""
     return ObjectMeta(
         bucket=bucket,
@@ -225,7 +225,7 @@ def object_model(bucket: str, row: ObjectRow) -> ObjectMeta:
     )
 
 
-def bucket_model(row: BucketRow) -> BucketInfo:
+def _bucket_model(row: BucketRow) -> BucketInfo:
     """Convert a bucket's row to its response model."""
     return BucketInfo(
         name=row.name,

@@ -45,13 +45,13 @@ def find(tx: Transaction, caller: Caller, request: SearchNouns, terms: Sequence[
 
 def propose(terms: Sequence[Term], limit: int, look_up: Callable[[str], list[Proposal]]) -> list[Proposal]:
     """Collect candidates for the `limit` best matches. `look_up` runs a search that `lookups` has encoded."""
-    minor = minor_terms(terms)
+    minor = _minor_terms(terms)
     proposed = look_up(any_of(terms, minor))
     if minor and len(proposed) < limit:
         proposed = look_up(any_of(terms))
     if len(proposed) >= limit and all(term.is_known for term in meaningful(terms)):
         # Other forms of a word must not crowd out exact matches.
-        proposed += look_up(all_as_written(terms))
+        proposed += look_up(_all_as_written(terms))
     return proposed
 
 
@@ -109,7 +109,7 @@ def any_of(terms: Sequence[Term], minor: Collection[Term] = ()) -> str:
     )
 
 
-def minor_terms(terms: Sequence[Term]) -> list[Term]:
+def _minor_terms(terms: Sequence[Term]) -> list[Term]:
     """Return the frequent terms that weigh less together than the others, so that alone they match poorly."""
     lightest = _rarest(terms)[::-1]
     room = sum(map(relevance.weight, lightest)) / 2
@@ -121,7 +121,7 @@ def minor_terms(terms: Sequence[Term]) -> list[Term]:
     return minor
 
 
-def all_as_written(terms: Sequence[Term]) -> str:
+def _all_as_written(terms: Sequence[Term]) -> str:
     """Encode a search for every word of a query, in its own spelling."""
     return json_text([_entry([term.written for term in as_written(terms)], every=True)])
 

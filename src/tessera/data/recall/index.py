@@ -119,7 +119,7 @@ def index_value(
     text = extracted.text if is_deferred else extracted.text + _COMPLETE
     _index_noun(tx, NounRow(IN_STORE, store, key, version, len(document), sha256, extracted.title, text))
     if store == REFLEXES:
-        index_reflex(tx, store, key, STEP, reflex_text(value))
+        index_reflex(tx, store, key, STEP, _reflex_text(value))
     elif store == TOMBSTONES:
         index_reflex(tx, store, key, DEAD_END, dead_end_text(value, brief))
 
@@ -164,7 +164,7 @@ def index_reflex(tx: Transaction, store: str, key: str, warns: int, text: str) -
         tx.write(statement, **words)
 
 
-def reflex_text(value: Any) -> str:
+def _reflex_text(value: Any) -> str:
     """Return the text of a reflex, or an empty string unless `value` has a `trigger` and a `step`."""
     if not isinstance(value, dict) or "step" not in value or not isinstance(value.get("trigger"), str):
         return ""

@@ -150,7 +150,7 @@ class Term(Struct, frozen=True, dict=True, cache_hash=True):
 def parse(query: str) -> list[Term]:
     """Return the distinct terms of a query, in order."""
     query = unicodedata.normalize("NFKC", query)
-    language = language_of_text(set(words.of_text(query)))
+    language = _language_of_text(set(words.of_text(query)))
     if query.isupper() and " " in query:  # emphasis, rather than acronyms
         query = query.lower()
     found = {term.forms: replace(term, stress=_FRAME_STRESS) for term in _of_text(query, language)}
@@ -237,7 +237,7 @@ def _of_identifier(identifier: str, language: str) -> Iterator[Term]:
 
 def _of_word(word: str, default_language: str) -> Term:
     written = words.normalized(word)
-    language = language_of_word(word, default_language)
+    language = _language_of_word(word, default_language)
     is_acronym = len(word) > 1 and word.isupper()
     if written in stop_words(language) and not is_acronym:
         return Term(written, (written,), Role.STOP_WORD)
@@ -250,7 +250,7 @@ def stop_words(language: str) -> frozenset[str]:
     return frozenset(normalized(STOP_WORDS.get(language, "")).split())
 
 
-def language_of_text(words: Set[str]) -> str:
+def _language_of_text(words: Set[str]) -> str:
     """Return the language that has the most stop words among the normalized `words`. Default: English."""
     counts = {name: len(words & stop_words(name)) for name in STOP_WORDS if name not in _BY_SCRIPT.values()}
     language = max(counts, key=counts.__getitem__)
@@ -259,11 +259,11 @@ def language_of_text(words: Set[str]) -> str:
 
 def without_stop_words(words: Set[str]) -> Set[str]:
     """Remove the stop words from the normalized words of a text."""
-    default = language_of_text(words)
-    return {word for word in words if word not in stop_words(language_of_word(word, default))}
+    default = _language_of_text(words)
+    return {word for word in words if word not in stop_words(_language_of_word(word, default))}
 
 
-def language_of_word(word: str, default: str) -> str:
+def _language_of_word(word: str, default: str) -> str:
     """Return the language that a word's script implies, or else `default`."""
     if word.isascii():
         return default

@@ -31,7 +31,7 @@ from tessera.data.records.models import (
     Written,
 )
 from tessera.data.records.rows import RecordRow
-from tessera.data.records.versions import Heads
+from tessera.data.records.versions import LatestVersions
 from tessera.storage.port import Transaction
 
 
@@ -43,7 +43,9 @@ def puts(
     Each caller's writes are atomic. A caller sees the writes of the callers before it. One caller's error
     does not affect the other callers.
     """
-    heads = Heads(tx, [(write.store, write.key) for _, request in requests for write in _writes(request)])
+    heads = LatestVersions(
+        tx, [(write.store, write.key) for _, request in requests for write in _writes(request)]
+    )
     decided = [result_or_error(_prepare, tx, caller, request, heads) for caller, request in requests]
     written = [rows for rows in decided if isinstance(rows, list)]
     runtime.reach("put_record.read")
@@ -116,7 +118,7 @@ def list_records(tx: Transaction, runtime: Runtime, caller: Caller, request: Lis
 
 
 def _prepare(
-    tx: Transaction, caller: Caller, request: PutRecord | PutRecords, heads: Heads
+    tx: Transaction, caller: Caller, request: PutRecord | PutRecords, heads: LatestVersions
 ) -> list[RecordRow]:
     """Validate the record writes in `request` and return the rows to insert."""
     require_store_scope(caller)

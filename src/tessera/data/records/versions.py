@@ -21,7 +21,7 @@ from tessera.storage.port import Transaction
 Name = tuple[str, str]  # a record's store and key
 
 
-class Heads:
+class LatestVersions:
     """The latest version number of each record that a batch writes.
 
     Attributes:
@@ -42,7 +42,7 @@ def reject_reserved_store(store: str) -> None:
         raise Forbidden(f"the record store {store} is reserved for Tessera: choose another name")
 
 
-def write(tx: Transaction, calls: Sequence[Sequence[RecordRow]], heads: Heads) -> None:
+def write(tx: Transaction, calls: Sequence[Sequence[RecordRow]], heads: LatestVersions) -> None:
     """Insert new record versions, in order. `calls` holds one list of rows per write request.
 
     Then update the search index and each record's latest version number.

@@ -88,7 +88,7 @@ def _report(
     is_table = series_durations != Durations.ALL
     total_durations = Durations.NONE if is_table and by else series_durations
     ranking_durations = Durations.RUNS if request.order == "slowest" else Durations.NONE
-    queues = tasks.covered(tx, caller, request.queue)
+    queues = tasks.queue_filter(tx, caller, request.queue)
     selection = Selection(tx, request, queues)
     unfinished: list[UnfinishedTasks] = tx.all("unfinished_tasks", queues=queues)
     names: dict[Group, str] = {row.queue: row.name for row in unfinished}

@@ -37,7 +37,7 @@ def costs(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCosts) 
     """
     since = parse_time(request.since, "since") or 0
     until = INTEGER_MAX if request.until is None else parse_time(request.until, "until") or 0
-    queues = tasks.covered(tx, caller, request.queue)
+    queues = tasks.queue_filter(tx, caller, request.queue)
     labels = label_text.of_filter(request.labels)
     key = request.by_label
     rows: list[JobCost] = tx.all(
@@ -96,7 +96,7 @@ def costliest_runs(
     tx: Transaction, runtime: Runtime, caller: Caller, period: tuple[int, int]
 ) -> list[tuple[TaskRow, str, RunCost]]:
     """List the runs that spent most between two times in microseconds, each with its first task and title."""
-    queues = tasks.covered(tx, caller, None)
+    queues = tasks.queue_filter(tx, caller, None)
     runs: list[RunCost] = tx.all(
         "costliest_runs",
         since=period[0],

@@ -82,12 +82,12 @@ def edit_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: EditT
     lanes = tasks.missing_lanes(
         tx, {(edit.after.queue, edit.after.kind, edit.after.effect) for edit in edits}
     )
-    unlimited = task_groups.unlimited(tx, [edit.after for edit in edits])
+    unlimited = task_groups.missing_checks(tx, [edit.after for edit in edits])
     moves = {edit.before.serial: _move_statements(tx, edit) for edit in edits}
     runtime.reach("edit_tasks.read")
 
     tasks.add_lanes(tx, lanes)
-    task_groups.limit(tx, unlimited)
+    task_groups.enable_checks(tx, unlimited)
     data = json_text({"change": change_id, "edited": given})
     for edit in edits:
         _write(tx, edit, change_id, caller.key_id, moves[edit.before.serial])

@@ -63,7 +63,7 @@ class TaskScan:
         self._request = request
         self._oldest_first = oldest_first
         self._once = once
-        self._queues = tasks.covered(tx, caller, request.queue)
+        self._queues = tasks.queue_filter(tx, caller, request.queue)
         self._states = range(len(STATES)) if request.state is None else [STATE_NUMBER[request.state]]
         # Whether suspended tasks, which are stored as ready, are added to the stored state or taken from it.
         self._adds_suspended = request.as_shown and request.state == "waiting"

@@ -103,7 +103,7 @@ def find_top_level(
     parents: set[int] = set()
 
     def top_level(rows: Iterator[TaskRow]) -> Iterator[TaskRow]:
-        covered = tasks.covered(tx, caller, request.queue)
+        covered = tasks.queue_filter(tx, caller, request.queue)
         queues = None if covered is None else set(msgspec.json.decode(covered))
         while chunk := list(islice(rows, _CHILDREN_CHUNK)):
             listed = {row.parent for row in chunk if row.parent is not None}
@@ -170,7 +170,7 @@ def failures(tx: Transaction, runtime: Runtime, caller: Caller, request: AskFail
     numbers, ids, paths, addresses and times form one group. A Python worker's exceptions are grouped by their
     type and place instead. One call scans up to 5,000 dead tasks, newest first.
     """
-    queues = tasks.covered(tx, caller, request.queue)
+    queues = tasks.queue_filter(tx, caller, request.queue)
     before = _serial(tx, caller, request.beyond) or INTEGER_MAX
     rows: list[DeadTask] = tx.all("latest_dead", queues=queues, before=before, limit=FAILURES_SCANNED_MAX)
     lineages = Lineages(tx, (row.serial for row in rows if row.related is not None))

@@ -82,7 +82,7 @@ def list_details(
     texts = _texts(tx, caller, [row for row in rows if words_by_task[row.task_id]])
     lineages = Lineages(tx, (row.serial for row in rows))
     origins = json_text([lineages.origin(row.serial) for row in rows])
-    found = tx.all("run_costs", serials=origins, queues=tasks.covered(tx, caller, None))
+    found = tx.all("run_costs", serials=origins, queues=tasks.queue_filter(tx, caller, None))
     costs = {cost.origin: cost for cost in found}
     return {
         row.task_id: Details(

@@ -103,7 +103,7 @@ def workers(tx: Transaction, runtime: Runtime, caller: Caller, request: AskWorke
     Workers whose lease expired in the last hour are included too. Only queues that the caller can read are
     covered.
     """
-    queues = tasks.all_covered(tx, caller)
+    queues = tasks.accessible_queue_filter(tx, caller)
     rows: list[TaskRow] = tx.all(
         "tasks_page_of",
         after=0,
@@ -223,7 +223,7 @@ def joined_agents(tx: Transaction, runtime: Runtime, caller: Caller, request: No
 
     An agent that has not reported for five minutes has the state `gone`. The running workers are listed too.
     """
-    queues = tasks.all_covered(tx, caller)
+    queues = tasks.accessible_queue_filter(tx, caller)
     rows: list[AgentReport] = tx.all(
         "joined_agents",
         since=tx.now - AGENT_KEPT_SECONDS * SECOND_US,

@@ -35,7 +35,7 @@ def workflow_waits(
     found = tx.all(
         "unfinished_in_workflow",
         serial=Lineages(tx, [task.serial]).origin(task.serial),
-        queues=tasks.covered(tx, caller, None),
+        queues=tasks.queue_filter(tx, caller, None),
         after=tasks.readable_task(tx, caller, request.after).serial if request.after else 0,
         overdue=tx.now - lines.CALL_US,
         limit=request.limit + 1,

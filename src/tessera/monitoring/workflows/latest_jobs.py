@@ -38,7 +38,7 @@ def team_jobs(tx: Transaction, runtime: Runtime, caller: Caller, request: ListTe
 
 
 def _latest(tx: Transaction, runtime: Runtime, caller: Caller) -> list[Workflow]:
-    lanes = dict(queues=tasks.covered(tx, caller, None), kind=None, effect=None)
+    lanes = dict(queues=tasks.queue_filter(tx, caller, None), kind=None, effect=None)
     lanes["states"] = json_text(list(range(len(STATES))))
     flows: list[Workflow] = []
     seen: set[str | None] = {None}

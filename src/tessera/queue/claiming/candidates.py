@@ -61,7 +61,7 @@ class CandidateTasks(Struct):
     # The first tasks of each scan, and True if there are no more.
     _scans: dict[Scan, tuple[deque[TaskRow], bool]] = field(default_factory=dict)
     _demands: dict[tuple[object, ...], int] = field(default_factory=dict)  # tasks wanted, by claim signature
-    suspects: Suspects | None = None  # set once a claim finds a task that has lost a lease
+    suspects: _Suspects | None = None  # set once a claim finds a task that has lost a lease
     has_skipped_suspects: bool = False
 
     def first(self, queue: QueueRow, filters: Filters, caller: Caller, request: Claim) -> list[TaskRow]:
@@ -80,7 +80,7 @@ class CandidateTasks(Struct):
         demand = self._demand(caller, request, limit)
         found = self._first(queue, filters, limit, demand)
         while any(map(_LAPSE, found)):
-            suspects = self.suspects = self.suspects or Suspects(self.tx)
+            suspects = self.suspects = self.suspects or _Suspects(self.tx)
             fitting = (task for task in found if not task.lapse or suspects.admit(request.worker, task))
             admitted = list(islice(fitting, limit))
             if len(admitted) == limit or len(found) < depth or depth >= SUSPECTS_SKIPPED_MAX:
@@ -265,7 +265,7 @@ class _Suspect(Struct, frozen=True):
     has_outlived: bool  # it has run twice as long as the lease that it lost
 
 
-class Suspects(Struct):
+class _Suspects(Struct):
     """Decides which suspects each worker may take, for all the claims in one transaction."""
 
     tx: Transaction

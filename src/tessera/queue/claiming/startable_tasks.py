@@ -29,7 +29,7 @@ from tessera.queue.limits.resources import ALONE, INSIDE, TOGETHER, USED_INSIDE
 from tessera.queue.limits.rows import GroupedRow, GroupRow, LimitStateRow, NamedRank
 from tessera.queue.limits.rules import Rules, Target
 from tessera.queue.limits.shared_usage import SharedResources
-from tessera.queue.limits.task_groups import Known
+from tessera.queue.limits.task_groups import UsageKey
 from tessera.queue.rows import QueueRow, TaskRow
 from tessera.storage.port import Overdue, Transaction
 
@@ -727,7 +727,7 @@ def _add_usage_rows(queue: int, names: list[str], tx: Transaction, runtime: Runt
     A counter can be missing after a task has moved from one queue to another.
     """
     runtime.reach("settle.read")
-    tx.save_any("add_limit_state", [Known(queue, name) for name in names])
+    tx.save_any("add_limit_state", [UsageKey(queue, name) for name in names])
     runtime.reach("settle.written")
     return len(names)
 

@@ -84,7 +84,7 @@ def notes_on_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: A
 
 def notes(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNotes) -> Notes:
     """List the notes on a task, or all notes in the queues that the caller can access, oldest first."""
-    queues = tasks.covered(tx, caller, request.queue)
+    queues = tasks.queue_filter(tx, caller, request.queue)
     if request.note_id:
         rows = tx.all("notes_page", after=_number(tx, request.note_id, queues) - 1, limit=1)
         found = [handover.note(row) for row in rows if row.note_id == request.note_id]

@@ -90,7 +90,7 @@ def sent_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: ListS
     task is replaced by its successor.
     """
     access = {
-        "queues": tasks.all_covered(tx, caller),
+        "queues": tasks.accessible_queue_filter(tx, caller),
         "kinds": None if caller.kinds is None else json_text(sorted(caller.kinds)),
     }
     conditions = {**access, "after": request.after or 0, "limit": request.limit + 1}

@@ -38,7 +38,7 @@ def ask(tx: Transaction, runtime: Runtime, caller: Caller, request: AskQuestion)
     text_sizes.check_text_size(request.question, "question", REASON_BYTES_MAX)
     schema = stored_questions.checked_schema(request.answer_schema, "answer_schema", request.subject)
     purpose, subject = (request.purpose, request.subject) if request.purpose else ("general", {})
-    task, queue = leases.held(tx, caller, request.task_id, request.fencing_token)
+    task, queue = leases.require_held(tx, caller, request.task_id, request.fencing_token)
     newest = tx.all(
         "question_numbers_of_task", serials=json_text([task.serial]), limit=QUESTIONS_WITH_LEASE_MAX
     )
@@ -155,7 +155,7 @@ def questions(tx: Transaction, runtime: Runtime, caller: Caller, request: ListQu
     asked when they stopped to wait for input. With `open`, it has only questions that are waiting for an
     answer.
     """
-    queues = tasks.covered(tx, caller, request.queue)
+    queues = tasks.queue_filter(tx, caller, request.queue)
     last = _get_question(tx, caller, request.after)[0].question if request.after else 0
     paging = dict(after=last, limit=request.limit + 1)
     if request.task_id is not None:

@@ -46,7 +46,7 @@ class Contents(Struct, frozen=True):
     handover: Handover | UnsetType = UNSET
 
 
-def held(
+def require_held(
     tx: Transaction, caller: Caller, task_id: str, fencing_token: int, row: TaskRow | None = None
 ) -> tuple[TaskRow, QueueRow]:
     """Check that the caller holds a task's live lease, and return the task and its queue.
@@ -74,10 +74,10 @@ def require_live(tx: Transaction, caller: Caller, task: TaskRow, fencing_token: 
     owns_lease(caller, task.key_id)
     assert task.expires_at is not None
     if tx.now >= task.expires_at:
-        raise Overdue(partial(overdue.settle_task, task.serial))
+        raise Overdue(partial(overdue.process_task, task.serial))
 
 
-def shown(queue: QueueRow, task: TaskRow, contents: Contents) -> Lease:
+def to_model(queue: QueueRow, task: TaskRow, contents: Contents) -> Lease:
     """Build the `Lease` response for a leased task. `contents` is the data to send to its worker."""
     assert task.worker is not None
     assert task.claimed_at is not None

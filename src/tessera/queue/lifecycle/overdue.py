@@ -43,11 +43,11 @@ def require_none(tx: Transaction, queue: QueueRow) -> None:
         return
     earliest = tx.one("earliest_due", queue=queue.queue).value
     if earliest is not None and earliest <= tx.now:
-        raise Overdue(partial(settle_queue, queue.queue))
+        raise Overdue(partial(process_queue, queue.queue))
     tx.nothing_due_before(queue.queue, NEVER_US if earliest is None else earliest)
 
 
-def settle_queue(queue: int, tx: Transaction, runtime: Runtime) -> int:
+def process_queue(queue: int, tx: Transaction, runtime: Runtime) -> int:
     """Process one batch of a queue's expired leases, due retries and other timed changes.
 
     Items are taken oldest first. Return how many were processed.
@@ -64,7 +64,7 @@ def settle_queue(queue: int, tx: Transaction, runtime: Runtime) -> int:
         held := tx.all("held_locks_due", queue=queue, now=tx.now, limit=OVERDUE_BATCH_MAX)
     ):
         return held_locks.free(tx, runtime, held)
-    settled = _settle(tx, runtime, lapsed + due) + len(opened)
+    settled = _process(tx, runtime, lapsed + due) + len(opened)
     task_groups.clear_expired_limits(tx, queue, opened)
     if not settled:
         # Otherwise the interrupted operation would raise `Overdue` again, and be rerun forever.
@@ -72,7 +72,7 @@ def settle_queue(queue: int, tx: Transaction, runtime: Runtime) -> int:
     return settled
 
 
-def settle_task(serial: int, tx: Transaction, runtime: Runtime) -> int:
+def process_task(serial: int, tx: Transaction, runtime: Runtime) -> int:
     """Handle a task's deadline if it has passed. Return 1 if the task changed, otherwise 0.
 
     The deadline can be for a lease expiry, a retry, a delayed start, a wait for input or an automatic
@@ -80,10 +80,10 @@ def settle_task(serial: int, tx: Transaction, runtime: Runtime) -> int:
     """
     task: TaskRow = tx.one("task_numbered", serial=serial)
     due = task.expires_at if task.state == LEASED else tasks.next_due(task)
-    return _settle(tx, runtime, [task] if due is not None and due <= tx.now else [])
+    return _process(tx, runtime, [task] if due is not None and due <= tx.now else [])
 
 
-def settle_unreadable(serial: int, tx: Transaction, runtime: Runtime) -> int:
+def dead_letter_unreadable(serial: int, tx: Transaction, runtime: Runtime) -> int:
     """Dead-letter a ready task whose stored input is corrupt."""
     failure = failures.unreadable(tx, tx.one("task_numbered", serial=serial), UNREADABLE)
     ended = endings.plan(tx, [failure.after])
@@ -114,7 +114,7 @@ def _save_grace_periods(tx: Transaction, runtime: Runtime, extended: list[TaskRo
     return len(extended)
 
 
-def _settle(tx: Transaction, runtime: Runtime, due: list[TaskRow]) -> int:
+def _process(tx: Transaction, runtime: Runtime, due: list[TaskRow]) -> int:
     """Process tasks whose lease has expired or whose timer has fired. Return how many were changed."""
     expired = [task for task in due if task.cancel_at is not None and task.cancel_at <= tx.now]
     if expired:  # cancel these first, because that may also end the other due tasks

@@ -85,7 +85,7 @@ class Capacity:
         self._may_wait = locking and not tx.overdue_processed
         self.rules = Rules(tx, queue.queue)
         rows = tx.all("queue_states" if locking else "states_of_queue", queue=queue.queue)
-        self.usages: dict[Target, Usage] = {(row.kind, ""): usage_of(tx, self.rules, row) for row in rows}
+        self.usages: dict[Target, Usage] = {(row.kind, ""): _usage_of(tx, self.rules, row) for row in rows}
         self.reservations = Reservations(
             tx, queue, {row.kind for row in rows if (row.paused_until or 0) > tx.now}
         )
@@ -128,7 +128,7 @@ class Capacity:
         Load the resource's usage in other queues first, with `self.shared.read`.
         """
         known = self.usages.get(("", row.resource))
-        return known or usage_of(self._tx, self.rules, row, self.shared.usages.get(row.resource))
+        return known or _usage_of(self._tx, self.rules, row, self.shared.usages.get(row.resource))
 
     def free(self, groups: Sequence[Group]) -> list[Group]:
         """Filter `groups`, keeping each group if its first task may start now.
@@ -372,7 +372,7 @@ class Usage:
         )
 
 
-def usage_of(tx: Transaction, rules: Rules, row: LimitStateRow, shared: SharedUsage | None = None) -> Usage:
+def _usage_of(tx: Transaction, rules: Rules, row: LimitStateRow, shared: SharedUsage | None = None) -> Usage:
     """Build a limit's `Usage` from its database row.
 
     For a concurrency limit on a whole queue or a task kind, this runs a query to count the leases.

@@ -109,7 +109,7 @@ def check_budget(tx: Transaction, runtime: Runtime, caller: Caller, request: Che
     """
     new = unspent(tx, request.scope, request.name, request.period, _queue(tx, caller, request))
     stored: BudgetRow | None = tx.one("budget_to_change", budget=new.budget)
-    budget = stored.at(rfc3339(tx.now)) if stored else with_recorded_costs(tx, new)
+    budget = stored.at(rfc3339(tx.now)) if stored else _with_recorded_costs(tx, new)
     others = _sharing(tx, caller, request)
     usd, tokens = _approved_limits(tx, [budget, *others])
     current = _combined(budget, others, request)
@@ -153,7 +153,7 @@ class LabelBudgets:
         """Return a label's budget with its rule's amounts. If it is not stored, add up the recorded costs."""
         rule = self.rule(label) or BudgetRuleRow(label, None, None, "month")
         new = unspent(self._tx, "label", label, rule.per)
-        budget = self.stored.get(new.budget) or with_recorded_costs(self._tx, new)
+        budget = self.stored.get(new.budget) or _with_recorded_costs(self._tx, new)
         return budget.resized(rule.usd, rule.tokens)
 
 
@@ -197,7 +197,7 @@ def _sharing(tx: Transaction, caller: Caller, request: CheckBudget) -> list[Budg
     others = []
     for task_id in sorted(set(request.shared_with) - {request.name}):
         queue = tasks.readable_task(tx, caller, task_id).queue
-        others.append(with_recorded_costs(tx, unspent(tx, request.scope, task_id, "total", queue)))
+        others.append(_with_recorded_costs(tx, unspent(tx, request.scope, task_id, "total", queue)))
     return others
 
 
@@ -235,7 +235,7 @@ def first_day(budget: BudgetRow) -> int:
     return instant_us(budget.period + rfc3339(0)[len(budget.period) :]) // (DAY_SECONDS * SECOND_US)
 
 
-def with_recorded_costs(tx: Transaction, budget: BudgetRow) -> BudgetRow:
+def _with_recorded_costs(tx: Transaction, budget: BudgetRow) -> BudgetRow:
     """Return a new budget with what its tasks have already spent in its period.
 
     A transaction that can write locks out their charges, which would miss the row that it is about to store.

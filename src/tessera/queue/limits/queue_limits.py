@@ -30,7 +30,7 @@ from tessera.queue.limits.resources import TOGETHER
 from tessera.queue.limits.rows import LimitStateRow, Place, SharedLimitRow
 from tessera.queue.limits.rules import Rule, Rules, SharedRules
 from tessera.queue.limits.shared_usage import SharedResources, SharedUsage
-from tessera.queue.limits.task_groups import Known
+from tessera.queue.limits.task_groups import UsageKey
 from tessera.queue.models import (
     AskLimits,
     AskSharedLimits,
@@ -96,13 +96,13 @@ def define_limit(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
     elif known:
         tx.write("remove_limit", queue=queue.queue, kind=kind, resource=resource)
     if not resource:
-        tx.save_any("add_limit_state", [Known(queue.queue, "", kind)])
+        tx.save_any("add_limit_state", [UsageKey(queue.queue, "", kind)])
     limited = reservations.RESOURCE_LIMITS if resource else reservations.QUEUE_LIMITS
     if queue.limited < limited:
         tx.write("limit_queue", queue=queue.queue, limited=limited)
     if removes:
-        task_groups.relax(tx, queue.queue)
-    tx.save_any("open_all_groups", [Known(queue.queue, "")])
+        task_groups.disable_unused_checks(tx, queue.queue)
+    tx.save_any("open_all_groups", [UsageKey(queue.queue, "")])
     tx.ready(queue.queue)
     caller.record(
         tx,
@@ -203,14 +203,14 @@ def define_shared_limit(
     require_admin_of_all_queues(caller, "a shared limit")
     row = SharedLimitRow(request.resource, request.at_once, request.per_minute, request.tokens_per_minute)
     if row in tx.all("shared_limits_page"):
-        return shared_limit_model(row)
+        return _shared_limit_model(row)
     queues = _affected_queues(tx)
     runtime.reach("define_shared_limit.read")
 
     tx.save("define_shared_limit", row)
     _shared_limit_changed(tx, caller, queues, row, shared=True)
     runtime.reach("define_shared_limit.written")
-    return shared_limit_model(row)
+    return _shared_limit_model(row)
 
 
 def remove_shared_limit(
@@ -243,7 +243,7 @@ def shared_limits(
     """
     if request.resource is not None:
         rule = SharedRules(tx).of(request.resource) if sees_workspace(caller, None) else None
-        found = [] if rule is None else [shared_limit_model(rule)]
+        found = [] if rule is None else [_shared_limit_model(rule)]
         return SharedLimits(limits=found, used=[], next=None)
     require_admin_of_all_queues(caller, "a shared limit")
     rows = tx.all("shared_in_use", after=request.after or "", now=tx.now, limit=request.limit + 1)
@@ -251,7 +251,7 @@ def shared_limits(
     shared = SharedResources(tx)
     shared.read(row.value for row in page)
     return SharedLimits(
-        limits=[shared_limit_model(row) for row in tx.all("shared_limits_page")],
+        limits=[_shared_limit_model(row) for row in tx.all("shared_limits_page")],
         used=[_shared_in_use(name, usage, tx.now) for name, usage in shared.usages.items()],
         next=after,
         steps=lines.counts(tx),
@@ -373,12 +373,12 @@ def _check_single_target(kind: str | None, resource: str | None) -> None:
 def matching_limits(tx: Transaction, queue: int) -> list[SharedLimit]:
     """Return the cross-queue limits on the resources that tasks in `queue` have used."""
     return [
-        shared_limit_model(row)
+        _shared_limit_model(row)
         for row in tx.all("shared_limits_of_queue", queue=queue, last=chr(sys.maxunicode))
     ]
 
 
-def shared_limit_model(row: SharedLimitRow | Rule) -> SharedLimit:
+def _shared_limit_model(row: SharedLimitRow | Rule) -> SharedLimit:
     """Convert a shared limit's row to its API model."""
     return SharedLimit(row.resource, row.at_once, row.per_minute, row.tokens_per_minute)
 
@@ -409,7 +409,7 @@ def _affected_queues(tx: Transaction) -> list[int]:
 def _shared_limit_changed(
     tx: Transaction, caller: Caller, queues: list[int], row: SharedLimitRow, *, shared: bool
 ) -> None:
-    tx.save_any("open_groups_everywhere", [Known(0, "")])
+    tx.save_any("open_groups_everywhere", [UsageKey(0, "")])
     for queue in queues:
         tx.ready(queue)
     numbers = dict(at_once=row.at_once, per_minute=row.per_minute)

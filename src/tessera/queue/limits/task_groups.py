@@ -56,7 +56,7 @@ class OpenGroup(Struct, frozen=True):
     created_at: int
 
 
-class Known(Struct, frozen=True, order=True):
+class UsageKey(Struct, frozen=True, order=True):
     """Identifies a queue, task kind or resource whose usage is tracked in the `limit_states` table."""
 
     queue: int
@@ -82,7 +82,7 @@ class Freed(Struct, frozen=True):
     limit: int = GROUPS_RECHECKED
 
 
-def unlimited(tx: Transaction, new: Iterable[reservations.Requesting]) -> list[tuple[int, int]]:
+def missing_checks(tx: Transaction, new: Iterable[reservations.Requesting]) -> list[tuple[int, int]]:
     """Find the queues in which limit checks must be turned on before the `new` tasks can run.
 
     For speed, a queue skips resource limits and locks until one of its tasks needs them. Pass the result to
@@ -102,7 +102,7 @@ def unlimited(tx: Transaction, new: Iterable[reservations.Requesting]) -> list[t
     return [(row.queue, needed[row.queue]) for row in rows if row.limited < needed[row.queue]]
 
 
-def limit(tx: Transaction, queues: Iterable[tuple[int, int]]) -> None:
+def enable_checks(tx: Transaction, queues: Iterable[tuple[int, int]]) -> None:
     """Turn on limit checks in the given queues.
 
     `queues` holds (queue id, level) pairs, where a level is a value such as `reservations.LOCKING`.
@@ -114,7 +114,7 @@ def limit(tx: Transaction, queues: Iterable[tuple[int, int]]) -> None:
 def added(tx: Transaction, new: Iterable[ReadyTask]) -> None:
     """Create a usage counter for each resource (such as `account:acme`) that the `new` tasks use."""
     used = {
-        Known(task.queue, name)
+        UsageKey(task.queue, name)
         for task in new
         if task.uses is not None
         for _, name in resources.marked(task.uses)
@@ -174,10 +174,10 @@ def clear_expired_limits(tx: Transaction, queue: int, due: list[LimitStateRow]) 
     if any(row.resource.startswith(reservations.LANE) for row in due):
         reservations.recheck(tx, queue)
     if due:
-        relax(tx, queue)
+        disable_unused_checks(tx, queue)
         tx.ready(queue)
 
 
-def relax(tx: Transaction, queue: int) -> None:
-    """Turn off the limit checks that a queue no longer needs. See `limit`."""
+def disable_unused_checks(tx: Transaction, queue: int) -> None:
+    """Turn off the limit checks that a queue no longer needs. See `enable_checks`."""
     tx.save_any("relax_queue", [reservations.Moment(queue, tx.now)])

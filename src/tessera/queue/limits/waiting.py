@@ -41,7 +41,7 @@ def held_back(tx: Transaction, queue: QueueRow) -> int:
         return 0
     capacity = Capacity(tx, queue)
     bound = HELD_BACK_COUNTED_MAX
-    free, blocked = split_lanes(tx, queue, capacity)
+    free, blocked = _split_lanes(tx, queue, capacity)
     lanes = json_text([lane.lane for lane in free])
     groups: list[WaitingGroup] = [
         *tx.all("held_groups_with_tasks", queue=queue.queue, lanes=lanes, limit=bound),
@@ -99,7 +99,7 @@ def oldest_ready_at(tx: Transaction, queue: QueueRow, health: HealthRow) -> int 
     return min(filter(None, [health.oldest_ready_at, *(group.since for group in groups)]), default=None)
 
 
-def split_lanes(tx: Transaction, queue: QueueRow, capacity: Capacity) -> tuple[list[LaneRow], list[LaneRow]]:
+def _split_lanes(tx: Transaction, queue: QueueRow, capacity: Capacity) -> tuple[list[LaneRow], list[LaneRow]]:
     """Return a queue's unblocked lanes and its blocked lanes, as two lists.
 
     A lane is the set of a queue's tasks that have the same kind and allowed side effects. A lane is blocked
@@ -160,7 +160,7 @@ def _claimable_since(tx: Transaction, queue: QueueRow, health: HealthRow) -> int
     if not queue.limited:
         return health.oldest_ready_at
     capacity = Capacity(tx, queue)
-    free, blocked = split_lanes(tx, queue, capacity)
+    free, blocked = _split_lanes(tx, queue, capacity)
     groups = claimable(tx, queue, capacity, json_text([lane.lane for lane in free]))
     instants = [group.since for group in groups]
     if blocked:

@@ -89,7 +89,7 @@ def resumption(
         Forbidden: The task is waiting for a code review, and the caller is an agent or the code's author.
     """
     if task.due is not None and task.due <= tx.now:
-        raise Overdue(partial(overdue.settle_task, task.serial))
+        raise Overdue(partial(overdue.process_task, task.serial))
     schema = tx.one("schema_of_park", serial=task.serial, park=task.parks)
     known = tx.one("question_of_park", serial=task.serial, park=task.parks)
     asked: ParkQuestion = known or ParkQuestion(runtime.new_id("q_"), None, None)

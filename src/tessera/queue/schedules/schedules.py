@@ -71,7 +71,7 @@ def define_schedule(tx: Transaction, runtime: Runtime, caller: Caller, request: 
 
 def schedules(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames) -> Schedules:
     """List the schedules of the queues that the caller can access, sorted by name."""
-    queues = tasks.all_covered(tx, caller)
+    queues = tasks.accessible_queue_filter(tx, caller)
     rows = tx.all("schedules_page", after=request.after or "", queues=queues, limit=request.limit + 1)
     page, after = page_of(rows, request.limit, "name")
     return Schedules(schedules=[_to_model(row) for row in page], next=after)
@@ -142,7 +142,7 @@ def _changed(before: ScheduleRow | None, request: DefineSchedule, now: int) -> S
             last_task_id=None,
             **initial_values(DefineSchedule),
         )
-    times = times_of(before)
+    times = _times_of(before)
     if request.cron is not None or request.every_seconds is not None:
         times = replace(times, cron=request.cron, every_seconds=request.every_seconds)
     if request.timezone is not UNSET:
@@ -155,7 +155,7 @@ def _changed(before: ScheduleRow | None, request: DefineSchedule, now: int) -> S
         for name in ("missed", "overlap", "paused")
         if (value := getattr(request, name)) is not UNSET
     }
-    if before.paused or times != times_of(before):
+    if before.paused or times != _times_of(before):
         changes |= {"settled_at": now, "next_at": next_slot(times, now)}
     return replace(
         before,
@@ -196,7 +196,7 @@ def _to_model(row: ScheduleRow) -> Schedule:
     )
 
 
-def settle_schedules(queue: int, tx: Transaction, runtime: Runtime) -> int:
+def process_due_schedules(queue: int, tx: Transaction, runtime: Runtime) -> int:
     """Create the tasks for one batch of due schedules in a queue. Return the number of new tasks."""
     now = wall_clock(runtime)
     due: list[ScheduleRow] = tx.all(
@@ -212,7 +212,7 @@ def settle_schedules(queue: int, tx: Transaction, runtime: Runtime) -> int:
     room = OVERDUE_BATCH_MAX
     for row in due:
         try:
-            times = checked(times_of(row))
+            times = checked(_times_of(row))
         except InvalidRequest as cause:  # for example, a time zone that is unknown on this machine
             invalid.append((row, cause))
             continue
@@ -238,12 +238,12 @@ def settle_schedules(queue: int, tx: Transaction, runtime: Runtime) -> int:
     return len(planned.new.tasks)
 
 
-def times_of(row: ScheduleRow) -> Times:
+def _times_of(row: ScheduleRow) -> Times:
     """Return a schedule's cron expression, time zone and interval."""
     return Times(row.cron, row.timezone, row.every_seconds)
 
 
-def spec_of(task: str, task_id: str | None = None, depends_on: str | None = None) -> TaskSpec:
+def _spec_of(task: str, task_id: str | None = None, depends_on: str | None = None) -> TaskSpec:
     """Build a task spec from a schedule's template. Raise `InvalidRequest` if the template is invalid."""
     try:
         spec = decode(task.encode(), TaskSpec)
@@ -260,7 +260,7 @@ def spec_of(task: str, task_id: str | None = None, depends_on: str | None = None
 
 def validated_spec(task: str) -> TaskSpec:
     """Build a task spec from a schedule's task template, and validate it as `enqueue` would."""
-    spec = spec_of(task)
+    spec = _spec_of(task)
     briefs.accepted(spec.brief, "task.brief")
     label_text.encode(spec.labels)
     if not spec.labels.keys().isdisjoint(task_addresses.KEYS):
@@ -382,7 +382,7 @@ def _specs(slots: Slots, before: TaskRow | None) -> list[TaskSpec]:
     specs: list[TaskSpec] = []
     previous = before.task_id if row.overlap == "wait" and before is not None else None
     for task_id in wanted:
-        specs.append(spec_of(row.task, task_id, previous))
+        specs.append(_spec_of(row.task, task_id, previous))
         previous = task_id if row.overlap == "wait" else None
     return specs
 

@@ -31,18 +31,18 @@ def defaults() -> Settings:
 
 def get(tx: Transaction, queue: QueueRow, name: str) -> Any:
     """Return the value of a setting that is not a column."""
-    return json_by_queue(tx).get(queue.queue, {}).get(name, defaults()[name])
+    return _json_by_queue(tx).get(queue.queue, {}).get(name, defaults()[name])
 
 
 def read(tx: Transaction, queues: Sequence[QueueRow]) -> list[Settings]:
     """Return the name and all settings of each queue."""
-    stored = json_by_queue(tx)
+    stored = _json_by_queue(tx)
     return [_combined(queue, stored.get(queue.queue, {})) for queue in queues]
 
 
 def save(tx: Transaction, queue: int, settings: Settings) -> None:
     """Store a queue's name and all of its settings. Settings that only a later release knows are kept."""
-    before = json_by_queue(tx).get(queue, {})
+    before = _json_by_queue(tx).get(queue, {})
     after = {name: value for name, value in before.items() if name not in JSON_SETTINGS}
     after |= {name: settings[name] for name in JSON_SETTINGS if settings[name] != defaults()[name]}
     tx.write("define_queue", queue=queue, **{name: settings[name] for name in _COLUMNS})
@@ -50,7 +50,7 @@ def save(tx: Transaction, queue: int, settings: Settings) -> None:
         tx.write("save_queue_settings", queue=queue, settings=json_text(after))
 
 
-def json_by_queue(tx: Transaction) -> Mapping[int, Settings]:
+def _json_by_queue(tx: Transaction) -> Mapping[int, Settings]:
     """Return the stored JSON objects, by queue number."""
     return _decoded(tx.one("queue_settings").value)
 

@@ -48,7 +48,7 @@ def packed_key(idempotency_key: str) -> bytes:
     return hashlib.sha256(idempotency_key.encode()).digest()[:KEY_BYTES]
 
 
-def own_key(task_id: str, fencing_token: int) -> str:
+def _default_key(task_id: str, fencing_token: int) -> str:
     """Return the default idempotency key for submitting a result: `<task id>:<fencing token>`."""
     return f"{task_id}:{fencing_token}"
 
@@ -59,7 +59,7 @@ def key_hash(task_id: str, fencing_token: int, idempotency_key: str | None) -> s
     Return None if there is no key, or if the key is the default `<task id>:<fencing token>`, which is never
     stored.
     """
-    if idempotency_key is None or idempotency_key == own_key(task_id, fencing_token):
+    if idempotency_key is None or idempotency_key == _default_key(task_id, fencing_token):
         return None
     return packed_key(idempotency_key).hex()
 
@@ -119,7 +119,7 @@ def under_keys(tx: Transaction, keys: Sequence[str]) -> dict[str, RemovedTask]:
         if row.found_by is not None:
             found[by_key[row.found_by]] = row
         elif row.sha256 is not None and not row.has_own_key:
-            key = own_key(unpacked(row.task), row.fencing_token)
+            key = _default_key(unpacked(row.task), row.fencing_token)
             if key in keys:  # a token written with a leading zero is a different key
                 found[key] = row
     return found
@@ -128,14 +128,14 @@ def under_keys(tx: Transaction, keys: Sequence[str]) -> dict[str, RemovedTask]:
 def reject_not_found(tx: Transaction, caller: Caller, task_id: str) -> None:
     """Raise `NotFound`, with the date of removal, if the task was deleted by the retention policy."""
     if rows := visible(tx, caller, task_id):
-        raise NotFound(removal_message(rows[-1]), removed_on=day_text(rows[-1].removed_on))
+        raise NotFound(_removal_message(rows[-1]), removed_on=day_text(rows[-1].removed_on))
 
 
 def reject_stale_lease(tx: Transaction, caller: Caller, task_id: str) -> None:
     """Raise `StaleLease` if the retention policy has deleted the task."""
     if rows := visible(tx, caller, task_id):
         require_task_access(caller, rows[-1].queue_name, rows[-1].kind)
-        raise StaleLease(removal_message(rows[-1]))
+        raise StaleLease(_removal_message(rows[-1]))
 
 
 def key_lookups(keys: Sequence[str]) -> str:
@@ -169,7 +169,7 @@ def replayed(tx: Transaction, caller: Caller, request: Submit, *, is_taken: bool
     if is_taken or (first is not None and first.task != rows[0].task):
         raise IdempotencyConflict("the idempotency key was used for another task: choose a different key")
     if first is None:
-        raise StaleLease(removal_message(rows[-1]))
+        raise StaleLease(_removal_message(rows[-1]))
     assert first.sha256 is not None
     return Receipt(
         task_id=request.task_id,
@@ -188,7 +188,7 @@ def was_removed(error: TesseraError) -> bool:
     return "removed_on" in error.extra
 
 
-def removal_message(row: RemovedTask) -> str:
+def _removal_message(row: RemovedTask) -> str:
     """Return the error message for a removed task."""
     return (
         f"the task finished and was erased or removed by retention on {day_text(row.removed_on)}: "

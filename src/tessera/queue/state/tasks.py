@@ -176,18 +176,18 @@ def queue_of(tx: Transaction, task: TaskRow | JobRow) -> QueueRow:
     return tx.one("queue_numbered", queue=task.queue)
 
 
-def covered(tx: Transaction, caller: Caller, queue: str | None) -> str | None:
+def queue_filter(tx: Transaction, caller: Caller, queue: str | None) -> str | None:
     """Return the ids of the queues that a query should search, as a JSON array such as `[3]`.
 
     If `queue` is given, check that the caller can access it and return only its id. Otherwise return the ids
     of all queues that the caller can access, or None if the caller is unrestricted.
     """
     if queue is None:
-        return all_covered(tx, caller)
+        return accessible_queue_filter(tx, caller)
     return json_text([accessible_queue(tx, caller, queue).queue])
 
 
-def all_covered(tx: Transaction, caller: Caller) -> str | None:
+def accessible_queue_filter(tx: Transaction, caller: Caller) -> str | None:
     """Return the ids of the queues that the caller can access, as a JSON array.
 
     Return None if the caller is an admin with access to every queue.

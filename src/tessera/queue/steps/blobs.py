@@ -94,7 +94,7 @@ def as_blob(blob: StepBlobRow) -> BlobRow:
 
 def stage_step_chunk(tx: Transaction, runtime: Runtime, caller: Caller, request: _NewChunk) -> str:
     """Store one chunk of a large step output that is being uploaded, and return the upload's id."""
-    leases.held(tx, caller, request.task_id, request.fencing_token)
+    leases.require_held(tx, caller, request.task_id, request.fencing_token)
     return blobs.add_chunk(tx, runtime, request.chunk)
 
 
@@ -103,7 +103,7 @@ def publish_step_blob(tx: Transaction, runtime: Runtime, caller: Caller, request
 
     If a recorded step of the task already uses a blob with the same hash, the new copy is discarded.
     """
-    task, _ = leases.held(tx, caller, request.task_id, request.fencing_token)
+    task, _ = leases.require_held(tx, caller, request.task_id, request.fencing_token)
     staged = request.staged
     blobs.require_complete(tx, staged)
     known: StepBlobRow | None = tx.one("step_blob_named", serial=task.serial, sha256=staged.sha256)

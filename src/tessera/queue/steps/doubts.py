@@ -119,7 +119,7 @@ def _doubted(tx: Transaction, caller: Caller, after: int | None, limit: int) -> 
     """Return a page of the serials of tasks with open doubts, and the cursor of the next page."""
     if caller.workspace_id is not None:  # it may read steps only under a lease
         return [], None
-    queues = tasks.all_covered(tx, caller)
+    queues = tasks.accessible_queue_filter(tx, caller)
     rows = tx.all("doubted_page", queues=queues, before=after or INTEGER_MAX, limit=limit + 1)
     page, cursor = page_of(rows, limit, "value")
     return [row.value for row in page], cursor

@@ -101,7 +101,7 @@ class _Admissions(Struct):
         """Decide whether a step may start, or raise an error."""
         if request.uses and request.permit is None:
             raise InvalidRequest("permit: a step that uses resources needs a name for its permit")
-        task, queue = leases.held(tx, caller, request.task_id, request.fencing_token)
+        task, queue = leases.require_held(tx, caller, request.task_id, request.fencing_token)
         if budgets.needs_own(tx, task, request.budget_usd, request.budget_tokens):
             self.declared.setdefault(task.serial, (task, request))
         is_over_budget = not request.ignore_budget and self._is_over_budget(tx, task, request)

@@ -117,7 +117,7 @@ class _NewSteps(msgspec.Struct):
     def add(self, tx: Transaction, caller: Caller, request: RecordSteps) -> StepsRecorded:
         """Accept all of a request's new steps, or raise an error and accept none."""
         columns = [columns_of(step, f"steps[{index}].") for index, step in enumerate(request.steps)]
-        task, queue = leases.held(tx, caller, request.task_id, request.fencing_token)
+        task, queue = leases.require_held(tx, caller, request.task_id, request.fencing_token)
         keys = json_text([step.key for step in request.steps])
         known = {row.value for row in tx.all("steps_keyed", task_id=task.task_id, keys=keys)}
         existing = []

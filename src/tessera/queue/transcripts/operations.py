@@ -44,7 +44,7 @@ def append_transcript(
     """
     for index, entry in enumerate(request.entries):
         text_sizes.check_text_size(entry.text, f"entries[{index}].text", limits.TRANSCRIPT_ENTRY_BYTES_MAX)
-    task, _ = leases.held(tx, caller, request.task_id, request.fencing_token)
+    task, _ = leases.require_held(tx, caller, request.task_id, request.fencing_token)
     workflow = _calling_workflow(tx, task, request)
     appender = Appender(tx, [task, workflow] if workflow else [task], is_stream=workflow is not None)
     if request.first_number > (number := appender.count(task) + 1):

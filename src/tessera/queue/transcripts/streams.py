@@ -62,7 +62,7 @@ def append_streams(
         raise InvalidRequest("appends: two appends are for the same task")
     rows = tasks.tasks_by_id(tx, [append.task_id for append in request.appends])
     held = [
-        leases.held(tx, caller, append.task_id, append.fencing_token, rows.get(append.task_id))[0]
+        leases.require_held(tx, caller, append.task_id, append.fencing_token, rows.get(append.task_id))[0]
         for append in request.appends
     ]
     appender = Appender(tx, held)
@@ -221,7 +221,7 @@ def _page(tx: Transaction, reader: _Reader, targets: Targets, lineages: Lineages
     cursor = reader.cursor
     task = reader.task
     if cursor.offset < reader.end:
-        events = events_of(wanted, cursor, reader.rows, targets) if reader.rows else []
+        events = _events_of(wanted, cursor, reader.rows, targets) if reader.rows else []
         cursor = Cursor(task.task_id, (reader.rows[-1].position if reader.rows else cursor.offset, 0))
         if events or cursor.offset < reader.end:
             return StreamPage(events, str(cursor), None)
@@ -252,7 +252,7 @@ class _Event(NamedTuple):
     task_id: str | None = None
 
 
-def events_of(
+def _events_of(
     wanted: StreamCursor, cursor: Cursor, rows: Sequence[StreamRow], targets: Targets
 ) -> list[StreamEvent]:
     """Return the events that follow `cursor` in `rows`. Links that are not in `targets` are skipped."""

@@ -49,7 +49,7 @@ def update_waits(tx: Transaction, runtime: Runtime, caller: Caller, request: Upd
         request = replace(
             request, wake_in=seconds if request.wake_in is None else min(seconds, request.wake_in)
         )
-    children = GroupChanges(tx, runtime, caller, task, request)
+    children = _GroupChanges(tx, runtime, caller, task, request)
     questions = QuestionChanges(tx, runtime, task, request.questions)
     answers = [
         WaitAnswer(row.wait_key, raw(row.answer), rfc3339(row.answered_at))
@@ -98,7 +98,7 @@ def update_waits(tx: Transaction, runtime: Runtime, caller: Caller, request: Upd
 def _task(tx: Transaction, caller: Caller, request: UpdateWaits) -> tuple[TaskRow, bool]:
     """Return the caller's task, and whether the request repeats the suspension that ended its lease."""
     try:
-        return leases.held(tx, caller, request.task_id, request.fencing_token)[0], False
+        return leases.require_held(tx, caller, request.task_id, request.fencing_token)[0], False
     except StaleLease:
         task: TaskRow | None = tx.one("task_named", task_id=request.task_id)
         if task is None or task.state in ENDED or task.fencing_token != request.fencing_token:
@@ -152,7 +152,7 @@ def _suspend(
         tasks.move(tx, task, after, "parked", key_id, park=question.park)
 
 
-class GroupChanges:
+class _GroupChanges:
     """The changes that a request makes to a task's children. The constructor only reads.
 
     Attributes:
