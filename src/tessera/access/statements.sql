@@ -1,6 +1,6 @@
 -- name: key_hashed
 -- row: KeyRow
--- Find an API key by the hash of its secret. `api_keys.stored_form` explains the suffix.
+-- Find an API key by the hash of its secret. `api_keys.py` explains the suffix.
 select key_id, name, grant_json, created_at, expires_at, revoked_at,
   {is_view_key(key_sha256)} as is_view
 from keys where key_sha256 in (:key_sha256, {view_key_hash(:key_sha256)});

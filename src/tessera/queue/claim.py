@@ -274,6 +274,7 @@ def _assign(
     queue: QueueRow,
     brief: briefs.Brief | None,
 ) -> Assignment:
+    """Prepare the lease of a chosen task. `brief` is None if the stored input is corrupt."""
     if brief is None:
         raise Overdue(partial(overdue.dead_letter_unreadable, task.serial))
     if task.cancel_at is not None and task.cancel_at <= tx.now:  # another node is still expiring this queue
@@ -301,6 +302,7 @@ def _with_handover(
 
 
 def _require_needed_work(tx: Transaction, chosen: Iterable[TaskRow], runner: object) -> None:
+    """Raise `Overdue` if a chosen task needs another one that has not succeeded."""
     if marked := [task for task in chosen if task.labels and blocked_tasks.is_marked(task)]:
         from tessera.queue.claiming import needed_work  # imported lazily: most claims need nothing
 

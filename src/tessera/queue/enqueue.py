@@ -90,7 +90,7 @@ class NewTasks(Struct, frozen=True):
     task_ids: list[str]
     tasks: list[NewTask]
     lanes: list[tuple[int, str, int]]  # lanes that must be created
-    unlimited: list[tuple[int, int]]  # see `task_groups.unlimited`
+    missing_checks: list[tuple[int, int]]  # see `task_groups.missing_checks`
     event_data: dict[str, str]  # JSON event data by task id
     other_briefs: list[int]  # indexes of specs whose task already exists with a different brief
     failed: dict[int, int] = {}  # the states, by serial, of the failed tasks that new ones may need
@@ -194,9 +194,9 @@ def plan(
             known.tasks.setdefault(spec.task_id, task)
         task_ids.append(task.task_id)
     lanes = tasks.missing_lanes(tx, {(task.queue, task.kind, task.effect) for task in new})
-    unlimited = task_groups.missing_checks(tx, new)
+    missing_checks = task_groups.missing_checks(tx, new)
     return NewTasks(
-        task_ids, new, lanes, unlimited, event_data, _differing_briefs(tx, existing), known.failed
+        task_ids, new, lanes, missing_checks, event_data, _differing_briefs(tx, existing), known.failed
     )
 
 
@@ -215,7 +215,7 @@ def _differing_briefs(tx: Transaction, existing: dict[int, tuple[int, str]]) -> 
 def add(tx: Transaction, caller: Caller, planned: NewTasks) -> None:
     """Insert the planned tasks."""
     tasks.add_lanes(tx, planned.lanes)
-    task_groups.enable_checks(tx, planned.unlimited)
+    task_groups.enable_checks(tx, planned.missing_checks)
     tasks.add_all(tx, planned.tasks, "enqueued", caller.key_id, planned.event_data)
 
 

@@ -1,4 +1,7 @@
-"""Concurrency control for task operations: row locks on PostgreSQL, optimistic checks on D1."""
+"""Concurrency control for task operations: row locks on PostgreSQL, optimistic checks on D1.
+
+The storage engines find the constants `POSTGRES` and `D1` by name. `storage/hints.py` explains their fields.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The `reclaim` operation, with which a worker that survived an outage gets its task back."""
+"""The `reclaim` operation, with which a worker that survived an outage gets its task back.
+
+The task remembers its last expired lease (its *lapse*), against which the worker's request is checked.
+"""
 
 from __future__ import annotations
 

@@ -105,14 +105,14 @@ class NewChildren:
         if queue.workspace_id is not None:
             _check_descendant_limit(tx, parent, len(children))
         self._lanes = tasks.missing_lanes(tx, {(child.queue, child.kind, child.effect) for child in children})
-        self._unlimited = task_groups.missing_checks(tx, children)
+        self._missing_checks = task_groups.missing_checks(tx, children)
         self._event_data = dict.fromkeys(task_ids, json_text({"parent": parent.task_id}))
         self.tasks, self._requirements = _inherit_requirement(tx, parent, children)
 
     def write(self, tx: Transaction, key_id: str | None) -> None:
         """Insert the children. The parent's row is not changed."""
         tasks.add_lanes(tx, self._lanes)
-        task_groups.enable_checks(tx, self._unlimited)
+        task_groups.enable_checks(tx, self._missing_checks)
         add_requirements(tx, self._requirements)
         tasks.add_all(tx, self.tasks, "enqueued", key_id, self._event_data)
 

@@ -167,7 +167,7 @@ def _lease(
     claimed = [
         next(outcomes)
         if planned is not None and request.limit
-        else result_or_error(claim.repeated, tx, caller, request)
+        else result_or_error(claim.repeated, tx, caller, request)  # a retry still gets its earlier leases
         for caller, request in claims
     ]
     if unwritten is not None:

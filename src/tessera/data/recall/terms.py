@@ -2,9 +2,6 @@
 
 The index stores words as they were written, and only queries are stemmed. So an index stays valid when the
 stemmer changes, and a document needs no language.
-
-Rarity alone cannot identify them in a small store, and they are the slowest words to look up in a large one.
-The keys are the names of Snowball's stemmers.
 """
 
 from __future__ import annotations
@@ -21,7 +18,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera.data.recall import words
-from tessera.data.recall.words import common_start, normalized
 
 TERMS_MAX: Final = 256  # a longer query loses its middle, because a traceback ends with its error
 _COMPOUND_WORDS_MAX: Final = 8
@@ -48,6 +44,8 @@ _ARABIC_STARTS: Final = ("", "ال", "و", "وال", "ب", "بال", "ل", "لل
 _EVIDENCE_MIN: Final = 2  # stop words. One may be a coincidence, as in "MIT license" or "os error".
 _PREFIX_CHARS_MIN: Final = 3
 _ENGLISH_PREFIX_CHARS_MIN: Final = 5  # a shorter stem starts too many other words, as `log` starts `login`
+# Words that carry little meaning, by the name of Snowball's stemmer for their language. Rarity alone cannot
+# identify them in a small store, and they are the slowest words to look up in a large one.
 STOP_WORDS: Final = {
     "english": """
         a about after also am an and any are as at be because been before being but by can could did didn do
@@ -247,20 +245,22 @@ def _of_word(word: str, default_language: str) -> Term:
 @cache
 def stop_words(language: str) -> frozenset[str]:
     """Return a language's normalized stop words."""
-    return frozenset(normalized(STOP_WORDS.get(language, "")).split())
+    return frozenset(words.normalized(STOP_WORDS.get(language, "")).split())
 
 
-def _language_of_text(words: Set[str]) -> str:
-    """Return the language that has the most stop words among the normalized `words`. Default: English."""
-    counts = {name: len(words & stop_words(name)) for name in STOP_WORDS if name not in _BY_SCRIPT.values()}
+def _language_of_text(text_words: Set[str]) -> str:
+    """Return the language that has the most stop words among the normalized `text_words`. Default: English."""
+    counts = {
+        name: len(text_words & stop_words(name)) for name in STOP_WORDS if name not in _BY_SCRIPT.values()
+    }
     language = max(counts, key=counts.__getitem__)
     return language if counts[language] >= _EVIDENCE_MIN else ENGLISH
 
 
-def without_stop_words(words: Set[str]) -> Set[str]:
+def without_stop_words(text_words: Set[str]) -> Set[str]:
     """Remove the stop words from the normalized words of a text."""
-    default = _language_of_text(words)
-    return {word for word in words if word not in stop_words(_language_of_word(word, default))}
+    default = _language_of_text(text_words)
+    return {word for word in text_words if word not in stop_words(_language_of_word(word, default))}
 
 
 def _language_of_word(word: str, default: str) -> str:
@@ -276,24 +276,24 @@ def word_forms(word: str, language: str) -> tuple[str, ...]:
     """Return the normalized forms that share a lower-case word's stem. A prefix ends with `*`."""
     import snowballstemmer  # imported lazily: it loads every language
 
-    plain = normalized(word)
+    plain = words.normalized(word)
     if any(map(str.isdigit, word)):
         return (plain,)
     stem_of = snowballstemmer.stemmer(language).stemWord  # a stemmer cannot be shared between threads
     if language == ENGLISH and plain.isascii():
         return _english_forms(plain, stem_of)
-    stem = normalized(stem_of(word))
+    stem = words.normalized(stem_of(word))
     if language == "arabic" and len(stem) >= _PREFIX_CHARS_MIN:
         prefixes = tuple(start + stem for start in _ARABIC_STARTS)
         if plain.startswith(prefixes):
             return tuple(f"{prefix}*" for prefix in prefixes)
-    root = common_start([plain, stem])
+    root = words.common_start([plain, stem])
     return (f"{root}*" if len(root) >= _PREFIX_CHARS_MIN else plain,)
 
 
 def _english_forms(word: str, stem_of: Callable[[str], str]) -> tuple[str, ...]:
     stem = stem_of(word)
-    root = common_start([word, stem])
+    root = words.common_start([word, stem])
     if root.endswith(("e", "i")):  # these letters change with the ending: `policies` and `policy`
         root = root[:-1]
     if len(root) >= _ENGLISH_PREFIX_CHARS_MIN:

@@ -286,7 +286,8 @@ class _Suspects(Struct):
             for each in held.values()
             if each.crashes and (new.is_last_chance or each.is_last_chance or not each.has_outlived)
         ]
-        is_full = new.is_last_chance or len(others) * SUSPECT_SLOT_DIVISORS.get(new.crashes, slots) >= slots
+        divisor = SUSPECT_SLOT_DIVISORS.get(new.crashes, slots)
+        is_full = new.is_last_chance or len(others) * divisor >= slots
         if any(is_full or each.is_last_chance or each.crashes != new.crashes for each in others):
             return False
         held[task.serial] = new

@@ -1,7 +1,8 @@
-"""Keep claims from taking a task before the tasks that it needs have succeeded.
+"""Keep claims from taking a task before the tasks that it lists in `needs` have succeeded.
 
-Most such tasks are parked as soon as a dependency fails. This check finds the rest: the dependency had failed
-before the task was added, or it is a coding task whose work still has to land.
+Most such tasks are parked as soon as a dependency fails (see `parking/blocked_tasks.py`). This check finds
+the rest: the dependency had failed before the task was added, or it is a coding task whose work still has to
+land, that is, to pass the merge queue.
 
 Why: docs/decisions/leases-and-claims.md#the-store-enforces-needs
 """

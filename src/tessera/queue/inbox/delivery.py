@@ -183,7 +183,7 @@ def _with_substitutes(
         accepted,
         tasks=accepted.tasks + more.tasks,
         lanes=sorted({*accepted.lanes, *more.lanes}),
-        unlimited=sorted({*accepted.unlimited, *more.unlimited}),
+        missing_checks=sorted({*accepted.missing_checks, *more.missing_checks}),
     )
     substituted = {task.task_id for task in more.tasks}
     rows = (row if row.task_id in substituted else replace(row, action=None) for row in rejected)

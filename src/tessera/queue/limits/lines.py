@@ -1,7 +1,7 @@
-"""The line of tasks whose steps wait for a shared limit.
+"""The waiting line of tasks whose steps need a resource that has a limit across all queues.
 
-A task keeps its place while it is suspended, and is called (woken) when its turn comes. If it does not ask
-again within `CALL_SECONDS`, those behind it may pass. They pass immediately if it is paused.
+A task keeps its *place* in the line while it is suspended, and is *called* (woken) when its turn comes. If it
+does not ask again within `CALL_SECONDS`, those behind it may pass. They pass immediately if it is paused.
 
 Why: docs/decisions/applications.md#limits-on-steps
 """

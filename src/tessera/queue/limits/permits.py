@@ -123,15 +123,15 @@ class Permits:
             tx.save_all("save_place", self._saved)
 
     def _wait(self, tx: Transaction, gate: _Gate, known_seconds: float) -> None:
+        """Put the task in line for a limit, and decide when it asks again and whether it is suspended."""
         old = gate.place
         self.place = list(old.order)
         waited = (tx.now - old.joined_at) / SECOND_US
         if gate.ahead > gate.free:
             seconds = min(max(waited, RECHECK_SECONDS), RECHECK_SECONDS_MAX)
         else:
-            seconds = min(
-                known_seconds or max(0 if gate.free else waited, lines.CALL_SECONDS), RECHECK_SECONDS
-            )
+            backoff = max(0 if gate.free else waited, lines.CALL_SECONDS)
+            seconds = min(known_seconds or backoff, RECHECK_SECONDS)
         new = replace(old, permit=self._permit, due_at=tx.now + round(seconds * SECOND_US), is_waiting=1)
         if not (old.is_waiting and old.permit == new.permit and tx.now < old.due_at <= new.due_at):
             self._saved.append(new)

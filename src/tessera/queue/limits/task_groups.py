@@ -86,7 +86,7 @@ def missing_checks(tx: Transaction, new: Iterable[reservations.Requesting]) -> l
     """Find the queues in which limit checks must be turned on before the `new` tasks can run.
 
     For speed, a queue skips resource limits and locks until one of its tasks needs them. Pass the result to
-    `limit()` to turn the checks on.
+    `enable_checks()` to turn the checks on.
     """
     needed: dict[int, int] = {}
     for task in new:

@@ -123,10 +123,12 @@ class Succession:
         self._withdrawals = [
             step for item in selected if item.plan for step in withdrawals(item.new.task_id, item.plan)
         ]
+        # The successors that inherit steps or children.
         heirs = {continued[item.serial] for item in saved if item.has_steps}
         if on_change:
             self._withdrawals += [decision(task_id, on_change) for task_id in sorted(heirs)]
         heirs.update(link.waiter_id for link in self._new_links if link.is_child)
+        # The streams of ancestors must forget what the tasks that start over have emitted.
         restarted = [item.source for item in selected if item.new.task_id not in heirs]
         restarted += [
             link.task

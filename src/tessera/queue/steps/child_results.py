@@ -1,4 +1,4 @@
-"""The `child_results` and `group_results` operations, which list the outputs of a task's children in pages."""
+"""The `child_results` and `group_results` operations, which list the outputs of a task's children."""
 
 from __future__ import annotations
 
@@ -53,6 +53,35 @@ def child_results(
     )
 
 
+def group_results(
+    tx: Transaction, runtime: Runtime, caller: Caller, request: ListGroupResults
+) -> GroupResults:
+    """List the children in some of a task's groups with their outputs, in order of creation.
+
+    If a child was requeued, the task that replaced it is listed instead. A page may have fewer than `limit`
+    children if their outputs are large.
+    """
+    parent = tasks.task_with_readable_steps(tx, caller, request.task_id)
+    names = json_text(sorted(set(request.groups)))
+    members: list[GroupedChild] = tx.all(
+        "grouped_children", serial=parent.serial, names=names, after=request.after, limit=request.limit + 1
+    )
+    if not members:
+        return GroupResults([], request.after, False)
+    sizes = (row.step_size or 0 for row in members[: request.limit])
+    page = members[: text_sizes.fitting(sizes, limits.STEP_PAGE_BYTES_MAX)]
+    results = _page_of_results(tx, caller, parent, {row.original_id: row.child for row in page})
+    page = page[: len(results)]
+    serials = [row.child for row in page if row.step_size is not None]
+    rows = tx.all("last_steps", serials=json_text(serials)) if serials else []
+    exact = {row.serial: recorded_steps.to_model(row) for row in rows}
+    children = [
+        GroupResult(**structs.asdict(result), exact=exact.get(row.child))
+        for row, result in zip(page, results, strict=True)
+    ]
+    return GroupResults(children, page[-1].origin, len(page) < len(members))
+
+
 def _page_of_results(
     tx: Transaction, caller: Caller, parent: TaskRow, current: Mapping[str, int]
 ) -> list[ChildResult]:
@@ -92,32 +121,3 @@ def _result(original_id: str, child: ChildRow, text: ChildText) -> ChildResult:
     elif child.state == DONE:
         error = stored_results.DAMAGED
     return ChildResult(original_id, child.task_id, child.kind, STATES[child.state], output, error)
-
-
-def group_results(
-    tx: Transaction, runtime: Runtime, caller: Caller, request: ListGroupResults
-) -> GroupResults:
-    """List the children in some of a task's groups with their outputs, in order of creation.
-
-    If a child was requeued, the task that replaced it is listed instead. A page may have fewer than `limit`
-    children if their outputs are large.
-    """
-    parent = tasks.task_with_readable_steps(tx, caller, request.task_id)
-    names = json_text(sorted(set(request.groups)))
-    members: list[GroupedChild] = tx.all(
-        "grouped_children", serial=parent.serial, names=names, after=request.after, limit=request.limit + 1
-    )
-    if not members:
-        return GroupResults([], request.after, False)
-    sizes = (row.step_size or 0 for row in members[: request.limit])
-    page = members[: text_sizes.fitting(sizes, limits.STEP_PAGE_BYTES_MAX)]
-    results = _page_of_results(tx, caller, parent, {row.original_id: row.child for row in page})
-    page = page[: len(results)]
-    serials = [row.child for row in page if row.step_size is not None]
-    rows = tx.all("last_steps", serials=json_text(serials)) if serials else []
-    exact = {row.serial: recorded_steps.to_model(row) for row in rows}
-    children = [
-        GroupResult(**structs.asdict(result), exact=exact.get(row.child))
-        for row, result in zip(page, results, strict=True)
-    ]
-    return GroupResults(children, page[-1].origin, len(page) < len(members))
