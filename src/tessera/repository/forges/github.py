@@ -222,8 +222,8 @@ class _Result(msgspec.Struct):
 class Merges:
     """Merges pull requests without bypassing a rule. A method returns True if it has merged one.
 
-    The synchronous endpoint silently skips every rule that the token may bypass. The asynchronous one promises
-    to respect rulesets, but not classic branch protection. In both cases, the pull request's merge state
+    The synchronous endpoint silently skips every rule that the token may bypass. The asynchronous one should
+    respect rulesets, but not classic branch protection. In both cases, the pull request's merge state
     decides, and the methods raise `MergeRefused` if it forbids the merge.
     """
 

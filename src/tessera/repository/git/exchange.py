@@ -46,6 +46,10 @@ _LFS_FILE: Final = re.compile(r"lfs/objects/[0-9a-f]{2}/[0-9a-f]{2}/[0-9a-f]{64}
 _TOLERATED: Final = ("zeroPaddedFilemode", "badTimezone", "missingSpaceBeforeDate", "badEmail", "badDate")
 
 
+class InvalidObjects(GitError):
+    """Git objects from the agent's repository are missing, corrupt or malformed."""
+
+
 class _Record(msgspec.Struct):
     """The state of the agent's and Tessera's git directories after they were last synced."""
 
@@ -269,10 +273,6 @@ def _signature(git_dir: Path) -> str | None:
 def is_plain_path(name: str) -> bool:
     """Return True if the relative path `name` stays inside the worktree and out of `.git`."""
     return {"", ".", "..", ".git"}.isdisjoint(name.lower().split("/"))
-
-
-class InvalidObjects(GitError):
-    """Git objects from the agent's repository are missing, corrupt or malformed."""
 
 
 def _import_objects(

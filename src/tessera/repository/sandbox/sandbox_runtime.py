@@ -336,10 +336,8 @@ def _probe(backend: Backend, root: Path) -> str | None:
         file.parent.mkdir(exist_ok=True)
         file.touch()
     (work / "link").symlink_to(root / "hidden")
-    rules = [(path, policy.Mode.READ) for path in (*toolchains.find({}, Path.home()), readable)]
-    paths, links = policy.resolve(
-        [*rules, (work, policy.Mode.WRITE), (readable / "secret", policy.Mode.HIDDEN)]
-    )
+    rules = [(path, Mode.READ) for path in (*toolchains.find({}, Path.home()), readable)]
+    paths, links = policy.resolve([*rules, (work, Mode.WRITE), (readable / "secret", Mode.HIDDEN)])
     with (
         socket.create_server(str(root / "socket"), family=socket.AF_UNIX),
         socket.create_server(str(work / "socket"), family=socket.AF_UNIX),
@@ -351,7 +349,7 @@ def _probe(backend: Backend, root: Path) -> str | None:
         actions = needed | _FORBIDDEN
         if backend.isolates_ports():
             actions["connect to a port that `network` does not list"] = ("tcp", unlisted.getsockname()[1])
-        allowed = policy.Policy(work, work, paths, links, None if is_open else (f"127.0.0.1:{port}",))
+        allowed = Policy(work, work, paths, links, None if is_open else (f"127.0.0.1:{port}",))
         try:
             argv, env = backend.confine(allowed, [*PYTHON, "-c", _PROBE_SCRIPT, json.dumps(actions)], {})
             result = subprocess.run(  # noqa: S603

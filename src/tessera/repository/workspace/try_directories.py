@@ -52,6 +52,14 @@ _GIT_STATE: Final = (
 )
 
 
+class Contents(Struct, frozen=True):
+    """Fingerprints of a directory's files and of its git repository."""
+
+    git: bytes
+    files: dict[bytes, bytes]
+    installed: dict[bytes, bytes]  # the files of dependencies, to which running the project adds caches
+
+
 class _Record(msgspec.Struct, frozen=True):
     """What a directory was prepared from. The file's time is that of its last use."""
 
@@ -253,14 +261,6 @@ def _create_repository(worktree: Worktree, commit: str) -> None:
 def _users_git(worktree: Worktree) -> Git:
     """Return a runner for git commands in the repository that `_create_repository` gives a worktree."""
     return Git(worktree.path / ".git", worktree.path, worktree.clone.worktree_environment())
-
-
-class Contents(Struct, frozen=True):
-    """Fingerprints of a directory's files and of its git repository."""
-
-    git: bytes
-    files: dict[bytes, bytes]
-    installed: dict[bytes, bytes]  # the files of dependencies, to which running the project adds caches
 
 
 def _read_contents(worktree: Worktree) -> Contents:

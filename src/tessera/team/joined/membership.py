@@ -37,6 +37,14 @@ _PART_CHARS_MAX: Final = 40  # a segment of a mail address has at most 63
 IDENTITIES_MAX: Final = 2_000  # beyond this, those that have been unused for longest are forgotten
 
 
+class Identity(msgspec.Struct, frozen=True):
+    """What follows a conversation from one process to the next."""
+
+    name: str
+    stake: Stake
+    is_mail_only: bool
+
+
 class Membership:
     """One session's entry. It is safe to use from several threads.
 
@@ -211,14 +219,6 @@ def _has_prefix(name: str, prefix: str) -> bool:
 
 def _name_part(text: str, default: str) -> str:
     return re.sub(r"[^a-z0-9]+", "-", text.lower())[:_PART_CHARS_MAX].strip("-") or default
-
-
-class Identity(msgspec.Struct, frozen=True):
-    """What follows a conversation from one process to the next."""
-
-    name: str
-    stake: Stake
-    is_mail_only: bool
 
 
 def _identity_of(member: Member) -> Identity:
