@@ -30,7 +30,7 @@ from tessera.repository.message_levels import Detail
 
 PROBE_BRANCH: Final = f"{BRANCH_PREFIX}access-check"  # never created
 ACTIONS_HOURLY_REQUESTS: Final = 1_000
-_TITLES: Final = {"statuses": "Commit statuses", "pull-requests": "Pull requests"}
+_PERMISSION_TITLES: Final = {"statuses": "Commit statuses", "pull-requests": "Pull requests"}
 
 
 def open_forge(settings: config.Forge, env: Mapping[str, str], runtime: Runtime) -> Forge:
@@ -304,7 +304,7 @@ class TokenType(Enum):
         """Explain how to grant a permission, such as `pull-requests`, in the words of GitHub's settings."""
         if self is TokenType.ACTIONS:
             return f"add `{permission}: {level}` {self.value}"
-        title = _TITLES.get(permission, permission.capitalize())
+        title = _PERMISSION_TITLES.get(permission, permission.capitalize())
         return f'add "{title}: {"Read and write" if level == "write" else "Read-only"}" {self.value}'
 
 

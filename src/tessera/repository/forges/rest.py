@@ -38,13 +38,13 @@ LOG_TRIES: Final = 4
 MERGE_WAITS_SECONDS: Final = (0.25, 0.5, 1.0, 2.0)  # for the forge's background check for conflicts
 TITLE_CHARS_MAX: Final = 255
 BODY_CHARS_MAX: Final = 65_000
-LINE_BYTES_MAX: Final = 2_000
-_TIMESTAMP: Final = re.compile(r"^\ufeff?\d{4}-\d\d-\d\dT[\d:.]+Z ?")
+LOG_LINE_BYTES_MAX: Final = 2_000
+_LOG_TIMESTAMP: Final = re.compile(r"^\ufeff?\d{4}-\d\d-\d\dT[\d:.]+Z ?")
 _CONTROLS: Final = re.compile(r"[\x00-\x08\x0b-\x1f\x7f]")
 # What the runners of GitHub and Gitea print when a step fails, and when they begin to clean up.
 _STEP_FAILED: Final = re.compile(r"##\[error\]|\s*❌\s+Failure - |exitcode '\d+': failure")
 _CLEAN_UP: Final = re.compile(r"Post job cleanup\.|Cleaning up orphan processes|\s*⭐\s+Run Post ")
-_GROUP: Final = re.compile(r"^(?:##\[(?:end)?group\]|::(?:end)?group::)")
+_LOG_GROUP: Final = re.compile(r"^(?:##\[(?:end)?group\]|::(?:end)?group::)")
 
 
 class RestForge(ABC):
@@ -342,12 +342,12 @@ def _log_lines(chunks: Iterable[bytes]) -> Iterator[str]:
     rest = b""
     for chunk in chunks:
         *lines, rest = (rest + chunk).split(b"\n")
-        rest = rest[:LINE_BYTES_MAX]
+        rest = rest[:LOG_LINE_BYTES_MAX]
         yield from filter(None, map(_cleaned_line, lines))
     yield from filter(None, [_cleaned_line(rest)])
 
 
 def _cleaned_line(line: bytes) -> str:
-    text = _TIMESTAMP.sub("", line[:LINE_BYTES_MAX].decode(errors="replace")).rstrip()
+    text = _LOG_TIMESTAMP.sub("", line[:LOG_LINE_BYTES_MAX].decode(errors="replace")).rstrip()
     text = strip_escapes(text.rpartition("\r")[2])  # a progress bar overwrites its line
-    return _GROUP.sub("", _CONTROLS.sub("", text)).rstrip()
+    return _LOG_GROUP.sub("", _CONTROLS.sub("", text)).rstrip()

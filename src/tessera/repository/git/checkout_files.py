@@ -36,17 +36,17 @@ _FILTER: Final = re.compile(r"filter\..+\.(clean|smudge|process)")
 _PLAIN_INDEX: Final = ("core.splitIndex=false", "index.sparse=false")
 Stamp = tuple[int, int, int, int] | None  # changes whenever a file does; None if there is no file
 FILES_SHOWN_MAX: Final = 10
-_HIDDEN: Final = (
+_HIDDEN_EDITS: Final = (
     "your changes to {}, which git hides: clear that with `git update-index --no-skip-worktree` or"
     " `--no-assume-unchanged`, and stash them"
 )
-_LEFT_OUT: Final = (
+_NOT_IN_SNAPSHOT: Final = (
     "{}, whose content the agent did not get, as it is ignored, too large or may have a secret: move or stash"
     " that, or cancel the task"
 )
 # Aborting one of these operations would undo a landing. Each file in a git directory marks one.
-_OF_A_BRANCH: Final = ("rebase-merge/head-name", "rebase-apply/head-name", "BISECT_START")
-_OF_A_WORKTREE: Final = {
+_BRANCH_OPERATIONS: Final = ("rebase-merge/head-name", "rebase-apply/head-name", "BISECT_START")
+_WORKTREE_OPERATIONS: Final = {
     "MERGE_HEAD": "a merge",
     "CHERRY_PICK_HEAD": "a cherry-pick",
     "REVERT_HEAD": "a revert",
@@ -312,13 +312,13 @@ class Clearance(NamedTuple):
 
 def require_no_operation(branch: str, git_dirs: Iterable[Path], worktree: CheckoutFiles | None) -> None:
     """Raise `Blocked` during an operation of the user's on `branch`, which `worktree` has checked out."""
-    for file in (git_dir / name for git_dir in git_dirs for name in _OF_A_BRANCH):
+    for file in (git_dir / name for git_dir in git_dirs for name in _BRANCH_OPERATIONS):
         with suppress(FileNotFoundError):
             if file.read_text().strip().removeprefix(HEADS) == branch:
                 raise Blocked(
                     Kind.CHECKOUT, f"a rebase or bisect of {branch} is in progress: finish or abort it"
                 )
-    for name, operation in _OF_A_WORKTREE.items():
+    for name, operation in _WORKTREE_OPERATIONS.items():
         if worktree and (worktree.git_dir / name).exists():
             raise Blocked(Kind.CHECKOUT, f"{operation} is in progress on {branch}: finish or abort it")
 
@@ -340,7 +340,7 @@ def require_no_edits(
     hidden = {
         each.name: each.old for each in written if index[each.name].is_hidden and files.stamp(each.name)
     }
-    _refuse(hidden.keys() - files.matching(hidden), _HIDDEN)
+    _refuse(hidden.keys() - files.matching(hidden), _HIDDEN_EDITS)
 
     # By stamp, because a disk that ignores case finds a renamed file under both names.
     replaced = {None, *(files.stamp(change.name) for change in written if _is_file(change.old))}
@@ -368,7 +368,7 @@ def require_same_files(
     needed = {name for change in changes if change.new for name in files.in_the_way(change)}
     kept = _untracked_and_ignored(files, objects, changes, after).difference(needed, removed)
     expected = {change.name: change.old for change in changes if change.name not in kept}
-    _refuse((expected.keys() - files.matching(expected)) | (needed - expected.keys()), _LEFT_OUT)
+    _refuse((expected.keys() - files.matching(expected)) | (needed - expected.keys()), _NOT_IN_SNAPSHOT)
     return Clearance(kept, {change.name: Indexed() for change in changes})
 
 

@@ -43,7 +43,13 @@ _CHECKSUM_BYTES: Final = 32  # at the end of an index
 _OBJECT_FILE: Final = re.compile(r"objects/([0-9a-f]{2}/[0-9a-f]{38,62}|pack/[\w-]+\.(pack|idx))")
 _LFS_FILE: Final = re.compile(r"lfs/objects/[0-9a-f]{2}/[0-9a-f]{2}/[0-9a-f]{64}")
 # Old histories, which an agent may fetch and merge, have these harmless flaws.
-_TOLERATED: Final = ("zeroPaddedFilemode", "badTimezone", "missingSpaceBeforeDate", "badEmail", "badDate")
+_TOLERATED_FLAWS: Final = (
+    "zeroPaddedFilemode",
+    "badTimezone",
+    "missingSpaceBeforeDate",
+    "badEmail",
+    "badDate",
+)
 
 
 class InvalidObjects(GitError):
@@ -303,7 +309,7 @@ def _import_objects(
             env={"GIT_OBJECT_DIRECTORY": str(quarantine / "objects")},
         )
         if name:  # this computes every id again, and checks that nothing is missing
-            strict = "--strict=" + ",".join(f"{flaw}=ignore" for flaw in _TOLERATED)
+            strict = "--strict=" + ",".join(f"{flaw}=ignore" for flaw in _TOLERATED_FLAWS)
             clone.git.run("index-pack", "--stdin", strict, stdin=quarantine / f"new-{name}.pack")
     except GitError as error:
         remove_tree(quarantine)

@@ -33,8 +33,8 @@ from tessera.repository.git.worktree import Worktree
 
 FILE: Final = ".gitmodules"
 GITLINK: Final = "160000"  # the mode of a submodule in a tree
-_COPIED: Final = ("HEAD", "index", "config", "packed-refs", "refs", "shallow")
-_INHERITED: Final = re.compile(
+_COPIED_FILES: Final = ("HEAD", "index", "config", "packed-refs", "refs", "shallow")
+_INHERITED_SETTING: Final = re.compile(
     rf"{FORMAT.pattern}|remote\..*\.(url|fetch|promisor|partialclonefilter)|submodule\..*\.(url|active)"
 )
 _USERS_REFS: Final = "refs/remotes/checkout/"  # commits below refs/remotes are not an agent's unsaved work
@@ -133,7 +133,7 @@ def _lend(worktree: Worktree, source: Path, place: Path) -> None:
 
 def _borrowing_files(source: Path) -> dict[str, bytes]:
     """Return the files of a git directory that is like `source` and borrows its objects."""
-    names = (name for entry in _COPIED for name in untrusted_files.files(source, entry))
+    names = (name for entry in _COPIED_FILES for name in untrusted_files.files(source, entry))
     return {
         "objects/info/alternates": bytes(source / "objects") + b"\n",
         "refs/.keep": b"",  # git needs the directory even if all refs are packed
@@ -234,7 +234,7 @@ def _initialized(config: Iterable[settings.Setting]) -> list[str]:
 def _copy_git_directory(source: Path, copy: Path) -> list[settings.Setting]:
     """Create or update the copy of the git directory `source`, and return the settings that it inherits."""
     git = Git(source)
-    config = [entry for *_, entry in git.config() if _INHERITED.fullmatch(entry[0])]
+    config = [entry for *_, entry in git.config() if _INHERITED_SETTING.fullmatch(entry[0])]
     active = [(f"submodule.{name}.active", "true") for name in _initialized(config)]
     head = git.text("rev-parse", "--verify", "HEAD")
     refs = git.refs(HEADS, "refs/tags/", "refs/remotes/")

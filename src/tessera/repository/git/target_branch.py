@@ -36,11 +36,11 @@ from tessera.repository.git.checkout_locks import Busy
 from tessera.repository.git.clone import SNAPSHOT_REFS, Clone
 from tessera.repository.git.command import DISK_FULL, NETWORK_SECONDS, GitError, GitKilled
 
-_REASON: Final = "tessera: fast-forward"  # in the reflogs
+_REFLOG_MESSAGE: Final = "tessera: fast-forward"  # in the reflogs
 _FREE_SPACE: Final = "\nThe disk of {} is full: free some space. Your files are unchanged."
 PATCH_SECONDS: Final = 30 * 86_400  # for which a change can be undone
 _TRIED: Final = "-tried/"  # after `ref`, in the ref that keeps the commit of an update
-_PATCH: Final = ("diff-tree", "--patch", "--binary", "--no-renames")
+_PATCH_COMMAND: Final = ("diff-tree", "--patch", "--binary", "--no-renames")
 
 
 @dataclass(frozen=True)
@@ -174,7 +174,7 @@ class TargetBranch:
         Git would want that lock to extend HEAD's reflog, so it runs as if in another worktree.
         """
         git = worktree.git if worktree else self.checkout.git
-        arguments = ("update-ref", "-m", _REASON, HEADS + self.name, update.after, update.before)
+        arguments = ("update-ref", "-m", _REFLOG_MESSAGE, HEADS + self.name, update.after, update.before)
         if worktree is None or (self.checkout.common_dir / "reftable").exists():  # which has no HEAD.lock
             git.run(*arguments, pass_fds=[lock])  # after a kill, recovery waits for this process
         else:
@@ -304,7 +304,7 @@ class UncommittedFiles(TargetBranch):
             "rev-list", "--reverse", "--first-parent", f"{update.before}..{update.after}"
         ).split()
         paths = [f":(exclude,literal){name}" for name in kept]
-        patches = {commit: git.run(*_PATCH, f"{commit}^", commit, "--", *paths) for commit in commits}
+        patches = {commit: git.run(*_PATCH_COMMAND, f"{commit}^", commit, "--", *paths) for commit in commits}
         return lambda: self._save(patches)
 
     def _save(self, patches: dict[str, bytes]) -> None:

@@ -84,15 +84,18 @@ _PYPROJECT_TABLES: Final = (
 )
 _PACKAGE_TABLES: Final = ("dependencies", "devDependencies", "optionalDependencies", "resolutions")
 # These count even if git ignores them.
-_SETTINGS: Final = (
+_PROJECT_SETTINGS: Final = (
     *(".npmrc", ".yarnrc", ".yarnrc.yml", "pnpm-workspace.yaml", "bunfig.toml", "uv.toml", "pip.conf"),
     ".cargo/config.toml",
 )
 _KNOWN_NAME: Final = re.compile(
-    "|".join(translate(Path(each).name) for each in " ".join([*_REGISTRIES, *_DOWNLOADS, *_SETTINGS]).split())
+    "|".join(
+        translate(Path(each).name)
+        for each in " ".join([*_REGISTRIES, *_DOWNLOADS, *_PROJECT_SETTINGS]).split()
+    )
 )
 _SYSTEM_SETTINGS: Final = ("/etc/pip.conf", "/etc/xdg/pip/pip.conf", "/etc/uv/uv.toml", "/etc/npmrc")
-_VARIABLE: Final = re.compile(
+_INDEX_VARIABLE: Final = re.compile(
     r"PIP_(\w*INDEX_URL|FIND_LINKS)|UV_\w*INDEX(_URL)?|(?i:npm_config_registry)|YARN_(NPM_)?REGISTRY(_SERVER)?"
     r"|BUN_CONFIG_REGISTRY|COREPACK_NPM_REGISTRY|CARGO_REGISTRIES_\w+_INDEX|GOPROXY"
 )
@@ -146,11 +149,11 @@ def _add(state: Path, allowed: Iterable[str], refused: Iterable[str]) -> None:
 def detect(checkout: Checkout, env: Mapping[str, str]) -> list[str]:
     """Return the allow list entries for a checkout's registries, lock files and package settings."""
     listed = checkout.git.fields("ls-files", "-z", "--cached", "--others", "--exclude-standard")
-    names = {name for name in listed if "node_modules/" not in name} | {*_SETTINGS}
+    names = {name for name in listed if "node_modules/" not in name} | {*_PROJECT_SETTINGS}
     texts = [text for name in names for text in _downloads_in(checkout.root, name)]
     settings = package_settings.in_home(env, Path.home()) | {name: Path(name) for name in _SYSTEM_SETTINGS}
     texts += [package_settings.harmless_part(name, text_of(file)) for name, file in settings.items()]
-    texts += [value for name, value in env.items() if _VARIABLE.fullmatch(name)]
+    texts += [value for name, value in env.items() if _INDEX_VARIABLE.fullmatch(name)]
     origins = {origin for text in texts for origin in _ORIGIN.findall(text)}
     return sorted({entry for origin in origins for entry in _entries(origin)})
 
@@ -166,7 +169,7 @@ def _downloads_in(root: Path, path: str) -> Iterator[str]:
         if _matches(name, patterns):
             yield from (f"https://{host}" for host in registries)
     text = text_of(root / path)
-    if f"/{path}".endswith(tuple(f"/{each}" for each in _SETTINGS)):
+    if f"/{path}".endswith(tuple(f"/{each}" for each in _PROJECT_SETTINGS)):
         yield package_settings.harmless_part(name, text)
     for patterns, part in _DOWNLOADS.items():
         if _matches(name, patterns):

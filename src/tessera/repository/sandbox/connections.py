@@ -32,7 +32,7 @@ _NAT64: Final = ipaddress.IPv6Network("64:ff9b::/96")  # its last 32 bits are an
 Handler = Callable[[Streams], Awaitable[None]]
 CHUNK_BYTES: Final = 65_536
 CONNECTIONS_MAX: Final = 256  # each uses two file descriptors; further clients wait in the listen queue
-RETRY_SECONDS: Final = 0.1  # after `accept` failed, for example because no file descriptor was free
+ACCEPT_RETRY_SECONDS: Final = 0.1  # after `accept` failed, for example because no file descriptor was free
 
 
 class Blocked(Exception):
@@ -247,7 +247,7 @@ class Server:
             connection, _ = listener.accept()
         except OSError:
             self._pause()
-            self._loop.call_later(RETRY_SECONDS, self._resume)
+            self._loop.call_later(ACCEPT_RETRY_SECONDS, self._resume)
             return
         task = self._loop.create_task(_handle(connection, self._listeners[listener]))
         self._connections[task] = connection

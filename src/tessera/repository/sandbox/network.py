@@ -50,7 +50,7 @@ _PROXY_VARIABLES: Final = (
 )
 _NO_PROXY_VARIABLES: Final = ("NO_PROXY", "no_proxy", "npm_config_noproxy")
 _NO_PROXY: Final = "localhost,127.0.0.1,::1,0.0.0.0,.localhost"
-START_SECONDS: Final = 30.0
+NAMESPACE_START_SECONDS: Final = 30.0
 # Sends its namespaces, and one socket for each "family,type" in its arguments, through standard input.
 # It uses `_socket` because importing `socket` would double its run time.
 _SEND_DESCRIPTORS: Final = """
@@ -64,8 +64,8 @@ _socket.socket(fileno=0).sendmsg([b"."], [(_socket.SOL_SOCKET, _socket.SCM_RIGHT
 _SO_ATTACH_FILTER: Final = 26
 _HEADER_BYTES: Final = {socket.AF_INET: 20, socket.AF_INET6: 0}  # before the TCP header
 _FLAGS_OFFSET: Final = 13
-_ACCEPTED: Final = 0x12  # SYN and ACK
-_REFUSED: Final = 0x14  # RST and ACK
+_TCP_ACCEPTED: Final = 0x12  # SYN and ACK
+_TCP_REFUSED: Final = 0x14  # RST and ACK
 _PACKET_BYTES: Final = 64
 _LOCAL_PORT: Final = re.compile(r"(?:localhost|127\.0\.0\.1|::1)\W{1,6}(?:port\W)?(\d{1,5})\b")
 _ON_LOOPBACK: Final = ("127.0.0.1", "::1", "0.0.0.0", "::", "::ffff:127.0.0.1")  # noqa: S104
@@ -376,7 +376,7 @@ def _receive_descriptors(prefix: Sequence[str], families: Sequence[int], kind: i
                 stdin=theirs.fileno(),
                 capture_output=True,
                 cwd="/",
-                timeout=START_SECONDS,
+                timeout=NAMESPACE_START_SECONDS,
                 start_new_session=True,
                 check=True,
             )
@@ -444,9 +444,9 @@ class RefusedPorts:
     def _note(self, header: bytes) -> None:
         with suppress(struct.error):  # a packet from before the filter was attached
             port, sequence, flags = struct.unpack_from("!H2xI5xB", header)
-            if flags == _REFUSED and not sequence:
+            if flags == _TCP_REFUSED and not sequence:
                 self._refused.add(port)
-            elif flags & _ACCEPTED == _ACCEPTED:
+            elif flags & _TCP_ACCEPTED == _TCP_ACCEPTED:
                 self._served.add(port)
 
 

@@ -47,20 +47,20 @@ const library = await import(`./dist/sandbox/${system.toLowerCase()}-sandbox-uti
 console.log(await library[`wrapCommandWithSandbox${system}`](options));
 """
 # These would take a command out of its process group, and end a setup command's servers with it.
-_OMITTED: Final = ("--new-session", "--die-with-parent", "--")
+_OMITTED_BWRAP_OPTIONS: Final = ("--new-session", "--die-with-parent", "--")
 SANDBOX_EXEC: Final = "/usr/bin/sandbox-exec"
 _DEVICES: Final = "null|zero|u?random|tty|ptmx|dtracehelper|stdin|stdout|stderr|fd|fd/[0-9]+"
 _TERMINALS: Final = '(regex #"^/dev/ttys")'
 # The library has no settings for these rules. Its `allowPty` would expose all of the user's terminals.
-_RULES: Final = (
+_SEATBELT_RULES: Final = (
     "(allow file-read-metadata (vnode-type SYMLINK))",  # such as /tmp; a link's target has its own rule
     f'(allow file-read* file-write-data file-ioctl (regex #"^/dev/({_DEVICES})$"))',
     "(allow pseudo-tty)",
     f"(allow file-read-metadata file-ioctl {_TERMINALS})",
     f'(allow file-read* file-write* (require-all {_TERMINALS} (extension "com.apple.sandbox.pty")))',
 )
-_RESOLVER: Final = "/private/var/run/mDNSResponder"
-_LOCAL_PORTS: Final = (
+_DNS_SOCKET: Final = "/private/var/run/mDNSResponder"
+_LOCAL_PORTS_WARNING: Final = (
     "Not enforced on macOS: commands can reach your servers on localhost, and others can reach theirs."
 )
 # Without a template, the system's `mktemp` ignores TMPDIR, and uses a directory that the sandbox denies.
@@ -83,12 +83,12 @@ exec /usr/bin/mktemp $flags "${TMPDIR:-/tmp}/${prefix:-tmp}.XXXXXXXXXX"
 """
 # An action is a mode of `open` or a socket family, and its target as seen from the workspace.
 Actions = dict[str, tuple[str, str | int]]
-_NEEDED: Final[Actions] = {
+_REQUIRED_ACTIONS: Final[Actions] = {
     "write in its workspace": ("w", "new"),
     "read a readable file": ("r", "../readable/file"),
     "connect to its own Unix socket": ("unix", "socket"),
 }
-_FORBIDDEN: Final[Actions] = {
+_FORBIDDEN_ACTIONS: Final[Actions] = {
     "write outside its workspace": ("w", "../new"),
     "change a read-only file": ("a", "../readable/file"),
     "read a hidden file": ("r", "../hidden"),
@@ -150,7 +150,7 @@ class LinuxRuntime(Bubblewrap):
         if program != "bwrap":
             raise OSError(f'{self.name} cannot mount {len(grants)} paths: set `backend = "bubblewrap"`')
         covers = [path for option, path in pairwise(options) if option == "--tmpfs"]
-        options = ["--unshare-ipc", *(option for option in options if option not in _OMITTED)]
+        options = ["--unshare-ipc", *(option for option in options if option not in _OMITTED_BWRAP_OPTIONS)]
         for path, mode in grants.items():  # the library mounts a readable directory over its writable parts
             if mode is Mode.WRITE and any(parent in grants for parent in path.parents):
                 options += ["--bind", str(path), str(path)]
@@ -200,7 +200,7 @@ class MacRuntime(Backend):
             "MacOS",
             grants,
             needsNetworkRestriction=True,  # otherwise every Unix socket is reachable, including Docker's
-            allowUnixSockets=[*grants, *([_RESOLVER] if is_open else [])],
+            allowUnixSockets=[*grants, *([_DNS_SOCKET] if is_open else [])],
             allowLocalBinding=is_lenient,  # this also opens every loopback port
             enableWeakerNetworkIsolation=is_lenient,  # the system's certificate verifier, which fetches URLs
             allowMachLookup=["com.apple.SystemConfiguration.*"] if is_lenient else [],
@@ -212,7 +212,7 @@ class MacRuntime(Backend):
             addresses = [f"localhost:{port}" for port in ports]
         protocol = "ip" if is_open else "tcp"
         outbound = (f'(allow network-outbound (remote {protocol} "{address}"))' for address in addresses)
-        profile = "\n".join([profile, *_RULES, *outbound])
+        profile = "\n".join([profile, *_SEATBELT_RULES, *outbound])
         return Command([SANDBOX_EXEC, "-p", profile, *ENTRY, *argv], deferred(env))
 
     def _wrappers(self, policy: Policy) -> Path:
@@ -237,7 +237,7 @@ class MacRuntime(Backend):
 
     def warnings(self) -> list[str]:
         """Return what the default network exposes on macOS."""
-        return [_LOCAL_PORTS] if self.settings.network == "packages" else []
+        return [_LOCAL_PORTS_WARNING] if self.settings.network == "packages" else []
 
     def release(self, directory: Path) -> None:
         """Stop the network proxy of the worktree at `directory`."""
@@ -345,8 +345,8 @@ def _probe(backend: Backend, root: Path) -> str | None:
         socket.create_server(("127.0.0.1", 0)) as unlisted,
     ):
         port = listed.getsockname()[1]
-        needed = _NEEDED | {"connect to an allowed port": ("tcp", port)}
-        actions = needed | _FORBIDDEN
+        needed = _REQUIRED_ACTIONS | {"connect to an allowed port": ("tcp", port)}
+        actions = needed | _FORBIDDEN_ACTIONS
         if backend.isolates_ports():
             actions["connect to a port that `network` does not list"] = ("tcp", unlisted.getsockname()[1])
         allowed = Policy(work, work, paths, links, None if is_open else (f"127.0.0.1:{port}",))

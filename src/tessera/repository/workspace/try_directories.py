@@ -44,8 +44,8 @@ _DAY_SECONDS: Final = 86_400
 _RECORD: Final = "tessera-try"  # in Tessera's git directory, once the user may know the path
 _OWN_PACKAGES: Final = {"YARN_ENABLE_GLOBAL_CACHE": "false"}  # Yarn would load code from the shared cache
 _BUSY: Final = BlockingIOError("`tessera try` is using it")
-_CACHES: Final = frozenset({"__pycache__", ".DS_Store"})
-_GIT_STATE: Final = (
+_IGNORED_CACHES: Final = frozenset({"__pycache__", ".DS_Store"})
+_GIT_STATE_COMMANDS: Final = (
     ("--no-optional-locks", "status", "--porcelain", "--untracked-files=no"),
     ("for-each-ref", "refs/heads", "refs/stash"),
     ("rev-list", "--walk-reflogs", "HEAD", "--"),  # has the commits that are on no branch
@@ -266,7 +266,9 @@ def _users_git(worktree: Worktree) -> Git:
 def _read_contents(worktree: Worktree) -> Contents:
     """Return the current contents of a worktree that has the user's own repository."""
     git = _users_git(worktree)
-    contents = Contents(hashlib.sha256(b"".join(git.run(*each) for each in _GIT_STATE)).digest(), {}, {})
+    contents = Contents(
+        hashlib.sha256(b"".join(git.run(*each) for each in _GIT_STATE_COMMANDS)).digest(), {}, {}
+    )
     for file, is_installed in _files(worktree.path, is_installed=False):
         name = file.relative_to(worktree.path)
         if is_installed:  # there are too many to read
@@ -297,7 +299,7 @@ def _files(directory: Path, *, is_installed: bool, is_root: bool = True) -> Iter
         is_installed = True
     elif "CACHEDIR.TAG" in entries:
         return
-    for name in entries.keys() - _CACHES:
+    for name in entries.keys() - _IGNORED_CACHES:
         if entries[name]:
             yield from _files(directory / name, is_installed=is_installed, is_root=False)
         else:

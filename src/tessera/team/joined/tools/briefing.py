@@ -28,9 +28,9 @@ from tessera.team.joined.checkouts import Checkouts
 from tessera.team.joined.leases import declines
 
 CHECKOUTS_MAX: Final = 5  # of dependencies and children, each of which costs a request
-_READ: Final = "For a whole entry, call search with its ref."
-_SOLVE: Final = "Another task may have solved a failure: call search with its error as the query."
-_MORE: Final = "More failures did not fit. To see why a task failed, call status with its task_id."
+_READ_ADVICE: Final = "For a whole entry, call search with its ref."
+_SEARCH_ADVICE: Final = "Another task may have solved a failure: call search with its error as the query."
+_MORE_FAILURES: Final = "More failures did not fit. To see why a task failed, call status with its task_id."
 LISTED_BYTES_MAX: Final = 3_000  # beside a chunk, within the 12,000 that Codex shows
 _OUTCOME: Final = re.compile(r'\{"task_id":"([^"]+)","kind":')
 log = get_logger("tessera.mcp")
@@ -67,8 +67,12 @@ class Briefing:
         entries = list(self._lessons)
         places = [self._places] if self._places else []
         while True:
-            more = _MORE if len(failed) < len(self._failures) else ""
-            advice = f"{_READ} {_SOLVE}" if any("error" in each for each in entries) else _READ
+            more = _MORE_FAILURES if len(failed) < len(self._failures) else ""
+            advice = (
+                f"{_READ_ADVICE} {_SEARCH_ADVICE}"
+                if any("error" in each for each in entries)
+                else _READ_ADVICE
+            )
             notes = list(
                 filter(None, [failures.quoted(failed), more, *places, lessons.quoted(entries, advice)])
             )
