@@ -1,8 +1,9 @@
-"""The board, `status`, `top`, the summary, the exit code and dependent tasks agree about every state."""
+"""The web UI, the commands, a lead's tools and dependent tasks agree about every state of a change."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 from unittest import mock
 
@@ -10,9 +11,11 @@ import pytest
 from rich.console import Console
 
 from tessera import Tessera
-from tessera.changes import cards
+from tessera.changes import cards, details
 from tessera.changes.chains import Status
-from tessera.changes.stages import Stage
+from tessera.changes.related_tasks import chain_of, facts_of
+from tessera.changes.sent_rounds import sent_state
+from tessera.changes.state import FINAL_STAGES, Stage, State, state_of
 from tessera.changes.stored import Accepted, Awaited, Refused
 from tessera.cli.common.text_layout import VIEWS
 from tessera.cli.monitoring import top_screen
@@ -20,7 +23,9 @@ from tessera.cli.monitoring.dashboard import Dashboard, read_dashboard
 from tessera.landing.dependencies.task_status import is_success
 from tessera.landing.lifecycle import resolution
 from tessera.landing.merging import branch_check
+from tessera.models import TaskRef
 from tessera.repository import blockers
+from tessera.team.lead.blocking_delegation import Delegation
 from tessera.team.supervisor import reported
 from tests.changes.board_queries import read
 from tests.support.team.reports import report_lines
@@ -58,6 +63,8 @@ EVENTS: dict[str, Callable[[SampleTeam], object]] = {
     "redo": lambda workers: workers.store.enqueue(
         queue=QUEUE, kind="code", brief={}, task_id=f"again1:{TASK}"
     ),
+    "reject-review": lambda workers: workers.end_review(LANDING, Refused("branch", "No.")),
+    "rework-nothing": lambda workers: workers.change_nothing(workers.start(f"again1:{TASK}")),
     "land-rework": lambda workers: workers.land(workers.start(f"again1:{TASK}")),
 }
 # The events, the board's column, the status, the state as a dependency, and the exit code.
@@ -80,7 +87,10 @@ STATES = [
     ("start await-ci", "checking", "waiting", "LANDING", 1),
     ("start finish", "checking", "to do", "LANDING", 1),
     ("start finish accept", "unchanged", "finished without changes", "DONE", 0),
-    ("start finish refuse", "failed", "failed", "FAILED", 1),
+    ("start finish refuse", "rejected", "rejected", "FAILED", 1),
+    ("start await-review reject-review", "rejected", "rejected", "FAILED", 1),
+    ("start await-review cancel-landing", "cancelled", "cancelled", "FAILED", 0),
+    ("start finish refuse close-issue", "cancelled", "cancelled", "FAILED", 0),
     ("start finish fail-landing", "failed", "failed", "FAILED", 1),
     ("start finish fail-landing retry-landing", "checking", "to do", "LANDING", 1),
     ("start finish cancel-landing", "cancelled", "cancelled", "FAILED", 0),
@@ -88,6 +98,8 @@ STATES = [
     ("start send-back land-rework", "landed", "landed", "LANDED", 0),
     ("start land", "landed", "landed", "LANDED", 0),
     ("start land redo", "queued", "to do", "UNFINISHED", 1),
+    ("start land redo rework-nothing", "landed", "landed", "LANDED", 0),
+    ("start fail redo rework-nothing", "unchanged", "finished without changes", "DONE", 0),
 ]
 
 
@@ -123,6 +135,51 @@ def test_all_views_agree(store: Tessera, events: str, stage: str, status: str, s
         assert totals == f"{QUEUE}: 1 {status}"
     assert is_success(tasks, [TASK], "") is (code == 0)
     assert resolution.resolve(store, TASK).state.name == state
+
+    (card,) = board.cards[Stage(stage)]
+    (task,) = tasks
+    assert replace(card.position.state, question=None) == replace(task.state, question=None)
+    assert (card.position.ask and card.position.ask.question_id) == (
+        task.state.question and task.state.question.question_id
+    )
+    if "close-issue" not in events:  # a lead's task has no issue
+        assert_lead_agrees(store, task.state)
+
+
+def assert_lead_agrees(store: Tessera, state: State) -> None:
+    chain = chain_of(store, TASK)
+    progress = Delegation(store, [QUEUE], is_running=True).progress(TASK)
+    assert state_of(chain, facts_of(store, chain)) == state
+    assert progress.finished is (state.stage in FINAL_STAGES)
+    assert bool(progress.user_action) is (state.question is not None)
+    if progress.finished:
+        assert progress.status == state.status
+    if progress.finished and state.status is not Status.DISMISSED:  # a lead still learns of that failure
+        assert sent_state(chain) == state.counted_as
+
+
+def test_a_rejection_fails_only_the_run_in_which_it_happens(store: Tessera) -> None:
+    workers = SampleTeam(store, QUEUE)
+    workers.submit(workers.finish(workers.start(workers.add("Fix it"))), Refused("branch", "Not needed."))
+
+    assert is_success(reported.of_queue(store, QUEUE), [TASK], since="9999")
+    assert figures(store) == "0 running, 0 queued, 0 failed"
+    assert "Rejected (1)" in report_lines(store, QUEUE)
+
+
+def test_a_follow_up_that_changes_nothing_keeps_the_commit_and_the_diff(store: Tessera) -> None:
+    workers = SampleTeam(store, QUEUE)
+    workers.land(workers.start(workers.add("Fix it")))
+    before = Delegation(store, [QUEUE], is_running=True).progress(TASK)
+    EVENTS["redo"](workers)
+    EVENTS["rework-nothing"](workers)
+
+    found = read(store, details.details, TaskRef(TASK))
+    after = Delegation(store, [QUEUE], is_running=True).progress(TASK)
+    (task,) = reported.of_queue(store, QUEUE)
+    assert found.work.diff.file_count == 2
+    assert found.work.answer == after.answer == "Nothing needs to change."
+    assert found.card.landed.landed == task.landed.landed == after.commit == before.commit
 
 
 def test_a_dependent_of_unlanded_work_and_the_poller_are_not_counted_as_ready(store: Tessera) -> None:

@@ -81,7 +81,7 @@ def test_landings_of_earlier_releases_and_of_other_workers_are_understood(store:
         "blocked": ["In the way"],
         "in-review": ["Unread"],
         "checking": ["Odd"],
-        "failed": ["Refused"],
+        "rejected": ["Refused"],
     }
     assert stages(store) == expected
 

@@ -52,7 +52,7 @@ def test_a_rejected_task_is_redone_by_rewording_it(cli: Cli, store: Tessera, tas
         assert '-m "COMMENT"' in cli("retry", name, code=1).stderr
     assert cli("retry", task_id, "--json", code=1).stderr == ""
     preview = cli("up", "plan.md", "--dry-run").stdout
-    assert "0 already done, 1 failed earlier" in preview
+    assert "0 already done, 1 rejected earlier" in preview
     assert f"tessera retry {task_id} -m" in preview
 
     Path("plan.md").write_text("- [ ] Job, done properly\n")

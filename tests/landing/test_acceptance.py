@@ -46,7 +46,7 @@ def tally(project: Project) -> str:
     [
         (NOTHING, "accept a", "1 landed, 1 finished without changes"),
         (UNDONE, "accept land:a", "1 landed, 1 finished without changes"),
-        (NOTHING, "accept a --refuse", "1 failed, 1 blocked"),
+        (NOTHING, "accept a --refuse", "1 blocked, 1 rejected"),
         (NOTHING, "redo a 'It is not.'", "2 landed"),
     ],
     ids=["accepted", "empty-diff", "refused", "sent-back"],

@@ -237,7 +237,9 @@ class History(ForgeWorkers):
         statuses = {task.task_ids[0]: task.status for task in tasks}
         team.fetch()
         for pull in (each for each in team.pulls() if each["number"] not in self.foreign):
-            expected = {"open": ("waiting",), "closed": ("failed", "cancelled", "replaced")}[pull["state"]]
+            expected = {"open": ("waiting",), "closed": ("failed", "rejected", "cancelled", "replaced")}[
+                pull["state"]
+            ]
             status = statuses[re.search(r"project\d+-issue-[\d.]*\d", pull["body"])[0]]
             assert status in (("landed",) if pull["merged_at"] else expected), pull["number"]
             if pull["merged_at"] and team.pull(pull["number"])["merged_by"]["login"] == "bot":
@@ -248,7 +250,7 @@ class History(ForgeWorkers):
         taken = {issue_of(pull) for pull in team.pulls("open") if pull["number"] in self.foreign}
         for issue in map(team.issue, ISSUES):
             if is_wanted(issue) and issue["number"] not in taken:
-                assert self.status_of(issue["number"]) in ("waiting", "failed")
+                assert self.status_of(issue["number"]) in ("waiting", "failed", "rejected")
         assert self.violations == []
         assert [word for word in self.unread() if not self._is_explained(*self.words[word])] == []
         self._verify_prompts()

@@ -11,10 +11,9 @@ import msgspec
 from tessera.changes import acceptance
 from tessera.changes.reviews import diffs, questions
 from tessera.changes.reviews.verdicts import CHECKPOINT_KEY, Comment, Review, Verdict
-from tessera.changes.stored import Advance, Awaited, Landed, Record, SentBack
+from tessera.changes.stored import Accepted, Advance, Awaited, Landed, Record, SentBack
 from tessera.changes.work import work_in
 from tessera.core.needs import ANSWER_SCHEMA
-from tessera.landing.lifecycle import outcomes
 from tessera.landing.lifecycle import pull_request_state as pull_requests
 from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.landing.lifecycle.work import Returned
@@ -137,6 +136,21 @@ class SampleTeam:
         review = self.review(task_id, verdict=_APPROVAL, approvers=("codex, reviewer agent",))
         landing = self.finish(task_id, None, diff, review=review, advance=Advance("a", "b", "b", "make test"))
         self.submit(landing, Landed(_commit(landing), "main", f"tessera/{task_id}/1"))
+
+    def change_nothing(self, task_id: str) -> None:
+        """Submit an agent's answer without a branch, and accept it."""
+        landing_tasks.enqueue_landing(self.store, self.queue, task_id, self._title(task_id), [])
+        self.submit(task_id, {"answer": "Nothing needs to change.", "branch": None})
+        landing = landing_tasks.landing_id(task_id)
+        self._claim(self.landings, landing, "landing@build-host:/srv/billing")
+        self.submit(landing, Accepted("maintainer"))
+
+    def end_review(self, landing: str, outcome: Any) -> None:
+        """Reject the commit for whose review a landing is parked, and end the landing with `outcome`."""
+        (asked,) = self.store.questions(landing, open=True).questions
+        self.store.answer(asked.question_id, {"commit": asked.subject["commit"], "decision": "reject"})
+        self._claim(self.landings, landing, "landing@build-host:/srv/billing")
+        self.submit(landing, outcome)
 
     def send_back(self, task_id: str, why: str) -> str:
         """Submit an agent's first work, and send it back. Return the id of the rework."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -13,9 +14,11 @@ from tessera.core.errors import Forbidden, InvalidState, NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX
 from tessera.core.operations.paging import all_pages
 from tessera.core.states import state_word
-from tessera.library import Tessera
 from tessera.models import CancelledTasks, FoundTask, TaskView
 from tessera.queue import cancel
+
+if TYPE_CHECKING:
+    from tessera.library import Tessera
 
 
 class Canceller:

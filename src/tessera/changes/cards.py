@@ -13,7 +13,8 @@ from tessera.changes import stored
 from tessera.changes.chains import Chain
 from tessera.changes.loading import CardTask, Loader, by_serial
 from tessera.changes.names import RETURNED, Cause, round_of, short_title
-from tessera.changes.stages import FINAL_STAGES, Position, Stage, Stages
+from tessera.changes.stages import Position, Stages
+from tessera.changes.state import FINAL_STAGES, Stage
 from tessera.core.agent_names import agent_name
 from tessera.core.documents import lenient
 from tessera.core.errors import NotFound
@@ -26,14 +27,6 @@ from tessera.storage.port import Transaction
 
 AWAITED_MAX: Final = 3  # dependencies that a card names
 _BRIEF_CHARS_MAX: Final = 100_000  # a longer brief is not read
-_STATES: Final = {
-    Stage.QUEUED: "ready",
-    Stage.LANDED: "done",
-    Stage.UNCHANGED: "done",
-    Stage.RETURNED: "done",
-    Stage.FAILED: "dead",
-    Stage.CANCELLED: "cancelled",
-}
 
 
 class Dependency(Struct, frozen=True):
@@ -132,8 +125,8 @@ class Board(Struct, frozen=True):
 
     @property
     def total(self) -> int:
-        """The number of tasks on the board, excluding cancelled tasks."""
-        return sum(self.counts.values()) - self.counts[Stage.CANCELLED]
+        """The number of tasks on the board, excluding cancelled and rejected ones."""
+        return sum(self.counts.values()) - self.counts[Stage.CANCELLED] - self.counts[Stage.REJECTED]
 
 
 def board(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBoard) -> Board:
@@ -168,11 +161,7 @@ def board(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBoard) 
     counts = {stage: len(entries) for stage, entries in columns.items()}
     newest = max(loader.steps, default=0)
     reviews_asked = sum(position.ask is not None for _, position in columns[Stage.IN_REVIEW])
-    states = Counter(
-        "leased" if chain.last.state == "leased" else _STATES.get(stage, "waiting")
-        for stage, entries in columns.items()
-        for chain, _ in entries
-    )
+    states = Counter(position.state.counted_as for entries in columns.values() for _, position in entries)
     return Board(
         loader.queues,
         counts,
@@ -269,7 +258,7 @@ class CardMaker:
             pull_request=self._pull_request(chain),
             can_retry=last.row.state in FAILED,
             can_cancel=last.row.state not in ENDED,
-            landed=chain.outcome if isinstance(chain.outcome, stored.Landed) else None,
+            landed=chain.landed,
             worker=name,
             is_unmeasured=any(step.row.serial not in self._spending for step in paid)
             or any(spent.unpriced for spent in spending if spent),

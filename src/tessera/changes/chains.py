@@ -2,7 +2,7 @@
 
 A chain holds a task that the user added and its follow-up tasks. Each round has an agent's task, and then a
 landing that merges or accepts its work. Either can be requeued. The newest round decides the status, except
-that a round which changes nothing leaves landed work landed. `state` adds what an unfinished change waits for.
+that a round which changes nothing leaves landed work landed. `state` adds what unfinished work waits for.
 
 Why: docs/decisions/coding-agents.md#one-state-machine-follows-a-task
 """

@@ -6,17 +6,18 @@ Why: docs/decisions/team.md#attempts-compete
 from __future__ import annotations
 
 from contextlib import suppress
+from typing import TYPE_CHECKING
 
 from tessera.changes.attempts import DROPPED
 from tessera.changes.calls import call_in
 from tessera.changes.cancelling import Canceller
 from tessera.changes.chains import Chain, Status
-from tessera.changes.rounds import landed_rounds
-from tessera.changes.sent_rounds import chain_of, state_of
+from tessera.changes.related_tasks import chain_of
 from tessera.core.errors import InvalidState, NotFound
-from tessera.core.states import ENDED_STATES
-from tessera.library import Tessera
 from tessera.models import Lease, TaskView
+
+if TYPE_CHECKING:
+    from tessera.library import Tessera
 
 
 class Attempts:
@@ -48,12 +49,12 @@ class Attempts:
     @property
     def has_won(self) -> bool:
         """True if the task's own attempt has landed. Its later rounds are ordinary follow-ups."""
-        return self._own is not None and self._has_landed(self._own)
+        return self._own is not None and _has_landed(self._own)
 
     @property
     def winner(self) -> Chain[TaskView] | None:
         """The rival that has landed, if any."""
-        return next(filter(self._has_landed, self.rivals), None)
+        return next(filter(_has_landed, self.rivals), None)
 
     @property
     def has_lost(self) -> bool:
@@ -70,9 +71,6 @@ class Attempts:
             if chain.last.state == "dead":
                 self._store.dismiss_tasks([chain.last.task_id])
 
-    def _has_landed(self, chain: Chain[TaskView]) -> bool:
-        return chain.status is Status.LANDED or bool(landed_rounds(self._store, chain))
-
 
 def rivals_of(store: Tessera, lease: Lease) -> set[str]:
     """Return the ids of all rounds and landings of a leased task's rivals, which are kept from its agent."""
@@ -82,10 +80,10 @@ def rivals_of(store: Tessera, lease: Lease) -> set[str]:
 
 def for_dependents(store: Tessera, chain: Chain[TaskView]) -> Chain[TaskView]:
     """Return `chain`, or, for an attempt that has ended without landing, a rival that has or still may."""
-    if state_of(chain) not in ENDED_STATES:
+    if not chain.has_ended:
         return chain
     attempts = Attempts(store, chain.tasks[-1])
-    unfinished = (each for each in attempts.rivals if state_of(each) not in ENDED_STATES)
+    unfinished = (each for each in attempts.rivals if not each.has_ended)
     return chain if attempts.has_won else attempts.winner or next(unfinished, chain)
 
 
@@ -93,3 +91,7 @@ def drop(store: Tessera, task_id: str) -> None:
     """Cancel a round or landing of an attempt that has lost."""
     with suppress(InvalidState):  # the winner's landing has just done so
         store.cancel(task_id, DROPPED)
+
+
+def _has_landed(chain: Chain[TaskView]) -> bool:
+    return chain.status is Status.LANDED or bool(chain.landed_rounds)

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from msgspec import Struct
+from msgspec.structs import replace
 
 from tessera.access.grants import Caller
 from tessera.changes import stored
 from tessera.changes.cards import Card, CardMaker
-from tessera.changes.loading import Loader, by_serial
+from tessera.changes.chains import Chain
+from tessera.changes.loading import CardTask, Loader, by_serial
 from tessera.changes.reviews.verdicts import Review
-from tessera.changes.stages import Stages
+from tessera.changes.stages import Position, Stages
+from tessera.changes.work import Work, work_in
 from tessera.core.documents import lenient
 from tessera.core.errors import NotFound
 from tessera.core.limits import SHOWN_CHARS_MAX
@@ -32,13 +37,13 @@ class Landing(Struct, frozen=True):
 class Details(Struct, frozen=True):
     """The detailed view of a task on the team board: its summary, prompt and merge history.
 
-    `output` is the JSON output of the agent's latest finished run on the task.
+    `work` has the agent's latest answer, and the diff that has landed or else its latest one.
     """
 
     card: Card
     text: str
     created_at: int
-    output: bytes | None
+    work: Work | None
     landings: list[Landing]
 
 
@@ -66,19 +71,49 @@ def details(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef)
     maker = CardMaker(loader, stages, [chain])
     first = chain.tasks[0]
     (card,) = maker.cards([(chain, stages.position(chain))])
-    outputs = by_serial(tx, "last_outputs", [each for each in chain.tasks if each.row.state == DONE][-1:])
     briefs = by_serial(tx, "short_briefs_of_tasks", [first], chars=10 * SHOWN_CHARS_MAX)
     brief = next((lenient.decode(each.text, dict) for each in briefs.values()), None) or {}
     return Details(
         card=card,
         text=text if isinstance(text := brief.get("do"), str) else "",
         created_at=first.row.created_at,
-        output=next((each.text for each in outputs.values()), None),
+        work=_work(tx, chain),
         landings=[
             _landing(each.task_id, loader.outcomes.get(each.task_id), maker.checkpoints.get(each.row.serial))
             for each in chain.landings
         ],
     )
+
+
+def positions(
+    tx: Transaction, runtime: Runtime, caller: Caller, request: Sequence[str]
+) -> dict[str, tuple[Chain[CardTask], Position]]:
+    """Return the change of each requested task, for the pages that would otherwise show it as done.
+
+    Tasks that belong to no change, or that had nothing to land, are left out.
+    """
+    loader = Loader(tx, caller)
+    loader.add(tasks.tasks_by_id(tx, list(request)).values())
+    stages = Stages(loader)
+    return {
+        task.task_id: (chain, stages.position(chain))
+        for chain in stages.chains
+        if not chain.is_only_answer
+        for task in (*chain.tasks, *chain.landings)
+        if task.task_id in request
+    }
+
+
+def _work(tx: Transaction, chain: Chain[CardTask]) -> Work | None:
+    finished = [each for each in chain.tasks if each.row.state == DONE]
+    if not finished:
+        return None
+    author = chain.landed_round.task if chain.landed_round else finished[-1]
+    outputs = by_serial(tx, "last_outputs", [author, finished[-1]])
+    works = {serial: work_in(row.text) for serial, row in outputs.items()}
+    changed = works.get(author.row.serial)
+    latest = works.get(finished[-1].row.serial)
+    return replace(changed, answer=latest.answer) if changed and latest else changed or latest
 
 
 def _landing(task_id: str, outcome: stored.Outcome | None, saved: stored.Checkpoint | None) -> Landing:

@@ -9,21 +9,19 @@ Follow-ups are requeues, and tasks whose ids derive from an earlier task's id:
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
 import msgspec
-from tessera.changes.state import Facts
-from tessera.changes.names import LANDING_QUEUE_SUFFIX, LEFT_PLAN
-from tessera.core.documents import lenient
-from tessera.core.limits import PAGE_MAX
-from tessera.core.operations.paging import all_items
-from collections.abc import Iterator
-from collections.abc import Callable
-from typing import Final, NamedTuple
 
 from tessera.changes import chains, stored
-from tessera.changes.names import derived_id, original_id, round_of
+from tessera.changes.names import LANDING_QUEUE_SUFFIX, LEFT_PLAN, derived_id, original_id, round_of
+from tessera.changes.state import Facts
+from tessera.core.documents import lenient
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
+from tessera.core.limits import PAGE_MAX
+from tessera.core.operations.paging import all_items
 from tessera.queue.models import TaskView
 from tessera.queue.state.removed_tasks import was_removed
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from tessera.changes.attempts import DROPPED
 from tessera.changes.calls import CALL_KIND, call_in
@@ -16,8 +16,10 @@ from tessera.changes.names import CONTINUED, LANDING_QUEUE_SUFFIX, RETURNED, WOR
 from tessera.changes.related_tasks import output_of, steps_of
 from tessera.core.errors import InvalidState
 from tessera.core.task_addresses import recipient_of
-from tessera.library import Tessera
 from tessera.queue.models import TaskView
+
+if TYPE_CHECKING:
+    from tessera.library import Tessera
 
 UNFINISHED: Final = ("ready", "leased", "waiting")
 UNKNOWN_COMMIT: Final = "0" * 40  # the worker uses the tip of the branch, if there is a branch

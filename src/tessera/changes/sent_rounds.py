@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import cache
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
@@ -17,8 +17,10 @@ from tessera.changes.related_tasks import chain_of
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import RECIPIENT, recipient_of
-from tessera.library import Tessera
 from tessera.models import SentTask, TaskView
+
+if TYPE_CHECKING:
+    from tessera.library import Tessera
 
 _ENDINGS: Final = {
     Status.LANDED: "done",

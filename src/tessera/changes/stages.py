@@ -12,13 +12,13 @@ from tessera.changes.chains import STOPPED, Chain
 from tessera.changes.loading import TASKS_MAX, CardTask, Loader, by_serial
 from tessera.changes.names import JOIN_KIND, LANDING_QUEUE_SUFFIX, WITHDRAWN
 from tessera.changes.state import FINAL_STAGES, Facts, Stage, State, state_of
-from tessera.core.times.timestamps import instant_us
-from tessera.queue.models import Question
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
 from tessera.core.documents import lenient
 from tessera.core.states import CHILDREN, ENDED, WAIT_REASONS
+from tessera.core.times.timestamps import instant_us
 from tessera.queue.lifecycle import handover
+from tessera.queue.models import Question
 from tessera.queue.rows import ProgressRow
 from tessera.queue.state import tasks
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from contextlib import suppress
 from itertools import product
+from typing import TYPE_CHECKING
 
 from tessera.changes.calls import call_in
 from tessera.changes.names import TEAM_QUEUES, Cause
@@ -17,8 +18,9 @@ from tessera.core.limits import NOTE_BYTES_MAX, PAGE_MAX
 from tessera.core.operations.paging import all_items
 from tessera.core.task_addresses import sender_of
 from tessera.core.text import text_sizes
-from tessera.library import Tessera
-from tessera.models import TaskView
+
+if TYPE_CHECKING:
+    from tessera.library import Tessera
 
 
 def is_coding_task(store: Tessera, task_id: str) -> bool:

@@ -187,6 +187,18 @@ class Checkpoint(Struct, frozen=True):
     lands_after: str = ""  # the title of a branch with the same files, for which the landing has waited
     why_unreviewed: str = ""  # why a lead's change has no reviewer agent
 
+    @property
+    def is_in_review(self) -> bool:
+        """True if the landing waits for a reviewer, or has yet to act on a verdict."""
+        if self.review is None:
+            return self.awaits_reviewer
+        return not (self.review.approvers or self.review.awaits_check)
+
+    @property
+    def pull_request_waits_for(self) -> Awaited | None:
+        """What the landing's pull request waits for, if it has one."""
+        return self.pull_request.waiting_for if self.pull_request else None
+
 
 def outcome_in(output: Any) -> Outcome | None:
     """Decode the output of a merge task. Return None if it has another shape."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
@@ -10,8 +11,10 @@ from tessera.core.canonical_json import json_text
 from tessera.core.limits import PAGE_MAX
 from tessera.core.operations.paging import all_items
 from tessera.core.text.money import amount_text, total_text
-from tessera.library import Tessera
 from tessera.queue.state.stored_jobs import tokens_in
+
+if TYPE_CHECKING:
+    from tessera.library import Tessera
 
 
 class Used(Struct, frozen=True):

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
-from typing import TYPE_CHECKING
-from tessera.core.errors import TesseraError
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
+from tessera.core.errors import TesseraError
 from tessera.monitoring.triage.agent_list import GONE, AgentList
 from tessera.monitoring.triage.models import AgentView
 

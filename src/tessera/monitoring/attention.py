@@ -9,7 +9,7 @@ import re
 import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from msgspec import Struct, structs
 
@@ -23,10 +23,12 @@ from tessera.core.names import WORKER_RESOURCE_PREFIX
 from tessera.core.text.safe_text import shortened
 from tessera.core.times.durations import format_duration
 from tessera.core.times.timestamps import instant_us, moment, rfc3339
-from tessera.library import Tessera
 from tessera.monitoring import queue_advice, team_report
 from tessera.monitoring.agent_reasons import AgentReasons, Reason
 from tessera.monitoring.triage.agent_list import AgentList
+
+if TYPE_CHECKING:
+    from tessera.library import Tessera
 
 SUMMARY_CHARS_MAX: Final = 200
 TIMED_PAUSES_MAX: Final = 10  # queues that are checked; each costs a request

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from typing import TYPE_CHECKING
 
 from tessera import models
 from tessera.core.limits import PAGE_MAX
 from tessera.core.operations.paging import all_items
-from tessera.library import Tessera
+
+if TYPE_CHECKING:
+    from tessera.library import Tessera
 
 
 def all_doubted(store: Tessera, cause: str | None) -> Iterator[models.DoubtedTask]:

@@ -11,7 +11,7 @@ from tessera.changes.names import LEFT_PLAN
 from tessera.library import Tessera
 from tessera.plans import graph, identity, matching, tasks
 from tessera.plans.model import Item, Plan
-from tessera.plans.storing import History, Status
+from tessera.plans.storing import STOPPED, History
 from tessera.queue.models import TaskView
 
 
@@ -64,5 +64,5 @@ def _stalled(plan: Plan, stored: matching.StoredTasks, history: History) -> froz
 
 def _has_stopped(item: Item, task: TaskView | None, history: History) -> bool:
     if item in history.statuses:
-        return item in history.holding or history.statuses[item] in (Status.FAILED, Status.CANCELLED)
+        return item in history.holding or history.statuses[item] in STOPPED
     return task is not None and task.state in ("dead", "cancelled") and task.cancel_reason not in LEFT_PLAN

@@ -39,6 +39,7 @@ class Status(StrEnum):
     UPDATED = "updated"  # its text or priority is edited in place
     REPLACED = "replaced"  # the store cannot edit dependencies, locks or the effect class
     FAILED = "failed earlier"
+    REJECTED = "rejected earlier"
     CANCELLED = "cancelled earlier"
     MISSING = "not in the target"
     UNKNOWN = "of unknown outcome"
@@ -48,7 +49,8 @@ class Status(StrEnum):
 
 ENQUEUED: Final = (Status.NEW, Status.REPLACED, Status.AGAIN)
 WRITTEN: Final = (*ENQUEUED, Status.UPDATED)
-NOT_RUN: Final = (Status.DONE, Status.FAILED, Status.CANCELLED, Status.MISSING, Status.UNKNOWN, Status.HELD)
+STOPPED: Final = (Status.FAILED, Status.REJECTED, Status.CANCELLED)
+NOT_RUN: Final = (Status.DONE, *STOPPED, Status.MISSING, Status.UNKNOWN, Status.HELD)
 
 
 @dataclass
@@ -312,7 +314,7 @@ class _Changes:
         self._number(task, old, status)
         if status in WRITTEN or (old and old.state in UNSTARTED and not old.attempts):
             self.counts.unstarted.add(task.item)
-        has_stopped = status in (Status.FAILED, Status.CANCELLED)
+        has_stopped = status in STOPPED
         if old and (has_stopped or self._is_landing(old)) and _has_new_text(task, old):
             self._refuse_change(task.item, old.task_id)
         return task_id

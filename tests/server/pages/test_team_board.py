@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 import tessera
 from tessera.changes import problems
-from tessera.changes.stored import Awaited, Excerpt, Landed, Publication, Record
+from tessera.changes.stored import Awaited, Excerpt, Landed, Publication, Record, Refused
 from tessera.cli.main import main
 from tessera.server.pages.templates_rendering import path_of
 from tests.server.pages.ui_client import Page, UiClient
@@ -269,3 +269,48 @@ def test_an_agent_gets_a_message_and_a_landed_task_is_redone(
     ui.send(path, f"{path}/redo", text="Use spaces.")
     assert "Use spaces." in str(store.task(f"again1:{task_id}").brief)
     assert list(columns(ui, queue)) == ["queued"]
+
+
+@pytest.mark.parametrize("label", ["Cancelled", "Rejected"])
+def test_a_change_that_is_stopped_in_review_is_neither_done_nor_failed(
+    service: RunningService,
+    store: tessera.Tessera,
+    queue: str,
+    ui_client: Callable[..., UiClient],
+    label: str,
+) -> None:
+    workers = SampleTeam(store, queue)
+    task_id = workers.start(workers.add("Fix it"))
+    workers.ask_for_review(task_id)
+    if label == "Cancelled":
+        store.cancel(f"land:{task_id}", "Not needed.")
+    else:
+        workers.end_review(f"land:{task_id}", Refused("branch", "Not needed."))
+    ui = ui_client(service.key(queues=[queue, f"{queue}.landing"]), "/admin")
+
+    page = ui.http.get(f"/admin/tasks/{task_id}").text
+    shown = CliRunner().invoke(main, ["tasks", "show", task_id, "--store", str(service.store)])
+    assert Page(re.findall(r'<p class="standing">.*?</p>', page)[0]).text.split()[0] == label
+    assert "This change has not landed" in page
+    assert "Not needed." in page
+    assert f"{label}</span></td>" in ui.http.get(f"/admin/tasks?queue={queue}").text
+    assert list(columns(ui, queue)) == [label.lower()]
+    assert f"The change is: {label.lower()}" in shown.output
+
+
+def test_a_landed_change_keeps_its_diff_after_a_redo_that_changes_nothing(
+    service: RunningService, store: tessera.Tessera, queue: str, ui_client: Callable[..., UiClient]
+) -> None:
+    workers = SampleTeam(store, queue)
+    task_id = workers.start(workers.add("Fix it"))
+    workers.land(task_id)
+    again = store.enqueue(queue=queue, kind="code", brief={}, task_id=f"again1:{task_id}")
+    workers.change_nothing(workers.start(again))
+    ui = ui_client(service.key(queues=[queue, f"{queue}.landing"]), "/admin")
+
+    assert list(columns(ui, queue)) == ["landed"]
+    for path in (f"/admin/team/tasks/{task_id}", f"/admin/tasks/{task_id}"):
+        text = ui.get(path).text
+        assert "Landed" in text
+        assert "src/parser.py" in text
+        assert "No changes" not in text

@@ -74,7 +74,9 @@ def test_a_rejected_change_is_redone_after_the_lead_has_exited(team, project):
     task_id = lead.change("write a a", ask_user=True)
     lead.until(task_id, ASKS_USER)
     project.run("answer", task_id, "reject")
-    branch = re.search(r"It is on the branch (\S+):", lead.result(task_id))[1]
+    text = lead.result(task_id)
+    assert "| was rejected:" in text
+    branch = re.search(r"It is on the branch (\S+):", text)[1]
     assert (project.files(), project.files(branch)) == (["README"], ["README", "a"])
     leave(team, lead)
 

@@ -50,7 +50,7 @@ def test_a_lead_starts_one_python_process_which_ends_with_the_supervisor(team):
         found = []
         for child in server.children():
             with suppress(psutil.Error):
-                found += [child] if "on_demand.main" in " ".join(child.cmdline()) else []
+                found += [child] if "lead_requests start" in " ".join(child.cmdline()) else []
         return found
 
     first = lead.change("await go", "write a a", title="Add a")

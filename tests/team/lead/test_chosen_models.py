@@ -4,8 +4,7 @@ import pytest
 
 from tessera.changes.names import TEAM_QUEUE
 from tessera.core.errors import InvalidRequest
-from tessera.team.started.models import Offer, select
-from tessera.team.started.records import Startable
+from tessera.team.started.records import Offer, Startable, select
 from tests.support.team.project import AGENT
 from tests.support.team.started_team import SCRIPTED
 

@@ -274,6 +274,20 @@ def test_a_chain_continues_after_its_first_task_has_moved_or_been_repaired(team,
     assert project.files() == ["README", "a", "b", "c"]
 
 
+def test_a_follow_up_that_changes_nothing_leaves_the_change_landed(team, project):
+    team.set_up(landing=LANDING)
+    lead = team.lead()
+    task_id = lead.change("write a a")
+    first = commit_in(lead.result(task_id))
+
+    lead.call("tell", task_id=task_id, text="report done Fine.")
+    text = lead.result(task_id)
+
+    assert "is still landed" in text
+    assert commit_in(text) == first
+    assert 'Changed files (1): ["a"]' in text
+
+
 def test_a_message_after_the_landing_gives_a_further_commit_from_the_same_conversation(team, project, critic):
     team.set_up(SCRIPTED, critic, landing=LANDING)
     log = team.sessions / "log"

@@ -76,7 +76,7 @@ def hold_and_rerun(store: tessera.Tessera, ending: str) -> None:
     scenario.up(FIRST)
     scenario.end_first(ending)
     remove_finished(store, "work")
-    status = "cancelled earlier" if ending == "cancelled" else "failed earlier"
+    status = {"cancelled": "cancelled", "refused": "rejected"}.get(ending.split()[-1], "failed") + " earlier"
     assert scenario.up(ALL) == [status, "held back", "held back", "new"]
     assert scenario.run.is_incomplete
     assert len(store.tasks("work").tasks) == 1

@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 from collections import Counter
-from typing import Final
 
 from msgspec.structs import replace
 
 from tessera.changes.git_history import landed
+from tessera.changes.git_history.landed import MISSING
 from tessera.changes.git_history.reader import Reader
 from tessera.changes.stored import UNCOMMITTED, Landed
 from tessera.models import TeamJob, TeamTask
-
-MISSING: Final = "missing"  # replaces the stage `landed`
 
 
 def checked(job: TeamJob, git: Reader | None) -> TeamJob:
@@ -39,6 +37,8 @@ def _checked(task: TeamTask, verdicts: list[landed.Verdict]) -> TeamTask:
     if task.branch.endswith(UNCOMMITTED):
         return replace(task, commits=[], note=task.note or "In your files, uncommitted")
     task = replace(task, commits=[verdict.commit for verdict in verdicts if verdict.commit])
-    if verdicts and not verdicts[-1].commit and task.stage == "landed":  # a retry replaces an earlier commit
+    if (
+        verdicts and landed.shown_stage(task.stage, verdicts[-1]) == MISSING
+    ):  # a retry replaces earlier commits
         return replace(task, stage=MISSING, note=f"It {verdicts[-1].detail}")
     return task

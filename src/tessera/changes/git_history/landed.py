@@ -20,6 +20,7 @@ from tessera.changes.stored import Landed
 from tessera.core.grouping import group_by
 
 COMMIT_CHARS: Final = 8
+MISSING: Final = "missing"  # replaces the stage `landed` if the work has left its branch
 FETCHED_REFS: Final = "refs/tessera/fetched/"  # in the user's repository
 _BRANCHES_MAX: Final = 20  # the newest branches in which work has landed are searched
 TaskIds = tuple[str, ...]  # of a user's task, its requeues and its rounds
@@ -52,6 +53,11 @@ class Verdict(NamedTuple):
         if self.commit:
             return Status.LANDED
         return Status.UNKNOWN if self.is_unknown else Status.MISSING
+
+
+def shown_stage(stage: str, verdict: Verdict | None) -> str:
+    """Return a change's stage, after checking landed work against git's `verdict`."""
+    return MISSING if stage == "landed" and verdict and not verdict.commit else stage
 
 
 def fetched_ref(remote: str, branch: str) -> str:

@@ -12,7 +12,7 @@ from pathlib import Path
 from msgspec import structs
 
 from tessera.changes.names import LIMITS_QUEUE, with_landings
-from tessera.changes.stored import Awaited, waiting_text
+from tessera.changes.stored import waiting_text
 from tessera.cli.common.text_layout import Text, moment
 from tessera.cli.monitoring.rows import PULL_REQUESTS, ROWS_MAX, Row, Section
 from tessera.cli.monitoring.team_state import TeamState
@@ -23,7 +23,6 @@ from tessera.landing.dependencies.task_status import UserTask
 from tessera.landing.lifecycle.tasks import read_title
 from tessera.library import Tessera
 from tessera.monitoring.attention import Finding, Problem, age, short
-from tessera.repository.git.checkout import CONTROL_DIRECTORY
 from tessera.team.agents.live import listing
 from tessera.team.supervisor import last_run, locks, report, reported, summary
 from tessera.team.supervisor.advice import Advice
@@ -57,7 +56,7 @@ def read(
     idle = [entry for entry in listing.entries(root) if entry.worker not in busy] if root else []
     has_limits = LIMITS_QUEUE in queues
     return TeamState(
-        states={name: Counter(map(_plain_state, own)) for name, own in teams.items()},
+        states={name: Counter(task.state.counted_as for task in own) for name, own in teams.items()},
         own_ids=own_ids,
         blocked_tasks=sum(len(each.task_ids) for each in blockages),
         findings=[
@@ -109,7 +108,7 @@ def _blocked_by_dependency(store: Tessera, blockage: Blockage) -> Finding:
 
 
 def _killed(root: Path | None) -> Iterator[Finding]:
-    if root is not None and locks.was_killed(root / CONTROL_DIRECTORY / locks.LOCK):
+    if root is not None and locks.was_killed(locks.up_lock(root)):
         yield Finding("killed", "`tessera up` was killed: run it again", "tessera up")
 
 
@@ -178,18 +177,9 @@ def _pull_requests(store: Tessera, tasks: Sequence[UserTask], now_us: int) -> It
 
 def _reviews(store: Tessera, tasks: Sequence[UserTask]) -> Iterator[Problem]:
     for task in tasks:
-        if (link := task.pull_request) and link.waiting_for in (Awaited.REVIEW, Awaited.MERGE):
+        if (link := task.pull_request) and task.facts.awaits_approval:
             title = read_title(store, task.task_ids[0])
             yield Problem("review", str(link), "", task.first.queue, task.last.task_id, title=title)
-
-
-def _plain_state(task: UserTask) -> str:
-    if task.status in task_status.UNFINISHED and task.last.state != "leased":
-        is_queued = task.status is task_status.Status.TO_DO and task.last.queue == task.first.queue
-        return "ready" if is_queued else "waiting"
-    if task.status is task_status.Status.FAILED:
-        return "dead"
-    return "cancelled" if task.last.state == "dead" else task.last.state
 
 
 def report_lines(found: Report, pull_requests: Container[str]) -> Iterator[Text]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -11,6 +12,7 @@ from tessera.changes.problems import description_in
 from tessera.cli.common import options, text_layout
 from tessera.cli.monitoring.rows import Row, Section
 from tessera.cli.tasks import retries
+from tessera.cli.tasks.coding_queues import coding_queues
 from tessera.core.credentials.redaction import redact
 from tessera.core.errors import TesseraError
 from tessera.core.text.money import amount_text, measured_text
@@ -18,7 +20,7 @@ from tessera.core.text.safe_text import one_line, shortened
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
-    from tessera.models import TeamJob, TeamTask
+    from tessera.models import TaskView, TeamJob, TeamTask
 
 SHOWN_TASKS_MAX: Final = 30  # more than a task may delegate
 _DETAILS_CHARS_MAX: Final = 120
@@ -43,6 +45,18 @@ def show_job(store: Tessera, task_id: str) -> None:
     """Print the tree that a task belongs to, unless the command was given `--json`."""
     for job in () if options.wants_json() else read(store, SHOWN_TASKS_MAX, task_id):
         text_layout.write(section(job).table())
+
+
+def hint_at_change(store: Tessera, task: TaskView) -> None:
+    """Point out that the work of a done task has stopped without landing, unless `--json` was given."""
+    if task.state != "done" or options.wants_json() or not coding_queues(store, task.queue):
+        return
+    from tessera.changes.chains import STOPPED
+    from tessera.changes.related_tasks import chain_of
+
+    with suppress(TesseraError):  # the hint only adds to a command's output
+        if (status := chain_of(store, task.task_id).status) in STOPPED:
+            options.hint(f"The agent has finished, but its work has not landed. The change is: {status}")
 
 
 def show_parts(store: Tessera, task_id: str) -> bool:

@@ -139,7 +139,7 @@ def show_(store: Tessera, emit: Any, task_id: str, follow: bool) -> None:
     Example:
       tessera tasks show t_0198c2
     """
-    from tessera.cli.monitoring.job_rows import show_job
+    from tessera.cli.monitoring.job_rows import hint_at_change, show_job
     from tessera.cli.tasks.step_views import show_doubts, show_messages
 
     named = store.task(task_id, follow=follow)
@@ -149,6 +149,7 @@ def show_(store: Tessera, emit: Any, task_id: str, follow: bool) -> None:
     show_messages(store, emit, task.task_id)
     show_doubts(store, emit, task.task_id)
     show_job(store, task.task_id)
+    hint_at_change(store, task)
     if not options.wants_json():
         hint_at_task(store, task)
     if task.depends_on and task.attempts > task.failures + 1 and coding_queues(store, task.queue):

@@ -14,9 +14,7 @@ from functools import cached_property
 
 from tessera.changes import state as change_state
 from tessera.changes import stored
-from tessera.changes.chains import UNFINISHED as UNFINISHED
-from tessera.changes.chains import Chain
-from tessera.changes.chains import Status as Status
+from tessera.changes.chains import UNFINISHED, Chain, Status
 from tessera.changes.names import LANDING_QUEUE_SUFFIX, original_id
 from tessera.changes.related_tasks import chains_in
 from tessera.changes.state import Facts, State, state_of
@@ -95,7 +93,9 @@ def of_queue(store: Tessera, queue: str) -> list[UserTask]:
     landings = queue + LANDING_QUEUE_SUFFIX
     queues = (queue, landings)
     chains = chains_in(store, queue)
-    asked = (each for name in queues for each in all_items(store.questions, queue=name, open=True, limit=PAGE_MAX))
+    asked = (
+        each for name in queues for each in all_items(store.questions, queue=name, open=True, limit=PAGE_MAX)
+    )
     questions = group_by(asked, lambda each: each.task_id)
     links = {task.task_id: state.link for task, state in pull_requests.waiting(store, landings)}
     blockages = {task_id: each for each in blocked.read(store, queues) for task_id in each.task_ids}
@@ -136,7 +136,7 @@ def is_success(tasks: Iterable[UserTask], listed: Container[str], since: str) ->
 
 
 def _awaiting_landings(store: Tessera, queue: str, chains: list[Chain[FoundTask]]) -> set[str]:
-    """Return the ids of the tasks that the store counts as ready, although work that they need has to land."""
+    """Return the ids of the ready tasks that need work which has yet to land."""
     continued = (chain for chain in chains if not chain.has_ended and chain.last is not chain.tasks[0])
     pending = {task.task_id for chain in continued for task in chain.tasks}
     ready = all_items(store.tasks, queue, "ready", limit=PAGE_MAX) if pending else ()

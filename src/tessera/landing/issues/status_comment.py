@@ -13,8 +13,9 @@ from dataclasses import dataclass
 from typing import Final
 
 from tessera.changes import acceptance, problems
+from tessera.changes.chains import Status
 from tessera.changes.stored import waiting_text
-from tessera.landing.dependencies.task_status import Status, UserTask
+from tessera.landing.dependencies.task_status import UserTask
 from tessera.landing.lifecycle import resolution
 from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.landing.lifecycle.origin import origin_in
@@ -86,7 +87,7 @@ def describe(store: Tessera, task: UserTask) -> str:
     own_id = landing_tasks.original_id(task.task_ids[0])
     logs = f"`tessera logs {own_id}`"
     final = final_landing(store, task)
-    if final and (outcome := final.landed):
+    if outcome := task.landed or (final.landed if final else None):
         where = "" if outcome.pushed_to else ", which has not been pushed"
         through = f", through {outcome.pull_request}" if outcome.pull_request else ""
         return f"Landed in `{outcome.into}` as {outcome.landed}{through}{where}."
@@ -97,9 +98,9 @@ def describe(store: Tessera, task: UserTask) -> str:
             return f"The agent finished without changes. {logs} shows its answer. {RESTART}"
         case Status.CANCELLED | Status.DISMISSED:
             return f"The task was {task.status}. {RESTART}"
-        case Status.FAILED if last.state == "dead":
-            return f"The task failed{place}. {logs} shows why. `tessera retry {task.own_id}` tries again."
         case Status.FAILED:
+            return f"The task failed{place}. {logs} shows why. `tessera retry {task.own_id}` tries again."
+        case Status.REJECTED:
             reopen = "To continue, reopen the pull request. " if link else ""
             return f"This work will not land:\n\n{texts.quotation(task.reason)}\n\n{reopen}{RESTART}"
         case Status.BLOCKED if task.blockage:

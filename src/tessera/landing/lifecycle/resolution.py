@@ -12,7 +12,7 @@ from typing import Final
 
 from tessera.changes import stored
 from tessera.changes.calls import CALL_KIND, call_in
-from tessera.changes.chains import Status
+from tessera.changes.chains import STOPPED, Status
 from tessera.changes.names import JOIN_KIND
 from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.landing.lifecycle.work import stored_output
@@ -35,7 +35,7 @@ class State(Enum):
 _FINAL: Final = {
     Status.LANDED: State.LANDED,
     **dict.fromkeys((Status.UNCHANGED, Status.RETURNED), State.DONE),
-    **dict.fromkeys((Status.FAILED, Status.DISMISSED, Status.CANCELLED), State.FAILED),
+    **dict.fromkeys(STOPPED, State.FAILED),
 }
 _FAILURES: Final = {"dead": "failed", "cancelled": "was cancelled"}
 _LANDING_FAILURES: Final = {
@@ -87,7 +87,7 @@ def resolve(store: Tessera, task_id: str) -> Dependency | None:
     failure = (
         (_LANDING_FAILURES if chain.landing else _FAILURES)[chain.last.state] if state is State.FAILED else ""
     )
-    if state is State.DONE and call_in(chain.tasks[-1].brief).change and not chain.landed_rounds:
+    if state is State.DONE and call_in(chain.tasks[-1].brief).change:
         state = State.FAILED
         failure = "changed nothing"
     return Dependency(

@@ -20,7 +20,8 @@ from tessera.changes.cards import Card, CardMaker
 from tessera.changes.chains import Chain
 from tessera.changes.loading import CardTask, Loader, coding_queues
 from tessera.changes.names import STARTED_WORKER, with_landings
-from tessera.changes.stages import Stage, Stages
+from tessera.changes.stages import Stages
+from tessera.changes.state import Stage
 from tessera.core.agent_names import agent_name
 from tessera.core.credentials.redaction import redact
 from tessera.core.task_addresses import RECIPIENT, SENDER, WORKTREE_PREFIX
@@ -28,7 +29,6 @@ from tessera.core.text.label_text import value_of
 from tessera.core.times.timestamps import rfc3339
 from tessera.monitoring.workflows.members import Member, Workflow
 from tessera.monitoring.workflows.models import TeamJob, TeamTask
-from tessera.queue.lifecycle import handover
 from tessera.queue.state import tasks
 from tessera.storage.port import Transaction
 
@@ -36,7 +36,7 @@ UNFINISHED: Final = ("needs-you", "working", "in-review", "checking", "blocked",
 # In the order in which tasks are chosen for a short list.
 STAGES: Final = (
     "needs-you", "failed", *UNFINISHED[1:], "submitted", "returned", "landed", "unchanged", "done",
-    "cancelled",
+    "rejected", "cancelled",
 )  # fmt: skip
 _JOINED_NAME: Final = re.compile(r"[^.@]+\.[^@]+-([a-z]+-\d+)")  # such as laptop.api-claude-1
 
@@ -55,7 +55,6 @@ class Job:
         self.maker = CardMaker(self.loader, stages, [*self.chains.values()])
         cards = self.maker.cards([(chain, stages.position(chain)) for chain in self.chains.values()])
         self.cards = dict(zip(self.chains, cards, strict=True))
-        self._questions = stages.questions
         teams = with_landings({row.name for row in tx.all("all_queues")})
         self._unreadable = {*teams} - {*coding_queues(tx, caller)}  # the key cannot read their landings
         senders = [value_of(step.row.labels, SENDER) for _, step in sorted(self.loader.steps.items())]
@@ -112,11 +111,9 @@ class Job:
     def _node(self, member: Member) -> TeamTask:
         chain = self.chains[member]
         card = self.cards[member]
-        ask = card.position.ask
-        asked = self._questions.get(chain.last.row.serial, ())
-        question = next((row for row in asked if ask and row.question_id == ask.question_id), None)
+        question = card.position.state.question
         outcomes = [self.loader.outcomes.get(each.task_id) for each in chain.landings]
-        landed = [each for each in outcomes if isinstance(each, stored.Landed)]
+        landed = [each.outcome for each in chain.landed_rounds]
         recipient = value_of(chain.tasks[-1].row.labels, RECIPIENT) or ""
         node = TeamTask(
             task_id=member.task_id,
@@ -126,9 +123,9 @@ class Job:
             stage=self._stage(chain, card),
             note=redact(self._note(member, card)),
             agent=self.short_name(card.worker)
-            or self.short_name(question.worker if question else "", card.last_id),
+            or self.short_name(question.asked_by if question else "", card.last_id),
             recipient=self.short_name(recipient.removeprefix(WORKTREE_PREFIX).partition("@")[0]),
-            question=handover.question(question, self.loader.tx.now) if question else None,
+            question=question,
             review=self._review(chain),
             commits=[each.landed for each in landed],
             branch=landed[-1].into if landed and not landed[-1].pushed_to else "",
@@ -148,7 +145,7 @@ class Job:
         return replace(node, attempt_of=group, summary=summary, check=review.check, size=review.diff.size)
 
     def _stage(self, chain: Chain[CardTask], card: Card) -> str:
-        if card.position.stage is Stage.UNCHANGED and chain.outcome in (None, stored.Accepted(None)):
+        if chain.is_only_answer:
             return "submitted" if card.queue in self._unreadable else "done"
         return card.position.stage.value
 

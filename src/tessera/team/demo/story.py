@@ -2,9 +2,6 @@
 
 The story takes the place of the lead's model, kills an agent, and lets the agents finish one at a time.
 Tessera does the rest. Each line comes from the supervisor's log, the store, an agent or the lead's wakes.
-
-The demo's process registers a session as Claude Code does, but in the demo's directory. The real MCP server
-and wake service therefore treat it like any lead.
 """
 
 from __future__ import annotations
@@ -21,11 +18,10 @@ from threading import Event
 from typing import Any, Final, TextIO
 
 import tessera
+from tessera.changes.related_tasks import chain_of
 from tessera.changes.reviews.verdicts import review_in
-from tessera.changes.sent_rounds import chain_of, state_of
 from tessera.changes.usage import Used, used_by
 from tessera.core.errors import TesseraError
-from tessera.core.states import ENDED_STATES
 from tessera.core.system.atomic_write import atomic_write
 from tessera.core.system.child_process import ChildProcess
 from tessera.core.system.socket_paths import socket_address
@@ -138,7 +134,7 @@ class Story(ExitStack):
         """Let a change's agent finish, and follow the change to its end. `decide` asks the user, if any."""
 
         def has_ended() -> bool:
-            return state_of(chain_of(self.store, self.task_ids[title])) in ENDED_STATES
+            return chain_of(self.store, self.task_ids[title]).has_ended
 
         (self._place.cues / f"{title}.go").touch()
         while decide and not has_ended():
@@ -230,7 +226,11 @@ class Story(ExitStack):
 
 
 class ScriptedLead(ExitStack):
-    """A context manager that owns the lead's session and MCP server. The lead is busy until `end_turn`."""
+    """A lead without a model, as a context manager that owns its session and MCP server.
+
+    It registers a session as Claude Code does, but in the demo's directory. The real MCP server and wake
+    service therefore treat it like any lead. It is busy until `end_turn`.
+    """
 
     def __init__(self, place: Scratch, log: TextIO) -> None:
         super().__init__()

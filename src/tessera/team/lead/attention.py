@@ -6,6 +6,7 @@ from collections.abc import Collection, Container, Iterator, Sequence
 from typing import Final
 
 from tessera.changes.names import TEAM_QUEUES
+from tessera.changes.sent_rounds import is_rejected
 from tessera.core.grouping import group_by
 from tessera.core.limits import SECOND_US
 from tessera.core.states import ENDED_STATES
@@ -71,7 +72,9 @@ def _reasons(
     is_complete = all(task.state in ENDED_STATES or _is_stuck(task, stranded) for task in group)
     is_stalled = _is_stalled(group, now_us)
     for task in group:
-        if task.state in ("dead", "cancelled"):
+        if is_rejected(task):
+            yield task.task_id, "one was rejected"
+        elif task.state in ("dead", "cancelled"):
             yield task.task_id, "one failed" if task.state == "dead" else "one was cancelled"
         elif task.state == "done":
             if is_complete or is_stalled:  # an absent recipient must not hold back the others' results

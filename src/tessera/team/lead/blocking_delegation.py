@@ -15,9 +15,8 @@ from tessera.changes import acceptance, calls, chains, steering, stored
 from tessera.changes.cancelling import Canceller
 from tessera.changes.git_history import landed
 from tessera.changes.git_history.reader import Reader
-from tessera.changes.rounds import output_of
-from tessera.changes.sent_rounds import chain_of
-from tessera.core.documents import lenient
+from tessera.changes.related_tasks import chain_of, checkpoint_of, facts_of, output_of
+from tessera.changes.state import state_of
 from tessera.core.errors import InvalidRequest, InvalidState, NotFound
 from tessera.core.names import DELEGATED_PREFIX
 from tessera.core.system.user_name import user_name
@@ -30,7 +29,6 @@ ANSWER_CHARS_MAX: Final = 5_000  # Codex shows 12,000 characters of a result
 FILES_CHARS_MAX: Final = 2_000
 TEXT_CHARS_MAX: Final = 800  # of a question, an error or a progress line
 TITLE_CHARS_MAX: Final = 100
-_UNFINISHED: Final = (chains.Status.TO_DO, chains.Status.WAITING)
 _NO_TEAM: Final = "No team is running, so the task cannot continue. Ask the user to run `tessera up`."
 
 
@@ -45,7 +43,7 @@ class Progress(msgspec.Struct, omit_defaults=True):
     waits_for: str = ""
     question: str = ""
     user_action: str = ""  # set if the task needs the user
-    reason: str = ""  # why the task failed or was cancelled
+    reason: str = ""  # why the task failed, or was rejected or cancelled
     commit: str | None = None
     pull_request: str | None = None
     file_count: int = 0
@@ -98,7 +96,7 @@ class Delegation:
     def cancel(self, request: Cancel) -> Progress:
         """Cancel a task, unless it is too late."""
         chain = chain_of(self.store, request.task_id)
-        if chain.status in _UNFINISHED:
+        if not chain.has_ended:
             canceller = Canceller(self.store, request.reason or "Cancelled by the delegating agent")
             with suppress(InvalidState):  # it is too late, as the result shows
                 canceller.cancel(chain.last.task_id)
@@ -107,19 +105,19 @@ class Delegation:
     def progress(self, task_id: str, offset: int = 0) -> Progress:
         """Return what has become of a task, with its answer from the character `offset`."""
         chain = chain_of(self.store, task_id)
-        progress = Progress(task_id, chain.status.value, chain.status not in _UNFINISHED)
+        progress = Progress(task_id, chain.status.value, chain.has_ended)
         progress.reason = shortened(chain.reason or chain.last.cancel_reason or "", TEXT_CHARS_MAX)
         if done := [task for task in chain.tasks if task.state == "done"]:
-            _add_work(progress, output_of(self.store, done[-1].task_id), offset)
-        if isinstance(chain.outcome, stored.Landed):
-            self._add_landing(progress, chain, chain.outcome)
+            output = output_of(self.store, done[-1].task_id)
+            _add_answer(progress, output, offset)
+            if chain.landed_round and not chain.has_new_commit:
+                output = output_of(self.store, chain.landed_round.task.task_id)
+            _add_files(progress, output)
+        if chain.landed:
+            self._add_landing(progress, chain, chain.landed)
         elif chain.landings:
-            checkpoint = msgspec.json.encode(self.store.handover(chain.landings[-1].task_id).checkpoint)
-            saved = lenient.decode(checkpoint, stored.Checkpoint)
-            if saved and saved.pull_request:
-                progress.pull_request = saved.pull_request.record.link
-                if chain.landing and not progress.finished:
-                    progress.waits_for = saved.pull_request.waiting_for or ""
+            publication = checkpoint_of(self.store, chain.landings[-1].task_id).pull_request
+            progress.pull_request = publication.record.link if publication else None
         if not progress.finished:
             self._add_wait(progress, chain)
         return progress
@@ -137,33 +135,37 @@ class Delegation:
 
     def _add_wait(self, progress: Progress, chain: chains.Chain[TaskView]) -> None:
         last = chain.last
+        facts = facts_of(self.store, chain)
         if last.state == "leased":
             progress.status = "landing" if chain.landing else "working"
-        if questions := self.store.questions(last.task_id, open=True, limit=1).questions:
+        if asked := state_of(chain, facts).question:
             progress.waits_for = "the user's answer"
-            progress.user_action = ask_user(questions[0].question_id)
-            progress.question = shortened(questions[0].question, TEXT_CHARS_MAX)
+            progress.user_action = ask_user(asked.question_id)
+            progress.question = shortened(asked.question, TEXT_CHARS_MAX)
         elif last.wait_reason:
             progress.waits_for = f"its {last.wait_reason}"
         elif chain.landing:
-            progress.waits_for = progress.waits_for or "the merge queue"
+            progress.waits_for = facts.checkpoint.pull_request_waits_for or "the merge queue"
         else:
             progress.waits_for = "its agent" if last.state == "leased" else "a free agent"
         if not self.is_running:
             progress.user_action = f"{_NO_TEAM} {progress.user_action}".strip()
 
 
-def _add_work(progress: Progress, output: dict[str, Any], offset: int) -> None:
+def _add_answer(progress: Progress, output: dict[str, Any], offset: int) -> None:
     answer = output.get("answer", "")
-    files = output.get("files", [])
     end = offset + ANSWER_CHARS_MAX
     progress.answer = answer[offset:end]
     progress.answer_offset = end if len(answer) > end else 0
+    progress.warnings = output.get(stored.WARNINGS, [])
+
+
+def _add_files(progress: Progress, output: dict[str, Any]) -> None:
+    files = output.get("files", [])
     progress.file_count = output.get("file_count", len(files))
     while len(msgspec.json.encode(files)) > FILES_CHARS_MAX:
         files = files[: len(files) * 3 // 4]
     progress.files = files
-    progress.warnings = output.get(stored.WARNINGS, [])
 
 
 def ask_user(question_id: str) -> str:

@@ -9,9 +9,7 @@ from tessera.changes.calls import Change
 from tessera.changes.chains import Chain
 from tessera.changes.git_history import landed, renames
 from tessera.changes.git_history.reader import HEADS, Unreadable, reader_of
-from tessera.changes.rounds import landed_rounds
 from tessera.changes.stored import Landed
-from tessera.library import Tessera
 from tessera.models import TaskView
 
 
@@ -42,9 +40,9 @@ class Branches:
             return self.git is not None and self.git.head()[1] == self.target_of(change)
         return False
 
-    def verdicts(self, store: Tessera, chain: Chain[TaskView]) -> dict[Landed, landed.Verdict]:
+    def verdicts(self, chain: Chain[TaskView]) -> dict[Landed, landed.Verdict]:
         """Look for the commit of each round of a task that has landed, oldest first."""
         task_ids = [task.task_id for task in chain.tasks]
-        rounds = {(each.landed, *task_ids): each for _, each in landed_rounds(store, chain)}
+        rounds = {(each.outcome.landed, *task_ids): each.outcome for each in chain.landed_rounds}
         found = landed.in_own_branches(self.git, rounds, is_their_repository=True)
         return {each: found.get(ids, landed.Verdict(each.landed)) for ids, each in rounds.items()}

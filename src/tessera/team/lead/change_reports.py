@@ -6,16 +6,14 @@ import shlex
 from collections.abc import Callable, Iterator
 from typing import Final
 
-import msgspec
-
 from tessera.api.briefing.untrusted import quote
 from tessera.changes.calls import call_in
-from tessera.changes.chains import Chain
+from tessera.changes.chains import Chain, LandedRound
 from tessera.changes.git_history.landed import Verdict
+from tessera.changes.related_tasks import checkpoint_of, output_of
 from tessera.changes.reviews.diffs import Diff
 from tessera.changes.reviews.display import revealed
 from tessera.changes.reviews.verdicts import COMMIT_CHARS_SHOWN
-from tessera.changes.rounds import landed_rounds, output_of
 from tessera.changes.stored import NOT_INSTALLED, WARNINGS, Advance, Checkpoint, Landed
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
@@ -38,18 +36,18 @@ def summaries(store: Tessera, chain: Chain[TaskView]) -> str:
 
 def _rounds(store: Tessera, chain: Chain[TaskView]) -> list[str]:
     """Return the ids of the rounds that have worked on the newest commit."""
-    earlier = [each.brief["task"] for each, _ in landed_rounds(store, chain) if each != chain.landing]
+    earlier = [each.task.task_id for each in chain.landed_rounds if each.landing != chain.landing]
     task_ids = [task.task_id for task in chain.tasks]
     return task_ids[task_ids.index(earlier[-1]) + 1 :] if earlier and earlier[-1] in task_ids else task_ids
 
 
-def of_landing(store: Tessera, chain: Chain[TaskView], landed: Landed, verdict: Verdict) -> Iterator[str]:
+def of_landing(store: Tessera, newest: LandedRound[TaskView], verdict: Verdict) -> Iterator[str]:
     """Yield the lines that describe the newest commit, its files, its check and its review."""
-    output = output_of(store, chain.tasks[-1].task_id)
+    landed = newest.outcome
+    output = output_of(store, newest.task.task_id)
     files = output.get("files", [])
     count = output.get("file_count", len(files))
-    encoded = msgspec.json.encode(store.handover(chain.last.task_id).checkpoint)
-    saved = lenient.decode(encoded, Checkpoint) or Checkpoint()
+    saved = checkpoint_of(store, newest.landing.task_id)
     if saved.advance and saved.advance.commit == landed.landed and saved.advance.file_count is not None:
         files = saved.advance.files
         count = saved.advance.file_count
@@ -96,8 +94,8 @@ def whereabouts(landed: Landed, verdict: Verdict) -> str:
 
 def of_earlier_commits(chain: Chain[TaskView], verdicts: dict[Landed, Verdict]) -> Iterator[str]:
     """Yield lines on the commits of earlier rounds, if there are any."""
-    earlier = [verdict for landed, verdict in verdicts.items() if landed != chain.outcome]
-    if undo := [each.undo for each in verdicts if each.undo and each != chain.outcome]:
+    earlier = [verdict for landed, verdict in verdicts.items() if landed != chain.landed]
+    if undo := [each.undo for each in verdicts if each.undo and each != chain.landed]:
         yield "Earlier rounds were applied too. To undo them, newest first:"
         yield from reversed(undo)
     elif commits := ", ".join(each.commit[:COMMIT_CHARS_SHOWN] for each in earlier if each.commit):
@@ -126,7 +124,7 @@ def warnings(store: Tessera, chain: Chain[TaskView]) -> Iterator[str]:
 def of_unlanded(
     store: Tessera, chain: Chain[TaskView], target: str | None, has_branch: Callable[[str], bool]
 ) -> str:
-    """Return where the work of a failed or cancelled change is."""
+    """Return where the work of a failed, rejected or cancelled change is."""
     for task in reversed(chain.tasks):
         saved = store.handover(task.task_id).checkpoint
         attempt = saved.get("worktree", {}).get("branch") if isinstance(saved, dict) else None

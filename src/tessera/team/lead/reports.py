@@ -9,9 +9,9 @@ from tessera.changes.calls import call_in
 from tessera.changes.chains import Chain, Status
 from tessera.changes.names import LANDING_QUEUE_SUFFIX, REASONS, RETURNED
 from tessera.changes.problems import takes_answer
+from tessera.changes.related_tasks import chain_of
 from tessera.changes.reviews.verdicts import review_in
-from tessera.changes.sent_rounds import chain_of, reason_of, state_of
-from tessera.changes.stored import Landed
+from tessera.changes.sent_rounds import is_rejected, reason_of, sent_state
 from tessera.changes.usage import used_by
 from tessera.core.agent_names import agent_name
 from tessera.core.canonical_json import json_text
@@ -72,7 +72,8 @@ class Reports:
     def in_one_line(self, task: SentTask) -> str:
         """Describe a task without its result, and without advice for its sender."""
         if task.state in ENDED_STATES:
-            state = f"{_ENDINGS[task.state]} {age(task.since, self._now_us)} ago, and is unread"
+            ending = "was rejected" if is_rejected(task) else _ENDINGS[task.state]
+            state = f"{ending} {age(task.since, self._now_us)} ago, and is unread"
         elif task.question_id:
             state = "waits for an answer"
         else:
@@ -82,7 +83,7 @@ class Reports:
     def of_task(self, task: TaskView, first: int) -> str:
         """Describe any other task, such as one whose result has been read before."""
         chain = chain_of(self._store, task.task_id)
-        state = state_of(chain)
+        state = sent_state(chain)
         if state not in ENDED_STATES:
             title = self._store.handover(task.task_id).title
             return f"{task.task_id} | {title} | {state_word(state)}{_WATCH.format(task.task_id)}"
@@ -130,7 +131,7 @@ class Reports:
 
     def _is_unfinished(self, task_id: str) -> bool:
         try:
-            return state_of(chain_of(self._store, task_id)) not in ENDED_STATES
+            return not chain_of(self._store, task_id).has_ended
         except NotFound:
             return False
 
@@ -186,6 +187,9 @@ class Reports:
             lines = [self._result(task_id, chain, first)]
         else:
             ending = "failed, and is not retried again" if state == "dead" else "was cancelled"
+            if chain.status is Status.REJECTED:
+                ending = "was rejected"
+                reason = chain.reason
             lines = [f"{ending}:\n{_excerpt(reason or 'No reason was given.')}"]
             if attempts.is_dropped(state, reason):
                 lines = ["was dropped, because the user has picked another attempt."]
@@ -194,10 +198,12 @@ class Reports:
                 lines.append(change_reports.of_unlanded(store, chain, target, self._starter.has_branch))
             if state == "dead" and is_started(chain.tasks[0]):
                 lines.append("To try again, call tell. Set its `to` if another program should take over.")
-        if change and isinstance(chain.outcome, Landed) and not self._branches.is_checked_out(change):
+            elif chain.status is Status.REJECTED and is_started(chain.tasks[0]):
+                lines.append("If the user wants it reworked, call tell.")
+        if change and chain.landed and not self._branches.is_checked_out(change):
             lines.append(change_reports.how_to_try(task_id))
         if change:
-            lines += change_reports.of_earlier_commits(chain, self._branches.verdicts(store, chain))
+            lines += change_reports.of_earlier_commits(chain, self._branches.verdicts(chain))
         if not is_started(chain.tasks[0]):
             last_id = chain.tasks[-1].task_id
             checkouts = self._checkouts
@@ -229,12 +235,16 @@ class Reports:
         if change:
             summaries = _page(task_id, change_reports.summaries(store, chain), first)
             warnings = change_reports.warnings(store, chain)
-            if not isinstance(chain.outcome, Landed):
+            newest = chain.landed_round
+            if newest is None:
                 return "\n".join([f"ended without a change. {author} wrote:", summaries, *warnings])
-            verdict = self._branches.verdicts(store, chain)[chain.outcome]
-            landing = change_reports.of_landing(store, chain, chain.outcome, verdict)
-            draft = pull_requests.draft(self._branches.git, verdict.moved_to or chain.outcome.into)
-            return "\n".join([f"done by {author}:", summaries, *landing, *warnings, *draft])
+            heading = f"done by {author}:"
+            if not chain.has_new_commit:
+                heading = f"is still landed. Its follow-up ended without a change. {author} wrote:"
+            verdict = self._branches.verdicts(chain)[newest.outcome]
+            landing = change_reports.of_landing(store, newest, verdict)
+            draft = pull_requests.draft(self._branches.git, verdict.moved_to or newest.outcome.into)
+            return "\n".join([heading, summaries, *landing, *warnings, *draft])
         output = result.output
         if isinstance(output, dict) and is_started(task):
             output = output.get("answer", output)

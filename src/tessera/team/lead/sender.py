@@ -13,13 +13,14 @@ from tessera.api.briefing.untrusted import attributed, quote_note
 from tessera.changes import steering
 from tessera.changes.attempts import ids_for
 from tessera.changes.cancelling import Canceller
-from tessera.changes.sent_rounds import chain_of, state_of
+from tessera.changes.related_tasks import chain_of
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import ORIGIN, PART_CANCELLED, origin_of, sender_of
 from tessera.mcp.declarations import Declaration
 from tessera.models import TaskView
+from tessera.monitoring.agent_reasons import unseen_note
 from tessera.queue.state import removed_tasks
 from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.joined.neighbours import Neighbours
@@ -221,7 +222,7 @@ class Sender:
                 ) from None
         store.note(quote_note(text), task_id, worker=name)
         task = self._unfinished(task_id)
-        caveat = steering.unseen_note(store, task)
+        caveat = unseen_note(store, task)
         return f"Added as a note. {caveat}" if caveat else f"Sent to {task.worker}."
 
     def _tell_started(self, request: Tell, held: Held) -> str:
@@ -271,7 +272,7 @@ class Sender:
         return task
 
     def _has_ended(self, task: TaskView) -> bool:
-        return state_of(chain_of(self._session.store(), task.task_id)) in ENDED_STATES
+        return chain_of(self._session.store(), task.task_id).has_ended
 
 
 def _require_lead(held: Held) -> None:

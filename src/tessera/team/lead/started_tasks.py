@@ -12,9 +12,8 @@ from tessera.api.briefing.untrusted import quote
 from tessera.changes import acceptance
 from tessera.changes.calls import CALL, Call, Change, call_in
 from tessera.changes.names import TEAM_QUEUE, TEAM_QUEUES
-from tessera.changes.sent_rounds import chain_of, state_of
+from tessera.changes.related_tasks import chain_of
 from tessera.core.errors import InvalidRequest, NotFound
-from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import is_reserved, recipient_of
 from tessera.models import SentTask, TaskView
 from tessera.team.joined.joined_session import JoinedSession
@@ -81,7 +80,7 @@ def require_order(session: JoinedSession, earlier: Iterable[str], call: Call | N
                 continue
             raise places.unknown_task() from None
         first = call_in(chain.tasks[-1].brief)
-        if state_of(chain) in ENDED_STATES or first.snapshot:
+        if chain.has_ended or first.snapshot:
             continue
         target = Branches(session.member.directory).target_of(first.change)
         if (first.change and not _follows(call, first.change, target)) or (call and call.snapshot):

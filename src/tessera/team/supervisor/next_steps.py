@@ -2,23 +2,21 @@
 
 from __future__ import annotations
 
-from functools import cached_property
 from typing import Final
 
 from msgspec import Struct
 
 from tessera.changes import acceptance
 from tessera.changes.calls import CALL_KIND
+from tessera.changes.chains import Status
 from tessera.changes.names import TEAM_QUEUES
 from tessera.changes.problems import kind_of
 from tessera.changes.reviews import questions as review_questions
-from tessera.changes.stored import Awaited
 from tessera.core.needs import RUN
 from tessera.landing.dependencies import blocked
-from tessera.landing.dependencies.task_status import UNFINISHED, Status, UserTask
+from tessera.landing.dependencies.task_status import UserTask
 from tessera.library import Tessera
 from tessera.queue.models import Question
-from tessera.repository import blockers
 from tessera.repository.permissions.rules import ALLOW
 from tessera.team.supervisor.advice import Advice
 
@@ -30,7 +28,6 @@ class NextStep(Struct, frozen=True):
 
     detail: str = ""
     commands: dict[str, str] = {}
-    needs_you: bool = False
 
 
 class NextSteps:
@@ -44,7 +41,7 @@ class NextSteps:
     def of(self, task: UserTask) -> NextStep:
         """Return a task's next step, which is empty if nothing holds the task up."""
         step = NextStep()
-        if task.status is Status.FAILED:
+        if task.status in (Status.FAILED, Status.REJECTED):
             step = self._failure(task)
         elif task.blockage:
             step = self._blockage(task.blockage)
@@ -52,12 +49,11 @@ class NextSteps:
             first_line, _, details = task.reason.partition("\n")  # the first line names the task
             is_retried = task.last.queue in TEAM_QUEUES  # by the supervisor, which stays
             commands = {} if is_retried else {RESTART: self._command("up", "--drain")}
-            step = NextStep(details.rpartition("\n")[0] or first_line, commands, needs_you=True)
-        elif task.status in UNFINISHED and (asked := self._questions.get(task.last.task_id)):
+            step = NextStep(details.rpartition("\n")[0] or first_line, commands)
+        elif (asked := task.state.question) and kind_of(asked) is None:
             step = self._question(asked)
         if link := task.pull_request:
-            needs_you = step.needs_you or link.waiting_for in (Awaited.REVIEW, Awaited.MERGE)
-            return NextStep(f"{step.detail}\n{link}".lstrip(), step.commands, needs_you)
+            return NextStep(f"{step.detail}\n{link}".lstrip(), step.commands)
         return step
 
     def redo(self, task: UserTask) -> str:
@@ -69,7 +65,7 @@ class NextSteps:
     def _failure(self, task: UserTask) -> NextStep:
         last_id = task.last.task_id
         detail = task.reason if last_id in task.task_ids else f"could not land: {task.reason}"
-        if task.last.state == "done":  # a person has refused it
+        if task.status is Status.REJECTED:
             redo = self._command("retry", task.task_ids[0], "-m", "COMMENT")
             return NextStep(detail, {} if task.first.kind == CALL_KIND else {"To send it back": redo})
         logs = self._command("logs", last_id)
@@ -85,7 +81,7 @@ class NextSteps:
             commands[f"To start {which} anyway"] = self._command("answer", asked.task_id, RUN)
             commands[f"To drop {which}"] = drop
             detail = blocked.describe(self._store, blockage.dependency)
-            self._blockages[asked.question_id] = NextStep(detail, commands, needs_you=True)
+            self._blockages[asked.question_id] = NextStep(detail, commands)
         return self._blockages[asked.question_id]
 
     def _question(self, asked: Question) -> NextStep:
@@ -107,9 +103,4 @@ class NextSteps:
         else:
             detail = asked.question
             commands = {"To answer": self._command("answer", asked.task_id, "ANSWER")}
-        return NextStep(detail, commands, needs_you=True)
-
-    @cached_property
-    def _questions(self) -> dict[str, Question]:
-        found = blockers.all_open_questions(self._store, None)
-        return {asked.task_id: asked for asked in found if kind_of(asked) is None}
+        return NextStep(detail, commands)

@@ -5,21 +5,19 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Final
 
 from tessera.changes import chains
+from tessera.changes.chains import UNFINISHED, Status
 from tessera.changes.removed import LookupsWithRemoved, Removed
 from tessera.changes.stored import Landed
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.landing.dependencies import task_status
-from tessera.landing.dependencies.task_status import UNFINISHED, Status, UserTask
+from tessera.landing.dependencies.task_status import UserTask
 from tessera.landing.lifecycle.work import stored_output
 from tessera.library import Tessera
 from tessera.plans import lookup, matching
 from tessera.plans.model import DONE, Item, Plan
 from tessera.team.supervisor.target_check import Target, TaskIds
-
-_STOPPED: Final = (Status.FAILED, Status.DISMISSED, Status.CANCELLED)
 
 
 @dataclass(frozen=True)
@@ -96,11 +94,10 @@ def _follow(store: Tessera, task_id: str) -> Earlier:
     if chain is None:  # the task cannot be read, so only git has the outcome
         return Earlier((task_id,), task_id, Status.LANDED)
     last = chain.last
-    landed = chain.outcome if isinstance(chain.outcome, Landed) else None
     is_stored = not any(isinstance(each, Removed) for each in (chain.tasks[0], last))
     ids = tuple(each.task_id for each in chain.tasks)
-    found = Earlier(ids, last.task_id, chain.status, landed=landed, is_stored=is_stored)
-    if chain.status not in _STOPPED:
+    found = Earlier(ids, last.task_id, chain.status, landed=chain.landed, is_stored=is_stored)
+    if chain.status not in chains.STOPPED:
         return found
     what = {"dead": "failed", "cancelled": "was cancelled", "done": "was rejected"}[last.state]
     if is_stored and last.state == "done":

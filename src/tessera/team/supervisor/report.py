@@ -9,13 +9,14 @@ from typing import Final
 
 from msgspec import Struct, structs
 
+from tessera.changes.chains import UNFINISHED, Status
 from tessera.changes.names import TEAM_QUEUE
 from tessera.changes.stored import Excerpt
 from tessera.core.credentials.redaction import redact
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
 from tessera.core.operations.paging import all_pages
-from tessera.landing.dependencies.task_status import UNFINISHED, Status, UserTask
+from tessera.landing.dependencies.task_status import UserTask
 from tessera.landing.lifecycle.tasks import with_id
 from tessera.landing.lifecycle.work import title_of
 from tessera.library import Tessera
@@ -171,7 +172,7 @@ def rows_of(store: Tessera, tasks: Sequence[UserTask], target: Target | None, ad
             cost_usd=sum(filter(None, costs[task_id])),
             unpriced=costs[task_id].count(None),
             worth_reading=landed.worth_reading if landed and verdict.commit else (),
-            needs_you=step.needs_you,
+            needs_you=task.state.needs_user,
             detail=redact(verdict.detail or step.detail),
             commands=step.commands,
             branch=verdict.moved_to or _own_branch(task),
@@ -196,7 +197,12 @@ def titles_of(store: Tessera, tasks: Sequence[UserTask]) -> dict[str, str]:
 def costs_of(store: Tessera, tasks: Sequence[UserTask]) -> dict[str, list[float | None]]:
     """Return the cost of each agent run in all rounds of each task, by the original task's id."""
     costs: dict[str, list[float | None]] = {task.task_ids[0]: [] for task in tasks}
-    owners = {task_id: task.task_ids[0] for task in tasks for task_id in task.started_ids}
+    owners = {
+        each.task_id: task.task_ids[0]
+        for task in tasks
+        for each in (*task.chain.tasks, *task.chain.landings)
+        if each.attempts
+    }
     for task_id in owners if len(owners) <= _READ_SINGLY_MAX else [None]:
         with suppress(NotFound):  # retention has just removed it
             for page in all_pages(store.jobs, task_id, limit=PAGE_MAX):

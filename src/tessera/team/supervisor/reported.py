@@ -8,18 +8,16 @@ from __future__ import annotations
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import replace
-from typing import Final
 
+from tessera.changes.chains import STOPPED, Status
 from tessera.core.errors import NotFound
 from tessera.landing.dependencies import task_status
-from tessera.landing.dependencies.task_status import Status, UserTask
+from tessera.landing.dependencies.task_status import UserTask
 from tessera.landing.issues.tasks import is_withdrawn
 from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.landing.lifecycle.origin import generation_of
 from tessera.landing.lifecycle.pull_request_state import link_of
 from tessera.library import Tessera
-
-_STOPPED: Final = (Status.FAILED, Status.CANCELLED, Status.DISMISSED)
 
 
 def of_queue(store: Tessera, queue: str) -> list[UserTask]:
@@ -41,11 +39,11 @@ def own_ids(tasks: Iterable[UserTask]) -> dict[str, str]:
 def _detailed(store: Tessera, task: UserTask, newest: dict[str, int]) -> UserTask:
     with suppress(NotFound):  # retention has just removed it
         issue = generation_of(task.task_ids[0])
-        if issue and task.status in _STOPPED and is_withdrawn(store, task):
+        if issue and task.status in STOPPED and is_withdrawn(store, task):
             is_replaced = issue[1] < newest[issue[0]]
-            return replace(task, status=Status.REPLACED if is_replaced else Status.CANCELLED, reason="")
+            return replace(task, facts=replace(task.facts, is_withdrawn=True, is_replaced=is_replaced))
         if _may_have_pull_request(task) and (link := link_of(store, store.task(task.last.task_id))):
-            return replace(task, pull_request=link)
+            return task.with_pull_request(link)
     return task
 
 

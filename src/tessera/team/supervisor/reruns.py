@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
+from tessera.changes.chains import Status
 from tessera.core.text.safe_text import visible
-from tessera.landing.dependencies.task_status import Status
 from tessera.library import Tessera
 from tessera.plans import storing
 from tessera.plans.model import Item, Plan
@@ -21,6 +21,7 @@ _PLAN_STATUSES: Final = {
     Status.MISSING: storing.Status.MISSING,
     Status.UNKNOWN: storing.Status.UNKNOWN,
     Status.FAILED: storing.Status.FAILED,
+    Status.REJECTED: storing.Status.REJECTED,
     Status.CANCELLED: storing.Status.CANCELLED,
 }
 _HELD: Final = "needs an item that is not done. Run that item again, or mark it as done in the plan"

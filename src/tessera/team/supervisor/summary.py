@@ -7,10 +7,11 @@ import textwrap
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple, TextIO
 
+from tessera.changes.chains import Status
+from tessera.changes.state import tally
 from tessera.core.grouping import group_by
 from tessera.core.text.money import amount_text, total_text
 from tessera.core.text.safe_text import shortened, visible
-from tessera.landing.dependencies.task_status import Status, tally_of
 from tessera.team.supervisor.advice import LINES_MAX, Advice, abridged
 from tessera.team.supervisor.plan_record import PlanEdit
 from tessera.team.supervisor.report import Report, Row, Totals
@@ -61,7 +62,7 @@ def lines(report: Report, advice: Advice, width: int = _PIPE_WIDTH) -> Iterator[
     yield from layout.held_up("Outcome unknown", unknown, MISSING_ROWS_MAX)
     shown = (Status.MISSING, Status.UNKNOWN)
     others = [row for row in rows if row.detail and not row.needs_you and row.status not in shown]
-    stopped = {Status.FAILED: "Failed", Status.CANCELLED: "Cancelled"}
+    stopped = {Status.FAILED: "Failed", Status.REJECTED: "Rejected", Status.CANCELLED: "Cancelled"}
     yield from layout.held_up("In pull requests", [row for row in others if row.status not in stopped])
     for status, heading in stopped.items():
         yield from layout.held_up(heading, [row for row in others if row.status is status])
@@ -80,7 +81,7 @@ def cost_of(row: Row) -> str:
 def _totals(totals: Totals) -> str:
     dollars = total_text(f"${amount_text(totals.cost_usd)}", totals.unpriced)
     spent = f"; {dollars}, {totals.tokens:,} tokens" if totals.has_costs else ""
-    return (tally_of(totals.tasks) or "no tasks") + spent
+    return tally(totals.tasks) + spent
 
 
 class _Layout:

@@ -10,7 +10,7 @@ from msgspec.json import decode
 
 from tessera import models
 from tessera.access.guard import Guarded
-from tessera.changes.names import LANDING_KIND, original_id
+from tessera.changes.names import LANDING_KIND, LANDING_QUEUE_SUFFIX, original_id
 from tessera.changes.recent import Recent
 from tessera.core import text_tasks
 from tessera.core.errors import Forbidden, NotFound
@@ -22,8 +22,8 @@ from tessera.monitoring.triage.task_details import About, about
 from tessera.monitoring.workflows.details import AskDetails, AskHistory, History
 from tessera.monitoring.workflows.folding import group
 from tessera.monitoring.workflows.members import Workflow, counts
+from tessera.queue import dashboard_queries
 from tessera.queue.models import TaskRef
-from tessera.queue.reading import dashboard_queries
 from tessera.server.http.responses import Response
 from tessera.server.pages.drawing import timeline
 from tessera.server.pages.handlers import Handlers
@@ -32,6 +32,7 @@ from tessera.server.pages.monitoring.attention import LABELS
 from tessera.server.pages.page_request import PageRequest, check_query, query_number
 from tessera.server.pages.questions import reviews
 from tessera.server.pages.task_pages.steps import HISTORY
+from tessera.server.pages.task_pages.team_board import change_states
 from tessera.server.pages.task_pages.transcripts import RECENT, by_attempt
 from tessera.server.pages.task_pages.workflow import DETAILS, WORKFLOW, head_of
 from tessera.server.pages.templates_rendering import path_of
@@ -64,7 +65,15 @@ class TaskPage(Handlers):
             result = None  # the worker wrote this output, not the handler
         traceback = _traceback(recent, task) if error else None
         errors = {each.fencing_token: each.error for each in results if each.error and each.error != error}
-        agents = (await self._attention.summary(request)).agents
+        summary = await self._attention.summary(request)
+        agents = summary.agents
+        latest_try = await self._latest_try(request, about_task.successor_id)
+        current = latest_try["latest"] or task
+        # A change continues after its agent's task is done, so "done" would say too little.
+        is_change = (
+            current.state == "done" and current.queue.removesuffix(LANDING_QUEUE_SUFFIX) in summary.teams
+        )
+        changes = await change_states(self._actions, request, [current.task_id] if is_change else [])
         # A round of rework repeats the input of the task that was delegated.
         first_id = task.task_id if task.kind == LANDING_KIND else original_id(task.task_id)
         parks = {question.park for question in asked.questions}
@@ -103,7 +112,8 @@ class TaskPage(Handlers):
             did=request.fields.get("did"),
             bulk_change=await self._changes.find(request, request.fields.get("change")),
             this=path_of("admin", "tasks", task.task_id),
-            **await self._latest_try(request, about_task.successor_id),
+            change_state=changes.get(current.task_id),
+            **latest_try,
             **await self._messages(request),
             **await self._relatives(request, ref),
         )

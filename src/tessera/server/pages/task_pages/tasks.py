@@ -33,6 +33,7 @@ from tessera.server.pages.page_request import PageRequest, check_query, redirect
 from tessera.server.pages.periods import SPANS, since
 from tessera.server.pages.task_pages.changes import FIND_ONCE, UNFINISHED
 from tessera.server.pages.task_pages.retry_choice import RetryHandlers, chosen_start
+from tessera.server.pages.task_pages.team_board import change_states
 from tessera.server.pages.templates_rendering import path_of
 
 TASKS_SHOWN_MAX: Final = 50  # tasks per page of /admin
@@ -131,6 +132,7 @@ class Tasks(RetryHandlers):
             counts = dict.fromkeys(STATES, 0) | Counter(shown.values())
         teams = (await self._attention.summary(request)).teams
         coding_queues = {name + suffix for name in teams for suffix in ("", LANDING_QUEUE_SUFFIX)}
+        done = [task.task_id for task in found.tasks if task.state == "done" and task.queue in teams]
         return await self._attention.page(
             request,
             "tasks.html",
@@ -145,6 +147,7 @@ class Tasks(RetryHandlers):
             found=found,
             details=details,
             shown_states=shown,
+            change_states=await change_states(self._actions, request, done),
             searched=word_pattern(words),
             counts=counts,
             total=total,

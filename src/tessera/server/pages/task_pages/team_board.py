@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Callable, Iterable
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -20,9 +20,8 @@ from tessera.changes.cancelling import Canceller
 from tessera.changes.cards import AskBoard, Board
 from tessera.changes.git_history import landed
 from tessera.changes.names import POLLING_QUEUE_SUFFIX
-from tessera.changes.stages import Stage
+from tessera.changes.state import Stage
 from tessera.changes.stored import Landed
-from tessera.changes.work import work_in
 from tessera.core.errors import InvalidRequest, InvalidState
 from tessera.library import Tessera
 from tessera.queue.models import TaskRef
@@ -39,6 +38,15 @@ PAGE_CARDS_MAX: Final = 100  # on the page of one stage
 _PAGE: Final = re.compile(r"[1-9][0-9]{0,5}")
 _BOARD = Guarded(cards.board, None)
 _DETAILS = Guarded(details.details, None)
+_POSITIONS = Guarded(details.positions, None)
+
+
+class ChangeState(NamedTuple):
+    """What the page or the row of a stored task shows about the change that it belongs to."""
+
+    stage: str
+    note: str
+    since: int
 
 
 async def summary(actions: PageActions, request: PageRequest) -> Board | None:
@@ -48,6 +56,24 @@ async def summary(actions: PageActions, request: PageRequest) -> Board | None:
     """
     board: Board = await actions.read(request, _BOARD, AskBoard(limit=0))
     return board if board.total else None
+
+
+async def change_states(
+    actions: PageActions, request: PageRequest, task_ids: list[str]
+) -> dict[str, ChangeState]:
+    """Return the state of the change that each task belongs to, if any, checked against git."""
+    found = await actions.read(request, _POSITIONS, task_ids) if task_ids else {}
+    landings: dict[landed.TaskIds, Landed] = {
+        (chain.tasks[0].task_id,): chain.landed for chain, _ in found.values() if chain.landed
+    }
+    verdicts = await asyncio.to_thread(landed.in_own_branches, actions.git, landings) if landings else {}
+    states = {}
+    for task_id, (chain, position) in found.items():
+        verdict = verdicts.get((chain.tasks[0].task_id,))
+        stage = landed.shown_stage(position.stage, verdict)
+        note = f"This work {verdict.detail}." if verdict and verdict.detail else position.note
+        states[task_id] = ChangeState(stage, note, position.since)
+    return states
 
 
 class TeamPages(Handlers):
@@ -112,6 +138,7 @@ class TeamPages(Handlers):
         check_query(request.fields)
         found = await self._details(request)
         recent = await self._actions.read(request, RECENT, TaskRef(task_id=found.card.task_id))
+        verdict = (await self._verdicts([found.card])).get(found.card.task_id)
         notes = [
             note
             for step in recent
@@ -123,8 +150,9 @@ class TeamPages(Handlers):
             messages={each.note_id: each for each in notes if each.kind == "message"},
             details=found,
             card=found.card,
-            verdict=(await self._verdicts([found.card])).get(found.card.task_id),
-            work=work_in(found.output),
+            verdict=verdict,
+            stage=landed.shown_stage(found.card.position.stage, verdict),
+            work=found.work,
             transcripts=[(step, by_attempt(step.entries)) for step in recent],
         )
 
