@@ -94,7 +94,7 @@ create table tasks (
   cancel_at bigint,
   -- A JSON array of resources, each prefixed with a mode mark (see queue/limits/resources.py), or null.
   uses text collate "C",
-  -- The task's last expired lease and its number of crashes, as JSON (see queue/lifecycle/overdue.py).
+  -- The task's last expired lease and its number of crashes, as JSON (see queue/leasing/lapses.py).
   lapse text,
   budget text collate "C",
   -- A task's labels, in the format of core/text/label_text.py.
