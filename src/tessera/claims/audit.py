@@ -17,7 +17,7 @@ from msgspec import Struct
 from tessera.access.grants import Caller, require_admin, require_owner, sees_workspace
 from tessera.access.guard import Guarded
 from tessera.claims import workspaces
-from tessera.claims.local_log import LOCAL, is_local_topic, log_for, require_log
+from tessera.claims.local_log import LOCAL, is_local_topic, log_for
 from tessera.claims.models import (
     TopicMessages,
     TopicRows,
@@ -31,14 +31,13 @@ from tessera.claims.rows import PlacedClaim, RoleTopic, TopicRow
 from tessera.claims.topic_check import TopicCheck
 from tessera.claims.workspaces import decode_names
 from tessera.core.canonical_json import json_text
-from tessera.core.errors import InvalidRequest, NotFound
+from tessera.core.errors import InvalidRequest, NotFound, Unavailable
 from tessera.core.limits import INTEGER_MAX, PAGE_MAX
 from tessera.core.operations.progress import ProgressCallback
 from tessera.core.runtime import Runtime
 from tessera.storage.operations import Operation, ReadStep, Work
 from tessera.storage.port import Transaction
 
-PENDING: Final = "pending"
 _UNREAD: Final = (
     "the topic is on a network, but the local log is configured: set TESSERA_LITE_LOG=hedera, or specify a "
     "mirror node with --mirror URL"
@@ -150,7 +149,7 @@ def _check_beyond_end(claims: list[PlacedClaim]) -> tuple[int, str | None]:
     None)`. If one was seen in the log before, return `(0, error message)`.
     """
     for claim in claims:
-        if claim.proof_status != PENDING:
+        if claim.proof_status != "pending":
             return 0, f"claim {claim.claim_id}: row {claim.sequence_number} is missing"
     return len(claims), None
 
@@ -218,7 +217,13 @@ def topic_messages(request: TopicRows, log: OrderedLog = LOCAL) -> Operation[Top
     not configured for Hedera, the request fails with `unavailable`.
     """
     topic, is_local = yield ReadStep(Guarded(topic_of_role), request)
-    rows = yield from require_log(log, is_local).read(topic.topic_id, request.after, request.limit)
+    topic_log = log_for(log, is_local)
+    if topic_log is None:
+        raise Unavailable(
+            "the role's topic is on Hedera, but the local log is configured: set TESSERA_LITE_LOG=hedera",
+            definite=True,
+        )
+    rows = yield from topic_log.read(topic.topic_id, request.after, request.limit)
     return TopicMessages(
         topic_id=topic.topic_id, messages=rows, next=rows[-1].sequence_number if rows else request.after
     )

@@ -21,7 +21,8 @@ from tessera.claims.models import AppendMessage, Proof, ReadTopic, TopicMessage
 from tessera.claims.ordered_log import AppendResult, OrderedLog, check_appendable, wait_for_rows
 from tessera.claims.rows import TopicMessageRow, TopicRow
 from tessera.claims.running_hash import GENESIS, VERSION, entity, running_hash, timestamp
-from tessera.core.errors import InvalidRequest, Unavailable
+from tessera.core.errors import InvalidRequest
+from tessera.core.grouping import group_by
 from tessera.core.limits import CONTESTS_PER_CLAIM, PAGE_MAX
 from tessera.core.models import Nothing
 from tessera.core.runtime import Runtime
@@ -30,9 +31,6 @@ from tessera.storage.port import Transaction
 
 ROWS_PER_APPEND_MAX: Final = 256  # topic messages returned with an append; older ones are read separately
 MICROSECOND_NS: Final = 1_000
-_NETWORK_NOT_CONFIGURED: Final = (
-    "the role's topic is on Hedera, but the local log is configured: set TESSERA_LITE_LOG=hedera"
-)
 
 
 class LocalLog:
@@ -103,9 +101,7 @@ def append_messages(
     tx: Transaction, runtime: Runtime, requests: Sequence[tuple[Caller, AppendMessage]]
 ) -> list[AppendResult]:
     """Append several messages in order, batching the reads and writes."""
-    by_topic: dict[str, list[AppendMessage]] = {}
-    for _, request in requests:
-        by_topic.setdefault(request.topic_id, []).append(request)
+    by_topic = group_by((request for _, request in requests), lambda request: request.topic_id)
     tails = {topic_id: _TopicTail(tx, topic_id, group) for topic_id, group in by_topic.items()}
     latest_ns = max(tail.latest_ns for tail in tails.values())
     placed = []
@@ -258,15 +254,3 @@ def log_for(log: OrderedLog, topic_is_local: bool) -> OrderedLog | None:
     if topic_is_local:
         return LOCAL
     return None if log.is_local else log
-
-
-def require_log(log: OrderedLog, topic_is_local: bool) -> OrderedLog:
-    """Return a client that can read a topic (message stream).
-
-    A local topic is read from the database. A topic on the Hedera ledger is read through `log`. Raises
-    `Unavailable` if that requires Hedera and `log` is not a Hedera client.
-    """
-    found = log_for(log, topic_is_local)
-    if found is None:
-        raise Unavailable(_NETWORK_NOT_CONFIGURED, definite=True)
-    return found

@@ -165,10 +165,9 @@ def _resolve_target(tx: Transaction, caller: Caller, request: ClaimRequest) -> C
             return Rejected("queue_not_found", retryable=False)
     if queue.workspace_id is None:
         return Rejected("queue_not_found", retryable=False)
-    kinds = caller.kinds
-    effects = caller.effects
-    covered = (kinds is None or LITE in kinds) and (effects is None or READ in effects)
-    if not covered or not sees_queue(caller, queue.name):
+    covers_kind = caller.kinds is None or LITE in caller.kinds
+    covers_effect = caller.effects is None or READ in caller.effects
+    if not (covers_kind and covers_effect and sees_queue(caller, queue.name)):
         return Rejected("unauthorized_scope", retryable=False)
     return ClaimTarget(queue, queue.workspace_id, task)
 

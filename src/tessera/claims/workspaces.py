@@ -69,11 +69,9 @@ def define_workspace(
     """Create a workspace with a new secret, or rename an existing one."""
     require_admin(caller)
     before: WorkspaceRow | None = tx.one("workspace_named", workspace_id=request.workspace_id)
-    secret = digest(runtime.token())
-    created_at = tx.now
-    if before is not None:
-        secret = before.secret
-        created_at = before.created_at
+    new_secret = digest(runtime.token())
+    secret = new_secret if before is None else before.secret
+    created_at = tx.now if before is None else before.created_at
     runtime.reach("define_workspace.read")
 
     tx.write(

@@ -329,13 +329,9 @@ class _Reader:
         tasks.
         """
         require_store_scope(self._caller)
-        store = ""
-        key = ""
-        version = 0
-        if self._request.after:
-            store, _, rest = self._request.after.partition("/")
-            key, _, number = rest.rpartition("/")
-            version = _cursor_number(number)
+        store, _, rest = (self._request.after or "").partition("/")
+        key, _, number = rest.rpartition("/")
+        version = _cursor_number(number)
         while rows := self._tx.all(
             "exported_records", store=store, key=key, version=version, tombstones=TOMBSTONES, limit=8
         ):

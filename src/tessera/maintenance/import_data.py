@@ -20,6 +20,7 @@ from msgspec.structs import replace
 
 from tessera.access import grants
 from tessera.core.canonical_json import canonical, json_text
+from tessera.core.grouping import group_by
 from tessera.core.limits import DESCRIPTION_BYTES_MAX, PAYLOAD_BYTES_MAX, RECORD_BYTES_MAX
 from tessera.core.names import TOMBSTONES
 from tessera.core.text.text_sizes import check_text_size
@@ -286,11 +287,11 @@ class Feeds:
 
     def __init__(self, plan: Plan, entries: Sequence[Entry]) -> None:
         self._plan = plan
-        cursors: dict[str, list[int]] = {}
-        for entry in entries:
-            if isinstance(entry, ItemEntry | FeedHeadEntry):
-                cursors.setdefault(entry.feed, []).append(entry.cursor)
-        self._feeds = {name: self._read(name, cursors[name]) for name in cursors}
+        feed_entries = [entry for entry in entries if isinstance(entry, ItemEntry | FeedHeadEntry)]
+        self._feeds = {
+            name: self._read(name, [entry.cursor for entry in group])
+            for name, group in group_by(feed_entries, lambda entry: entry.feed).items()
+        }
 
     def _read(self, name: str, cursors: list[int]) -> _Feed:
         row: FeedRow | None = self._plan.tx.one("feed_named", name=name)

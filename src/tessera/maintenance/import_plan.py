@@ -5,6 +5,7 @@ Importers read the store and add to a `Plan`. Nothing is written until every ent
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
 from types import SimpleNamespace
@@ -67,7 +68,7 @@ class Plan:
         self._rows: dict[str, list[Any]] = {name: [] for table in TABLES for name in table.imported_by}
         self._relatives: dict[str, Relatives] = {}
         self._incomplete: dict[str, int] = {}
-        self._removed: dict[tuple[str, str], int] = {}
+        self._removed: Counter[tuple[str, str]] = Counter()
         self._steps: list[Callable[[], object]] = []
 
     @property
@@ -167,7 +168,7 @@ class Plan:
         This keeps `tessera verify` from reporting those versions as missing.
         """
         if versions:
-            self._removed[what, name] = self._removed.get((what, name), 0) + versions
+            self._removed[what, name] += versions
 
     def write(self) -> None:
         """Write the plan's rows, in one batch per SQL statement, then run its registered callbacks."""

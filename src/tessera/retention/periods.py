@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import Final, cast
 
 from tessera.access.grants import Caller, require_admin
@@ -134,10 +135,10 @@ def _removed_by_period(rows: list[SweepRow], periods: RetentionPeriods) -> dict[
 
     The dictionary's keys identify periods as `(data type, name)`, such as `("tasks", "builds")`.
     """
-    totals: dict[tuple[str, str], int] = {}
+    totals: Counter[tuple[str, str]] = Counter()
     for row in rows:
-        term = row.what, row.name if periods.has(row.what, row.name) else ALL
-        totals[term] = totals.get(term, 0) + row.removed
+        name = row.name if periods.has(row.what, row.name) else ALL
+        totals[row.what, name] += row.removed
     return totals
 
 

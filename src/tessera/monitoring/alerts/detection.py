@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from tessera.access import key_expiry
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import MARGIN_CHARS
+from tessera.core.grouping import group_by
 from tessera.core.limits import ALERT_CHARS_MAX, SECOND_US
 from tessera.core.names import EVENT_NUMBER
 from tessera.core.runtime import Runtime
@@ -222,10 +223,8 @@ def _new_deaths(
     dead_lettered = EVENT_NUMBER["dead_lettered"]
     rows: list[TaskDied] = tx.all("tasks_died", after=after, until=until, dead_lettered=dead_lettered)
     causes = causes_of(tx, {row.serial: row.error for row in rows})
-    by_cause: defaultdict[str, list[TaskDied]] = defaultdict(list)
-    for row in rows:
-        if rules.covers(DEAD, row.queue):
-            by_cause[causes[row.serial]].append(row)
+    covered = (row for row in rows if rules.covers(DEAD, row.queue))
+    by_cause = group_by(covered, lambda row: causes[row.serial])
     open_alerts = {alert.subject: alert for alert in alerts}
     tasks = _titles_and_inputs(tx, [died[0].serial for died in by_cause.values()]) if by_cause else {}
     changes = []

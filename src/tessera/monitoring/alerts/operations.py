@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
@@ -12,6 +11,7 @@ from msgspec.structs import replace
 from tessera.access.grants import Caller, require_admin
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import NotFound
+from tessera.core.grouping import group_by
 from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
@@ -32,12 +32,11 @@ def alerts(tx: Transaction, runtime: Runtime, caller: Caller, request: ListAlert
     rows: list[AlertRow] = tx.all("alerts_page", after=request.after or "", limit=request.limit + 1)
     page, after = page_of(rows, request.limit, "alert_id")
     role: NodeRole | None = tx.one("node_role", role=ROLE)
-    messages: defaultdict[str, list[AlertMessageRow]] = defaultdict(list)
-    for message in deliveries(tx, (row.alert_id for row in page)):
-        messages[message.alert_id].append(message)
+    messages = group_by(deliveries(tx, (row.alert_id for row in page)), lambda message: message.alert_id)
     return Alerts(
         alerts=[
-            _to_model(row, messages[row.alert_id], tx.now) for row in details.redact_older_alerts(tx, page)
+            _to_model(row, messages.get(row.alert_id, []), tx.now)
+            for row in details.redact_older_alerts(tx, page)
         ],
         is_watched=role is not None and role.expires_at > tx.now,
         next=after,

@@ -104,14 +104,7 @@ def begin_delivery(
             continue
         row = before or AlertMessageRow(alert.alert_id, channel, 0, 0, None, None, 0)
         delivery = Delivery(alert, row.sends + row.ends, row.told_at is not None)
-        rows.append(
-            replace(
-                row,
-                sends=row.sends + (not delivery.is_closing),
-                ends=row.ends + delivery.is_closing,
-                sent_at=tx.now,
-            )
-        )
+        rows.append(replace(_count_attempts(row, delivery, 1), sent_at=tx.now))
         sent.append(delivery)
     if rows:
         tx.save_all("put_alert_message", rows)
@@ -135,13 +128,17 @@ def finish_delivery(
             never_delivered = (
                 closed_at[row.alert_id] is not None and row.told_at is None and not delivery.is_closing
             )
-            sends = row.sends
-            ends = row.ends
             if not was_reached:
-                sends = sends - (not delivery.is_closing)
-                ends = ends - delivery.is_closing
-            rows.append(replace(row, sends=sends, ends=ends, sent_at=None, is_over=int(never_delivered)))
+                row = _count_attempts(row, delivery, -1)
+            rows.append(replace(row, sent_at=None, is_over=int(never_delivered)))
     tx.save_all("put_alert_message", rows)
+
+
+def _count_attempts(row: AlertMessageRow, delivery: Delivery, number: int) -> AlertMessageRow:
+    """Add `number` to the attempts to send the closing message, or else to those to send the alert."""
+    if delivery.is_closing:
+        return replace(row, ends=row.ends + number)
+    return replace(row, sends=row.sends + number)
 
 
 def _current(

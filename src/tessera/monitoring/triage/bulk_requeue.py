@@ -7,7 +7,7 @@ new B exists.
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from graphlib import TopologicalSorter
 from itertools import groupby
@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 
 from msgspec import UNSET
 
+from tessera.core.grouping import group_by
 from tessera.core.limits import TASKS_PER_CHANGE_MAX
 from tessera.monitoring.triage.models import HandledFailure, Requeued
 
@@ -107,9 +108,7 @@ class HandledSummary(NamedTuple):
 
 def summarize_handled(failures: Iterable[HandledFailure]) -> list[HandledSummary]:
     """Group tasks by what their handlers did. No step's name is left out."""
-    groups: defaultdict[tuple[str, str], list[HandledFailure]] = defaultdict(list)
-    for failure in failures:
-        groups[failure.warning, _step_names(failure.steps)].append(failure)
+    groups = group_by(failures, lambda failure: (failure.warning, _step_names(failure.steps)))
     return [HandledSummary(group[0], len(group) - 1, steps) for (_, steps), group in groups.items()]
 
 

@@ -6,6 +6,7 @@ tasks match.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable
 from typing import Any
 
@@ -46,13 +47,10 @@ def merge_failure_groups(groups: Iterable[FailureGroup]) -> list[FailureGroup]:
         if known is None:
             by_cause[group.cause] = group
             continue
-        queues = {**known.queues}
-        for name, count in group.queues.items():
-            queues[name] = queues.get(name, 0) + count
         by_cause[group.cause] = replace(
             known,
             count=known.count + group.count,
-            queues=queues,
+            queues=dict(Counter(known.queues) + Counter(group.queues)),
             first_at=min(known.first_at, group.first_at),
             last_at=max(known.last_at, group.last_at),
         )

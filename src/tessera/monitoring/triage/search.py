@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from typing import Final
@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
+from tessera.core.grouping import group_by
 from tessera.core.limits import FAILURES_SCANNED_MAX, INTEGER_MAX
 from tessera.core.names import EFFECT_CLASSES
 from tessera.core.runtime import Runtime
@@ -175,10 +176,9 @@ def failures(tx: Transaction, runtime: Runtime, caller: Caller, request: AskFail
     rows: list[DeadTask] = tx.all("latest_dead", queues=queues, before=before, limit=FAILURES_SCANNED_MAX)
     lineages = Lineages(tx, (row.serial for row in rows if row.related is not None))
     causes = causes_of(tx, {row.serial: row.last_error for row in rows})
-    groups: defaultdict[str, list[DeadTask]] = defaultdict(list)
-    for row in rows:
-        if row.cancel_reason is None and (row.related is None or not lineages.successor(row.serial)):
-            groups[causes[row.serial]].append(row)
+    undismissed = (row for row in rows if row.cancel_reason is None)
+    unresolved = (row for row in undismissed if row.related is None or not lineages.successor(row.serial))
+    groups = group_by(unresolved, lambda row: causes[row.serial])
     names = {queue.queue: queue.name for queue in tx.all("all_queues")} if groups else {}
     found = [
         FailureGroup(

@@ -112,10 +112,7 @@ def workers(tx: Transaction, runtime: Runtime, caller: Caller, request: AskWorke
         kind=None,
         states=json_text([LEASED]),
     )
-    held: dict[str, list[TaskRow]] = {}
-    for row in rows[:LEASES_SCANNED_MAX]:
-        if row.worker is not None:
-            held.setdefault(row.worker, []).append(row)
+    held = group_by(rows[:LEASES_SCANNED_MAX], lambda row: row.worker)
     visible = {row.name for row in tasks.visible_queues(tx, caller) if grants.sees_queue(caller, row.name)}
     lapses = [event for event in _lapses(tx) if event.queue in visible]
     seen = tx.all("announcements", since=tx.now - WORKER_KEPT_SECONDS * SECOND_US, limit=LEASES_SCANNED_MAX)
