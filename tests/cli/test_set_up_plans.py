@@ -1,4 +1,4 @@
-"""Setting up several clients with one plan, so that they may use the tools, and undoing that."""
+"""Setting up several clients, so that they may use the tools, and undoing that."""
 
 import json
 import tomllib
@@ -25,7 +25,8 @@ def allow(*args):
 
 
 def remove(*clients):
-    registration.plan_removal(registration.current_repository(), clients).apply()
+    for client in clients:
+        registration.remove(registration.Request(client, "tessera", None, True, lambda *_: None))
 
 
 def write(path, text):
@@ -43,7 +44,7 @@ def test_a_plan_names_each_file_once_and_writes_nothing():
 
     assert len(paths) == len(set(paths))
     assert {str(Path(name).absolute()) for name in (CLAUDE, CODEX, ".git/info/exclude")} < set(paths)
-    assert registration.plan_removal(registration.current_repository(), CLIENTS).changes == []
+    remove(*CLIENTS)
     assert everything() == before
     assert not Path(".git/tessera").exists()
 

@@ -22,7 +22,7 @@ from tessera.repository.sandbox.connections import basic_credentials
 from tessera.repository.sandbox.policy import Mode, Policy
 from tessera.repository.sandbox.sandbox import Sandbox, SandboxUnavailable
 from tessera.repository.workspace.workspaces import Workspaces
-from tessera.team.setup import draft as init
+from tessera.team.setup import draft
 from tests.repository.sandbox_base import base  # noqa: F401
 from tests.repository.sandbox_commands import DAEMON, backend, policy_for, start
 from tests.support.team.project import Project
@@ -58,9 +58,9 @@ def test_a_sandbox_that_leaks_is_refused(sandbox_exec):
     with pytest.raises(SandboxUnavailable) as refusal:
         backend(network="none")
 
-    for leak in (*sandbox_runtime._FORBIDDEN, "a port that `network` does not list"):
+    for leak in (*sandbox_runtime._FORBIDDEN_ACTIONS, "a port that `network` does not list"):
         assert leak in str(refusal.value)
-    assert init.plan_sandbox(None, (), print).backend is None
+    assert draft.plan_sandbox(None, (), print).backend is None
 
 
 @pytest.mark.parametrize(
@@ -112,7 +112,7 @@ def test_the_supported_version_is_installed_on_demand(sandbox_exec, work, monkey
 
 def test_macos_chooses_it_and_keeps_git_away_from_unnoticed_daemons(sandbox_exec, project, monkeypatch):
     monkeypatch.setattr(sandbox_runtime, "probe_problem", lambda _: None)
-    assert init.plan_sandbox(None, (), print).backend == "sandbox-runtime"
+    assert draft.plan_sandbox(None, (), print).backend == "sandbox-runtime"
     repository = Repository(project.path, real_runtime())
     workspaces = Workspaces(repository, config.Workspace(), print, Sandbox.open(config.Sandbox(), print))
     worktree = repository.worktrees.begin("a", 1, repository.local_target())[0]

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tessera.team.supervisor import up
+from tessera.team.supervisor import supervisor, up
 from tests.support.team.cli_runner import InProcess
 from tests.support.team.project import Project
 from tests.support.team.shell_workers import Workers
@@ -34,14 +34,14 @@ def test_up_summarizes_without_its_target(
     project: Project, cli: InProcess, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     project.write_config(AGENT, landing={"preflight": "skip"})
-    monkeypatch.setattr(up, "stop_all", lambda _: project.git("branch", "--move", "main", "trunk"))
+    monkeypatch.setattr(supervisor, "stop_all", lambda _: project.git("branch", "--move", "main", "trunk"))
     assert cli.run("up", "--drain").endswith("fixes: no tasks\n")
 
 
 @pytest.fixture
 def stops_early(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make `tessera up` stop before it starts a worker, so that its tasks stay unfinished."""
-    monkeypatch.setattr(up.RunningTeam, "_supervise", lambda *_, **__: True)
+    monkeypatch.setattr(up.ForegroundSupervisor, "_step", lambda _: supervisor.Ending.NO_WORK)
 
 
 @pytest.mark.usefixtures("stops_early")
@@ -82,7 +82,7 @@ def test_the_target_is_remembered_after_a_crash(
     project: Project, cli: InProcess, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     project.write_config(AGENT, landing={"preflight": "skip"})
-    monkeypatch.setattr(up, "stop_all", lambda _: sys.exit(9))
+    monkeypatch.setattr(supervisor, "stop_all", lambda _: sys.exit(9))
     cli.run("up", code=9)
     project.task("a")
     project.git("switch", "--quiet", "--create", "private")

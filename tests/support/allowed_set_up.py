@@ -13,13 +13,12 @@ from tessera.cli.mcp import registration
 @click.option("--dry-run", is_flag=True)
 @options.takes_url
 def command(url: str, clients: tuple[str, ...], dry_run: bool) -> None:
-    plan = registration.plan_installation(
-        registration.current_repository(), clients, ["jobs"], url, allows_tools=True
-    )
-    for line in [*(change.path for change in plan.changes), *plan.warnings]:
+    repository = registration.current_repository()
+    pending = registration.pending_for_leads(repository, list(clients), url, None)
+    for line in [*pending.files, *pending.warnings]:
         click.echo(line)
     if not dry_run:
-        plan.apply()
+        registration.install_leads(repository, list(clients), url, None)
 
 
 if __name__ == "__main__":

@@ -24,14 +24,14 @@ STOP_SECONDS: Final = 30  # after which the agent's worker is taken to be gone
 POLL_SECONDS: Final = 0.2
 
 
-def take_over(current: Round, repository: Repository) -> str:
+def start_take_over(current: Round, repository: Repository) -> str:
     """Stop a task's agent or landing, put its work on a new branch, and return the branch's name.
 
     If this is interrupted, calling it again completes it.
     """
     was_running = current.task.state == "leased"
     if not current.is_taken_over:
-        current = _start(current, repository)
+        current = _start_round(current, repository)
     current.end_earlier()
     branch = str(current.returned["branch"])
     git = repository.checkout.git
@@ -60,7 +60,7 @@ def hand_back(current: Round, repository: Repository, name: str) -> str:
     return branch
 
 
-def _start(current: Round, repository: Repository) -> Round:
+def _start_round(current: Round, repository: Repository) -> Round:
     """Start the round that waits for the person. Raise `InvalidState` if the task cannot be taken over."""
     task = current.task
     task_id = current.original_id

@@ -15,7 +15,7 @@ from tessera.repository.git.clone import SNAPSHOT_REFS
 from tessera.repository.git.command import Git
 from tessera.team.agents.launching.programs import TESSERA
 from tessera.team.started.records import Records
-from tessera.team.supervisor.processes import is_held
+from tessera.team.supervisor.locks import is_held
 from tests.server.pages.ui_client import UiClient
 from tests.server.running import RunningService
 from tests.support.team.mcp_client import META, McpClient
@@ -26,10 +26,10 @@ SCRIPTED = {"program": AGENT, "name": "scripted", "count": 2}
 ASKS = "waits for the user's answer"
 _SHORT_WAITS = """
 import sys
-if "tessera.team.supervisor.lead_requests" in sys.orig_argv:
-    from tessera.team.on_demand import demand, supervisor
-    supervisor.IDLE_SECONDS = supervisor.REST_SECONDS = 1
-    demand.RETRY_SECONDS_MIN = demand.RETRY_SECONDS_MAX = {retry_seconds}
+if sys.orig_argv[-2:] == ["tessera.team.supervisor.lead_requests", "start"]:
+    from tessera.team.supervisor import background
+    background.IDLE_SECONDS = background.REST_SECONDS = 1
+    background.RETRY_SECONDS_MIN = background.RETRY_SECONDS_MAX = {retry_seconds}
 """
 
 

@@ -69,7 +69,7 @@ class Actions:
                 self._up.wait()
 
     def _supervisors(self):
-        return list(filter(None, [self.team.supervisor()])) + self._running("on_demand.main")
+        return list(filter(None, [self.team.supervisor()])) + self._running("lead_requests start")
 
     def _running(self, text):
         found = {}

@@ -17,7 +17,7 @@ from tessera.core.runtime import real_runtime
 from tessera.core.times.timestamps import instant_us
 from tessera.repository.config import Agents
 from tessera.team.agents import attempts
-from tessera.team.supervisor.queues import define_queues
+from tessera.team.supervisor.supervisor import define_queues
 from tests.support.team.in_process import draining
 from tests.support.team.project import AGENT, Project
 from tests.support.team.terminal_job import shell_in

@@ -70,7 +70,7 @@ def test_remotes_are_recognized(repository: Repository, env: dict[str, str], pro
     for url, expected in REMOTES.items():
         repository.git("config", "remote.origin.url", url)
         settings = expected and config.Forge(expected[0], f"{expected[1]}/team/project")
-        assert forge.detect(checkout, "origin", env) == settings, url
+        assert forge.detect_forge(checkout, "origin", env) == settings, url
     assert probed == ["https://unknown.example"]
 
 

@@ -294,7 +294,7 @@ def test_the_key_is_renewed(project: Project, store: tessera.Tessera, world: Wor
     keys = []
     for days in (0, 6, 2):
         world.pass_seconds(days * DAY_SECONDS)
-        services.renew(store, checkout, world.runtime())
+        services.renew_key(store, checkout, world.runtime())
         keys.append(file.read_text())
     assert keys[0] == keys[1] != keys[2]
     assert [store.as_key(key).queues() for key in keys] == [[]] * 3
@@ -303,10 +303,10 @@ def test_the_key_is_renewed(project: Project, store: tessera.Tessera, world: Wor
 
     file.resolve().with_suffix(".expires").rename(file.with_suffix(".expires"))
     file.resolve().replace(file)  # as an earlier release left them
-    assert not services.renew(store, checkout, world.runtime())
+    assert not services.renew_key(store, checkout, world.runtime())
     assert (file.is_symlink(), file.read_text()) == (True, keys[2])
-    services.revoke_all(store, checkout)
-    assert services.renew(store, checkout, world.runtime())
+    services.revoke_keys(store, checkout)
+    assert services.renew_key(store, checkout, world.runtime())
 
 
 @pytest.mark.parametrize(

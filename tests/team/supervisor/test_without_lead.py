@@ -11,7 +11,7 @@ from tessera.core.runtime import real_runtime
 from tessera.team.agents.launching.programs import TESSERA
 from tessera.team.started.launching import Restarts
 from tessera.team.started.records import Records
-from tessera.team.supervisor import processes
+from tessera.team.supervisor import locks
 from tests.support.team import mcp_client
 from tests.support.team.started_team import SCRIPTED
 from tests.support.waiting import until
@@ -183,7 +183,7 @@ def test_down_finds_a_team_after_git_has_removed_its_lock(team, project):
     with project.start("up") as up:
         until(lambda: (running := team.records.running()) and running.obstacles)
         project.git("clean", "-xfd")
-        until(lambda: processes.is_held(project.path / ".tessera" / processes.LOCK))
+        until(lambda: locks.is_held(locks.up_lock(project.path)))
 
         assert "have stopped" in project.run("down")
         assert up.wait() == 0

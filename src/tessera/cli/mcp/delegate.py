@@ -134,14 +134,10 @@ class Session(ExitStack):
 
     def _is_running(self, store: Tessera) -> bool:
         """Return True if `tessera up` runs in the checkout, or if a shared store has a live worker."""
-        from tessera.repository.git.checkout import CONTROL_DIRECTORY
-        from tessera.team.supervisor.processes import LOCK
-        from tessera.wake.system.processes import started
+        from tessera.team.supervisor import locks
 
-        # Testing the lock itself could make a concurrent `tessera up` fail.
-        with suppress(OSError, ValueError):
-            if started(int((self._directory / CONTROL_DIRECTORY / LOCK).read_text())) is not None:
-                return True
+        if locks.is_running(locks.up_lock(self._directory)):
+            return True
         return "://" in self._url and any((store.workers_page().alive or {}).values())
 
 

@@ -26,7 +26,8 @@ from tessera.core.locations.repository_store import Repository
 from tessera.core.locations.store_paths import DEFAULT_STORE, is_file, path_of
 from tessera.core.models import decode
 from tessera.team.setup import mcp_config, permission_rules, set_up_record
-from tessera.team.setup.mcp_config import start_command
+from tessera.team.setup.mcp_config import installed_programs, start_command
+from tessera.team.setup.set_up_record import Installed
 from tessera.wake.gita import gita_entries, gita_registry
 
 _NEXT: Final = """\
@@ -48,13 +49,11 @@ class Request(NamedTuple):
     emit: Any
 
 
-def current_repository() -> repository_store.Repository:
-    """Return the repository of the current directory. Raise `InvalidRequest` if there is none."""
+def current_repository(reason: str = "--queue sets up a git repository") -> Repository:
+    """Return the repository of the current directory. Without one, raise `InvalidRequest` with `reason`."""
     repository = repository_store.repository_of(Path.cwd())
     if repository is None:
-        raise InvalidRequest(
-            "--queue sets up a git repository: change to one that you own, or run `git init`"
-        )
+        raise InvalidRequest(f"{reason}: change to one that you own, or run `git init`")
     return repository
 
 
@@ -62,8 +61,8 @@ def install(request: Request, queues: list[str], url: str, key_file: str | None,
     """Set up the current repository. `url` is the value of `--store`."""
     client = request.client
     name = request.name
-    plan = plan_installation(
-        current_repository(), [client], queues, url, key_file, name=name, settings=request.settings, wide=wide
+    plan = _plan_installation(
+        current_repository(), client, queues, url, key_file, name=name, settings=request.settings, wide=wide
     )
     _ask_and_apply(plan, request)
     start = start_command(client, name).replace("--standalone", "--standalone  # and send it any message")
@@ -83,10 +82,11 @@ def remove(request: Request) -> None:
     """Undo the set-up of one server. The store stays, and commands still find it."""
     repository = current_repository()
     client = request.client
-    if not is_installed(client, request.name):
+    installed = set_up_record.read(repository).server(client, request.name)
+    if installed is None:
         request.emit({"paths": [], "changed": False}, f"This repository is not set up for {client}.")
         return
-    plan = plan_removal(repository, [client], name=request.name)
+    plan = _plan_removal(repository, installed)
     _ask_and_apply(plan, request)
     kept = options.without_password(repository_store.recorded(repository) or "the store")
     request.emit(
@@ -118,7 +118,7 @@ def choose_leads(repository: Repository, programs: list[str], *, is_set_up: bool
         return [name for name in TESTED if name in allowed]
     if missing := [name for name in programs if not shutil.which(name.split()[0] if name.strip() else name)]:
         raise InvalidRequest(f"{missing[0]!r} is not installed, or not in the PATH")
-    installed = [name for name in TESTED if shutil.which(name)]
+    installed = installed_programs()
     if not installed:
         raise InvalidRequest(f"no program that can lead was found: install one of {', '.join(TESTED)}")
     return [name for name in programs if name in TESTED] or installed
@@ -145,36 +145,37 @@ def remove_leads(repository: Repository, added: Collection[str], url: str, key_f
         if not installed.allows_tools:
             continue
         is_wide = mcp_config.has_all_tools(installed, repository)
-        plan_removal(repository, [installed.client]).apply()
+        _plan_removal(repository, installed).apply()
         if installed.client not in added:
-            _as_before(repository, installed, url, key_file, is_wide=is_wide, allows_tools=False).apply()
+            _plan_like(repository, installed, url, key_file, is_wide=is_wide, allows_tools=False).apply()
 
 
-def _servers(repository: Repository) -> list[set_up_record.Installed]:
+def _servers(repository: Repository) -> list[Installed]:
     return [each for each in set_up_record.read(repository).servers if each.name == SERVER]
 
 
 def _plan_for_lead(repository: Repository, client: str, url: str, key_file: str | None) -> Plan:
     servers = _servers(repository)
-    fresh = set_up_record.Installed(client, SERVER, servers[0].queues if servers else [QUEUE], [])
+    fresh = Installed(client, SERVER, servers[0].queues if servers else [QUEUE], [])
     installed = next((each for each in servers if each.client == client), fresh)
     is_wide = mcp_config.has_all_tools(installed, repository)
-    return _as_before(repository, installed, url, key_file, is_wide=is_wide, allows_tools=True)
+    return _plan_like(repository, installed, url, key_file, is_wide=is_wide, allows_tools=True)
 
 
-def _as_before(
+def _plan_like(
     repository: Repository,
-    earlier: set_up_record.Installed,
+    earlier: Installed,
     url: str,
     key_file: str | None,
     *,
     is_wide: bool,
     allows_tools: bool,
 ) -> Plan:
+    """Plan to set up a server with its `earlier` queues and settings file."""
     settings = Path(earlier.files[-1]) if earlier.settings else None
-    return plan_installation(
+    return _plan_installation(
         repository,
-        [earlier.client],
+        earlier.client,
         earlier.queues,
         url,
         key_file,
@@ -207,9 +208,9 @@ class Plan(NamedTuple):
     warnings: Sequence[str] = ()
 
 
-def plan_installation(
-    repository: repository_store.Repository,
-    clients: Sequence[str],
+def _plan_installation(
+    repository: Repository,
+    client: str,
     queues: list[str],
     url: str,
     key_file: str | None = None,
@@ -219,9 +220,9 @@ def plan_installation(
     wide: bool = False,
     allows_tools: bool = False,
 ) -> Plan:
-    """Plan to make `clients` join `queues`. `url` comes from the running command's `options.takes_url`.
+    """Plan to make `client` join `queues`. `url` comes from the running command's `options.takes_url`.
 
-    With `allows_tools`, they call the tools without a permission dialog, and ask before they run a command
+    With `allows_tools`, it calls the tools without a permission dialog, and asks before it runs a command
     that decides for the user. That stays so until the set-up is removed.
     """
     url = _store_to_record(repository, url)
@@ -230,75 +231,69 @@ def plan_installation(
     registry = gita_registry.registry_path()
     registration = _edit(registry, lambda: gita_entries.with_repository(registry, repository.main)[0])
     changes = [*_store_changes(repository, url, key, queues), *registration]
-    servers = [each for each in before.servers if each.name != name or each.client not in clients]
-    all_paths: list[Path] = []
-    excluded: list[str] = []
-    warnings: list[str] = []
-    for client in dict.fromkeys(clients):
-        earlier = before.server(client, name) or set_up_record.Installed(client, name, queues, [])
-        paths = (
-            [settings.absolute()] if settings else mcp_config.project_files(client, repository, os.environ)
-        )
-        all_paths += paths
-        files = list(dict.fromkeys([*earlier.files, *map(str, paths)]))
-        installed = replace(earlier, queues=queues, files=files, settings=settings is not None)
-        installed = replace(installed, allows_tools=allows_tools or earlier.allows_tools)
-        entry = mcp_config.joining_entry(client, url, key_file, name, queues, wide=wide)
-        if wide and _is_ready(installed, "codex"):  # it asks only about the wide set's destructive tools
-            entry["default_tools_approval_mode"] = "approve"
-        for path in paths:
-            changes += _edit(path, partial(_text_with, installed, path, repository, entry))
-        own_file = None if settings else set_up_record.CHECKOUT_FILES.get(client)
-        if client == "claude" and installed.allows_tools:
-            own_file = permission_rules.FILE
-            file = repository.main / own_file
-            if permission_rules.is_claude_file_tracked(repository.main):
-                start = mcp_config.start_command(client, name)
-                warnings.append(
-                    f"{file} is tracked by git, so the tools are not allowed in it: run `{start}`. "
-                    "To be asked before it answers for you, "
-                    f"put {permission_rules.CLAUDE_ASK_RULES[0]} in permissions.ask"
-                )
-            else:
-                found = permission_rules.claude_settings_before(file, name)
-                installed = replace(installed, before_permission=found or installed.before_permission)
-                changes += _edit(file, partial(permission_rules.claude_text_with, file, name))
-        if own_file and not (repository.main / own_file).exists():
-            excluded.append(client)
-        servers.append(installed)
-    changes += _exclusion(excluded, repository, excludes=True)
+
+    earlier = before.server(client, name) or Installed(client, name, queues, [])
+    paths = [settings.absolute()] if settings else mcp_config.project_files(client, repository, os.environ)
+    installed = replace(
+        earlier,
+        queues=queues,
+        files=list(dict.fromkeys([*earlier.files, *map(str, paths)])),
+        settings=settings is not None,
+        allows_tools=allows_tools or earlier.allows_tools,
+    )
+    entry = mcp_config.joining_entry(client, url, key_file, name, queues, wide=wide)
+    if wide and _allows_tools(installed, "codex"):  # it asks only about the wide set's destructive tools
+        entry["default_tools_approval_mode"] = "approve"
+    for path in paths:
+        changes += _edit(path, partial(_text_with, installed, path, repository, entry))
+
+    warnings = []
+    own_file = None if settings else set_up_record.CHECKOUT_FILES.get(client)
+    if _allows_tools(installed, "claude"):
+        own_file = permission_rules.CLAUDE_FILE
+        file = repository.main / own_file
+        if permission_rules.is_claude_file_tracked(repository.main):
+            start = start_command(client, name)
+            warnings.append(
+                f"{file} is tracked by git, so the tools are not allowed in it: run `{start}`. "
+                "To be asked before it answers for you, "
+                f"put {permission_rules.CLAUDE_ASK_RULES[0]} in permissions.ask"
+            )
+        else:
+            found = permission_rules.claude_settings_before(file, name)
+            installed = replace(installed, before_permission=found or installed.before_permission)
+            changes += _edit(file, partial(permission_rules.claude_text_with, file, name))
+    if own_file and not (repository.main / own_file).exists():
+        changes += _exclusion(client, repository, excludes=True)
+    servers = [*_other_servers(before, client, name), installed]
 
     def apply() -> None:
         set_up_record.write(repository, set_up_record.SetUp(servers, before.registered or bool(registration)))
         _run(changes)
 
-    return Plan(changes, all_paths, apply, warnings)
+    return Plan(changes, paths, apply, warnings)
 
 
-def plan_removal(
-    repository: repository_store.Repository, clients: Sequence[str], *, name: str = "tessera"
-) -> Plan:
-    """Plan to undo the set-up of those `clients` that have one. The store stays."""
+def _plan_removal(repository: Repository, installed: Installed) -> Plan:
+    """Plan to undo the set-up of one server. The store stays."""
+    client = installed.client
     before = set_up_record.read(repository)
-    removed = [each for each in before.servers if each.name == name and each.client in clients]
-    others = [each for each in before.servers if each not in removed]
+    others = _other_servers(before, client, installed.name)
+    current = mcp_config.project_files(client, repository, os.environ)  # the repository may have moved
+    paths = [path for path in dict.fromkeys([*map(Path, installed.files), *current]) if path.exists()]
     changes: list[Change] = []
-    all_paths: list[Path] = []
-    for installed in removed:
-        current = mcp_config.project_files(
-            installed.client, repository, os.environ
-        )  # the repository may have moved
-        paths = [path for path in dict.fromkeys([*map(Path, installed.files), *current]) if path.exists()]
-        all_paths += paths
-        for path in paths:
-            changes += _edit(path, partial(_text_without, installed, path, repository, others))
-        if _is_ready(installed, "claude") and not permission_rules.is_claude_file_tracked(repository.main):
-            file = repository.main / permission_rules.FILE
-            asks = any(_is_ready(each, "claude") for each in others)
-            text = partial(permission_rules.claude_text_without, file, name, installed.before_permission)
-            changes += _edit(file, partial(text, keeps_asking=asks), blank=())
-    unused = _with_excluded_files(removed) - _with_excluded_files(others)
-    changes += _exclusion(sorted(unused), repository, excludes=False)
+    for path in paths:
+        changes += _edit(path, partial(_text_without, installed, path, repository, others))
+    if _allows_tools(installed, "claude") and not permission_rules.is_claude_file_tracked(repository.main):
+        file = repository.main / permission_rules.CLAUDE_FILE
+        asks = any(_allows_tools(each, "claude") for each in others)
+        text = partial(
+            permission_rules.claude_text_without, file, installed.name, installed.before_permission
+        )
+        changes += _edit(file, partial(text, keeps_asking=asks), blank=())
+    is_shared = any(each.client == client and _may_have_added_file(each) for each in others)
+    if _may_have_added_file(installed) and not is_shared:
+        changes += _exclusion(client, repository, excludes=False)
     if before.registered and not others:
         registry = gita_registry.registry_path()
         changes += _edit(registry, partial(gita_entries.without_repository, registry, repository.main))
@@ -307,44 +302,46 @@ def plan_removal(
         _run(changes)
         set_up_record.write(repository, replace(before, servers=others))
 
-    return Plan(changes, all_paths, apply)
+    return Plan(changes, paths, apply)
 
 
-def _with_excluded_files(servers: list[set_up_record.Installed]) -> set[str]:
-    """Return the clients for which the set-up may have added a file to the checkout."""
-    return {
-        each.client for each in servers if each.allows_tools or each.client in set_up_record.CHECKOUT_FILES
-    }
+def _other_servers(set_up: set_up_record.SetUp, client: str, name: str) -> list[Installed]:
+    return [each for each in set_up.servers if (each.client, each.name) != (client, name)]
+
+
+def _may_have_added_file(installed: Installed) -> bool:
+    """Return True if a server's set-up may have added a file to the checkout, which git then ignores."""
+    return installed.allows_tools or installed.client in set_up_record.CHECKOUT_FILES
 
 
 def _text_with(
-    installed: set_up_record.Installed,
+    installed: Installed,
     path: Path,
-    repository: repository_store.Repository,
+    repository: Repository,
     entry: mcp_config.Entry,
 ) -> str:
     text = mcp_config.project_text_with(installed.client, path, repository, installed.name, entry)
-    return permission_rules.opencode_text_with(text) if _is_ready(installed, "opencode") else text
+    return permission_rules.opencode_text_with(text) if _allows_tools(installed, "opencode") else text
 
 
 def _text_without(
-    installed: set_up_record.Installed,
+    installed: Installed,
     path: Path,
-    repository: repository_store.Repository,
-    others: list[set_up_record.Installed],
+    repository: Repository,
+    others: list[Installed],
 ) -> str:
     text = mcp_config.project_text_with(installed.client, path, repository, installed.name, None)
-    if installed.client != "opencode" or any(_is_ready(each, "opencode") for each in others):
+    if installed.client != "opencode" or any(_allows_tools(each, "opencode") for each in others):
         return text
     return permission_rules.opencode_text_without(text)
 
 
-def _is_ready(installed: set_up_record.Installed, client: str) -> bool:
+def _allows_tools(installed: Installed, client: str) -> bool:
     """Return True for a server that was set up for `client` with `allows_tools`."""
     return installed.client == client and installed.allows_tools
 
 
-def _store_to_record(repository: repository_store.Repository, url: str) -> str:
+def _store_to_record(repository: Repository, url: str) -> str:
     """Return the store's URL or real path. Raise `InvalidRequest` if commands would keep using another."""
     if click.get_current_context().get_parameter_source("url") is click.core.ParameterSource.DEFAULT:
         location = (
@@ -361,9 +358,7 @@ def _store_to_record(repository: repository_store.Repository, url: str) -> str:
     return location
 
 
-def _store_changes(
-    repository: repository_store.Repository, url: str, key: str | None, queues: list[str]
-) -> list[Change]:
+def _store_changes(repository: Repository, url: str, key: str | None, queues: list[str]) -> list[Change]:
     """Return the changes that record the store and define the missing queues."""
     from tessera.core.canonical_json import strict_json
     from tessera.models import DefineQueue
@@ -395,11 +390,9 @@ def _store_changes(
     return changes
 
 
-def _exclusion(
-    clients: list[str], repository: repository_store.Repository, *, excludes: bool
-) -> list[Change]:
-    text = partial(mcp_config.exclude_text, clients, repository, excludes=excludes)
-    return _edit(mcp_config.exclude_file(repository), text) if clients else []
+def _exclusion(client: str, repository: Repository, *, excludes: bool) -> list[Change]:
+    text = partial(mcp_config.exclude_text, client, repository, excludes=excludes)
+    return _edit(mcp_config.exclude_file(repository), text)
 
 
 def _edit(
@@ -413,9 +406,8 @@ def _edit(
     def write() -> None:
         text = new_text()
         if text in (None, *blank) and not path.is_symlink():
-            has_own_directory = path.parent.name in (".codex", ".opencode") or path.match(
-                str(permission_rules.FILE)
-            )
+            is_claudes = path.match(str(permission_rules.CLAUDE_FILE))
+            has_own_directory = is_claudes or path.parent.name in (".codex", ".opencode")
             agent_files.remove(path, path.parent.parent if has_own_directory else path.parent)
         else:
             agent_files.write(path, "{}\n" if text is None else text)

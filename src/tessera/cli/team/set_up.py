@@ -23,7 +23,6 @@ from tessera.cli.common.confinement import warn
 from tessera.cli.mcp import registration
 from tessera.cli.team import summary, verifying
 from tessera.cli.workers import plan_prompt
-from tessera.cli.workers.init import installed_programs
 from tessera.core.errors import Forbidden, InvalidRequest
 from tessera.core.locations import repository_store
 from tessera.core.runtime import Runtime, real_runtime
@@ -31,20 +30,18 @@ from tessera.library import Tessera
 from tessera.repository import config
 from tessera.repository.git import repository as git_repository
 from tessera.repository.git import state_directory
-from tessera.repository.git.checkout import CONTROL_DIRECTORY, Checkout
+from tessera.repository.git.checkout import Checkout
 from tessera.repository.git.clone import content_of
 from tessera.repository.sandbox import allowed_hosts
-from tessera.team.agents.launching import missing_access
 from tessera.team.setup import consent as consents
-from tessera.team.setup import detection, edits, mcp_config, proposals
-from tessera.team.setup import draft as sandbox
-from tessera.team.setup import draft as template
+from tessera.team.setup import draft, edits, mcp_config, proposals
 from tessera.team.started import launching, stalls
 from tessera.team.started.records import Consent, Proposal, Records
-from tessera.team.supervisor import cleanup, lead_tasks, processes, validation
+from tessera.team.supervisor import cleanup, locks, supervisor, validation
 
 _BRANCHES: Final = "landing.branch_per_change"
 _KEPT: Final = f"as you last agreed, because {config.FILE} is missing. To write a new one: tessera init"
+_NEEDS_REPOSITORY: Final = "a team works on a git repository"
 AGENTS_PER_PROGRAM: Final = 3
 
 
@@ -63,16 +60,18 @@ class Answers(NamedTuple):
 def run(programs: list[str], url: str, key_file: str | None, answers: Answers) -> None:
     """Show what leads would be allowed and ask for consent, or else show the state of a complete set-up."""
     runtime = real_runtime()
-    records = Records(_repository())
+    records = Records(registration.current_repository(_NEEDS_REPOSITORY))
     earlier = records.consent()
     checkout = Checkout(_root(records, earlier), runtime)
     clients = registration.choose_leads(records.repository, programs, is_set_up=earlier is not None)
+
+    # Work out the settings: those of the file, with the edits from the flags and from the lead's proposal.
     source = _find_settings(checkout, earlier, programs, no_sandbox=answers.no_sandbox)
     _require_agents(source.settings, programs)
-    requested, proposal = _proposal(checkout, source.settings, answers)
-    offered = _offered(records, source.settings, answers)
+    requested, safest = _requested_and_safest(checkout, source.settings, answers)
+    offered = _leads_proposal(records, source.settings, answers)
     requested = {**offered, **requested}
-    chosen = {**requested, **proposal.edits}
+    chosen = {**requested, **safest.edits}
     settings = edits.applied(source.settings, chosen)
     key_file = str(Path(key_file).absolute()) if key_file else (earlier.key_file if earlier else None)
     pending = registration.pending_for_leads(records.repository, clients, url, key_file)
@@ -81,36 +80,19 @@ def run(programs: list[str], url: str, key_file: str | None, answers: Answers) -
     rows = summary.settings(settings, checkout, is_own=bool(source.draft))
     rows["settings"] = _KEPT if source.is_from_consent else ""
     files = [*([source.path] if source.draft or settings != source.settings else []), *pending.files]
-    if is_here and not (files or changed or proposal.needs_answer or records.refusal()):
-        with _opened(records, key_file) as store:
-            _resume(records, store)
-            summary.show(f"A lead may start agents in {checkout.root}:", rows | summary.state(records, store))
-        if marker_in(os.environ) and not (answers.verify or answers.accept_failures):
-            verifying.show(records)
-        else:
-            _verify(records, checkout, runtime, answers)
+    if is_here and not (files or changed or safest.needs_answer or records.refusal()):
+        _show_state(records, checkout, key_file, rows, runtime, answers)
         return
+
     _require_user()
     rows |= summary.consequences(settings, files, changed)
     summary.show(f"A lead will start agents in {checkout.root} without asking you:", rows)
-    for warning in missing_access.all_warnings(settings, checkout, os.environ):
-        click.echo(f"warning: {warning}", err=True)
-    if offered:
-        click.echo(
-            "\n  ".join([f"This includes your lead's proposal for {config.FILE}:", *Proposal(offered).lines])
-        )
-    try:
-        if proposal.needs_answer:
-            chosen = {**requested, **proposal.ask("Allow this")}
-        elif not answers.yes:
-            confirm("Allow this?")
-    except click.Abort:
-        if offered:
-            records.discard_proposal()
-            click.echo("The proposal was discarded.", err=True)
-        raise
+    validation.warn_of_missing_access(settings, checkout, warn)
+    chosen = {**requested, **_ask_for_consent(records, safest, offered, answers)}
     if earlier is None and _prefers_branches(checkout, settings, answers):
         chosen = {**chosen, _BRANCHES: True}
+
+    # The user has agreed, so make the changes.
     if earlier and not is_here:
         _end_supervisor_of_old_location(records)
     settings = edits.applied(source.settings, chosen)
@@ -121,7 +103,7 @@ def run(programs: list[str], url: str, key_file: str | None, answers: Answers) -
     consent = consents.renewed(earlier, checkout.root, settings)
     added = list(dict.fromkeys([*consent.added_leads, *pending.new_clients]))
     with _opened(records, key_file) as store:
-        lead_tasks.define_lead_queues(store)
+        supervisor.define_lead_queues(store)
         cancelled = _cancel_copied_tasks(records, checkout.root, store)
         records.save(replace(consent, key_file=key_file, created=created, added_leads=added))
         records.stopped.unlink(missing_ok=True)
@@ -135,18 +117,18 @@ def run(programs: list[str], url: str, key_file: str | None, answers: Answers) -
 
 def remove(url: str, key_file: str | None, *, yes: bool) -> None:
     """Withdraw the consent, stop the started agents, and remove what the set-up added."""
-    records = Records(_repository())
+    records = Records(registration.current_repository(_NEEDS_REPOSITORY))
     consent = records.consent()
     if consent is None:
         click.echo("This repository is not set up with `tessera team`.")
         return
     if not yes:
         confirm("Stop the started agents, and undo the set-up?")
-    lead_tasks.stop(records.repository.root, signal.SIGTERM)
+    supervisor.stop_started_agents(records.repository.root, signal.SIGTERM)
     registration.remove_leads(records.repository, consent.added_leads, url, key_file or consent.key_file)
     root = Path(consent.root)
     is_own = consent.created and content_of(root / config.FILE) == consent.created.encode()
-    is_in_use = processes.is_held(root / CONTROL_DIRECTORY / processes.LOCK)
+    is_in_use = locks.is_held(locks.up_lock(root))
     location = repository_store.default_location(records.repository)
     records.remove()
     runtime = real_runtime()
@@ -164,7 +146,45 @@ def remove(url: str, key_file: str | None, *, yes: bool) -> None:
     click.echo(f"Removed. Restart any running agents. Tasks and results stay in {kept}.")
 
 
-def _offered(records: Records, settings: config.TeamConfig, answers: Answers) -> dict[str, object]:
+def _show_state(
+    records: Records,
+    checkout: Checkout,
+    key_file: str | None,
+    rows: summary.Rows,
+    runtime: Runtime,
+    answers: Answers,
+) -> None:
+    """For a set-up that needs no change: resume unfinished work, print the state, and verify if necessary."""
+    with _opened(records, key_file) as store:
+        _resume(records, store)
+        summary.show(f"A lead may start agents in {checkout.root}:", rows | summary.state(records, store))
+    if marker_in(os.environ) and not (answers.verify or answers.accept_failures):
+        verifying.show(records)
+    else:
+        _verify(records, checkout, runtime, answers)
+
+
+def _ask_for_consent(
+    records: Records, safest: confinement.Proposal, offered: dict[str, object], answers: Answers
+) -> edits.Edits:
+    """Return the edits of the confinement that the user accepts. A refusal discards the lead's proposal."""
+    if offered:
+        heading = f"This includes your lead's proposal for {config.FILE}:"
+        click.echo("\n  ".join([heading, *Proposal(offered).lines]))
+    try:
+        if safest.needs_answer:
+            return safest.ask("Allow this")
+        if not answers.yes:
+            confirm("Allow this?")
+    except click.Abort:
+        if offered:
+            records.discard_proposal()
+            click.echo("The proposal was discarded.", err=True)
+        raise
+    return safest.edits
+
+
+def _leads_proposal(records: Records, settings: config.TeamConfig, answers: Answers) -> dict[str, object]:
     """Return the settings that a lead has proposed, if the user is to decide on them now."""
     proposal = records.proposal()
     if proposal is None or marker_in(os.environ) or answers.yes or answers.verify or answers.accept_failures:
@@ -202,15 +222,6 @@ def _verify(records: Records, checkout: Checkout, runtime: Runtime, answers: Ans
         raise click.exceptions.Exit(1)
 
 
-def _repository() -> repository_store.Repository:
-    repository = repository_store.repository_of(Path.cwd())
-    if repository is None:
-        raise InvalidRequest(
-            "a team works on a git repository: change to one that you own, or run `git init`"
-        )
-    return repository
-
-
 def _root(records: Records, earlier: Consent | None) -> Path:
     """Return the checkout whose `swarm.toml` applies. A linked worktree is the last choice, as it may go."""
     repository = records.repository
@@ -219,7 +230,7 @@ def _root(records: Records, earlier: Consent | None) -> Path:
     return next((each for each in checkouts if (each / config.FILE).exists()), checkouts[0])
 
 
-def _proposal(
+def _requested_and_safest(
     checkout: Checkout, settings: config.TeamConfig, answers: Answers
 ) -> tuple[edits.Edits, confinement.Proposal]:
     """Return the edits that the flags request, and what is left for the user to decide."""
@@ -265,9 +276,8 @@ def _prepare(checkout: Checkout, settings: config.TeamConfig, runtime: Runtime) 
     if settings.sandbox.network == "packages":
         allowed_hosts.remember(checkout, settings.workspace, repository.clone.state)
     try:
-        for block in filter(None, (*settings.agents, settings.review.agent)):
-            validation.require_program(block, settings, confinement.warn)
-    except InvalidRequest as error:  # the other programs work, and the lead is told about this one
+        validation.require_programs(settings, warn)
+    except InvalidRequest as error:  # the other programs work, and the lead gets an error for this one
         click.echo(f"warning: {error.detail}", err=True)
 
 
@@ -277,7 +287,7 @@ def _opened(records: Records, key_file: str | None) -> AbstractContextManager[Te
 
 
 def _warn(checkout: Checkout, warnings: list[str]) -> None:
-    if processes.is_held(checkout.root / CONTROL_DIRECTORY / processes.LOCK):
+    if locks.is_held(locks.up_lock(checkout.root)):
         warnings.append("`tessera up` is running with earlier settings: restart it, or stop it")
     for warning in warnings:
         click.echo(f"warning: {warning}", err=True)
@@ -321,34 +331,27 @@ def _find_settings(
     if earlier:  # a new file would be in the way of `git stash pop`
         with suppress(InvalidRequest):  # the consent is of another version
             return _SettingsSource(path, consents.agreed(earlier), is_from_consent=True)
-    return _drafted(checkout, programs or installed_programs(), no_sandbox=no_sandbox)
+    return _drafted(checkout, programs or draft.default_programs(), no_sandbox=no_sandbox)
 
 
 def _drafted(checkout: Checkout, programs: list[str], *, no_sandbox: bool) -> _SettingsSource:
     """Return the settings that `tessera init` would write."""
-    from tessera.team.setup import forge
-
-    detected = detection.detect(checkout)
-    choices = template.Choices(dict.fromkeys(programs), AGENTS_PER_PROGRAM)
-    found = forge.detect(checkout, detected.remote, os.environ) if detected.remote else None
-    plan = sandbox.plan_sandbox(False if no_sandbox else None, detected.toolchains, warn)
+    choices = draft.Choices(dict.fromkeys(programs), AGENTS_PER_PROGRAM)
+    drafted = draft.create(checkout, choices, False if no_sandbox else None, warn)
     warnings = [
         f"the sandbox hides the credentials in {name}. If installing packages needs them, uncomment"
         f" `read` under [sandbox] in {config.FILE}, and run `tessera team` again"
-        for name in plan.registry_files
+        for name in drafted.sandbox.registry_files
     ]
-    path = checkout.root / config.FILE
-    draft = template.render(choices, detected, plan, found)
-    return _SettingsSource(
-        path, consents.for_team(config.parse(draft.encode(), path), checkout.root), draft, warnings
-    )
+    settings = consents.as_agreed_to(drafted.settings, checkout.root)
+    return _SettingsSource(checkout.root / config.FILE, settings, drafted.text, warnings)
 
 
 def _end_supervisor_of_old_location(records: Records) -> None:
     """Stop the supervisor that started before a move. A copy only forgets the original's."""
     running = records.running()
     if running is None or running.is_on_demand:
-        processes.end(records.lock, signal.SIGTERM)  # a moved file is still locked, and a copied one is not
+        locks.end(records.lock, signal.SIGTERM)  # a moved file is still locked, and a copied one is not
     records.forget_supervisor()
 
 
@@ -356,15 +359,13 @@ def _cancel_copied_tasks(records: Records, root: Path, store: Tessera) -> list[s
     """Cancel the original's unfinished tasks in a copy of its store. Return a warning if there were any."""
     consent = records.consent()
     original = consents.original_of(consent, root) if consent else None
-    if (
-        original is None
-        or len({repository_store.recorded(each.repository) for each in (original, records)}) == 1
-    ):
+    if original is None:
         return []
+    if repository_store.recorded(original.repository) == repository_store.recorded(records.repository):
+        return []  # both use the same store
     task_ids = [task.task_id for task in stalls.unfinished(records, store)]
     place = original.repository.root
     for task_id in task_ids:
         store.cancel_tasks([task_id], f"This repository is a copy. The task continues in {place}")
-    return [f"this is a copy, so its unfinished tasks are cancelled. They continue in {place}"] * bool(
-        task_ids
-    )
+    warning = f"this is a copy, so its unfinished tasks are cancelled. They continue in {place}"
+    return [warning] if task_ids else []

@@ -4,16 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from tessera.agent_programs import program_of
 from tessera.cli.common import command_lines
-from tessera.cli.workers.worker_spec import AgentFlags, budgets_of
 from tessera.core.runtime import Runtime
-from tessera.library import Tessera
-from tessera.team.agents.agent_limits import LimitApprovals
 from tessera.worker import Worker
 from tessera.worker.circuit_breaker import AgentAccount, CircuitBreaker
 from tessera.worker.command_handler import CommandHandler, Unattended, run_worker, store_environment
@@ -21,6 +18,9 @@ from tessera.worker.command_input import Briefing, starts_agent
 from tessera.worker.program import CommandLimits
 from tessera.worker.reports import log
 from tessera.worker.worker import Shutdown, claim_with_handover, run_unattended
+
+if TYPE_CHECKING:
+    from tessera.library import Tessera
 
 
 def run(
@@ -79,6 +79,9 @@ def enforce_budgets(
     runtime: Runtime,
 ) -> None:
     """Make `worker` claim only from the queues that are within their budgets, and ask for more otherwise."""
+    from tessera.cli.workers.worker_spec import AgentFlags, budgets_of
+    from tessera.team.agents.agent_limits import LimitApprovals
+
     budgets = budgets_of(AgentFlags(**flags), queues)
     approvals = LimitApprovals(store, name, log.warning, runtime)
     lock = asyncio.Lock()

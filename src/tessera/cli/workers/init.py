@@ -97,7 +97,7 @@ def init(
     from tessera.repository import config
     from tessera.repository.git.checkout import Checkout
     from tessera.repository.git.remote import is_configured
-    from tessera.team.setup import detection, draft
+    from tessera.team.setup import draft
 
     runtime = real_runtime()
     checkout = Checkout(Path.cwd(), runtime, create_first_commit=not print_only)
@@ -110,23 +110,20 @@ def init(
         is_configured(checkout, push)  # raises InvalidRequest for an unknown remote
     if command is not None and not agents and (models or live):
         raise click.UsageError("--model and --live do not apply to --command: name a program with --agent")
-    programs = _with_models(agents or (installed_programs() if command is None else ()), models)
+    programs = _with_models(agents or (draft.default_programs() if command is None else ()), models)
     for program in (each for each in programs if each not in TESTED):
         click.echo(
             f"note: {program} must speak the Agent Client Protocol. For a plain script, use --command.",
             err=True,
         )
-    detected = detection.detect(checkout)
-    plan = draft.plan_sandbox(use_sandbox, detected.toolchains, partial(click.echo, err=True))
     if issues is not None and not issues.strip():
         raise click.BadParameter(
             "the label is empty: name the issue label that the agents should work on", param_hint="--issues"
         )
-    forge = _forge(checkout, push or detected.remote, is_needed=pull_requests or issues is not None)
-    push = push or (detected.remote if pull_requests else None)
     choices = draft.Choices(programs, count, live, setup, check, into, push, pull_requests, issues, command)
-    text = draft.render(choices, detected, plan, forge)
-    settings = config.parse(text.encode(errors="surrogateescape"), path)
+    text, settings, detected, plan = draft.create(
+        checkout, choices, use_sandbox, partial(click.echo, err=True)
+    )
     if print_only:
         click.echo(text, nl=False)
     else:
@@ -146,29 +143,6 @@ def init(
         click.echo("Next: list your tasks in tasks.md, as `- [ ] TASK`, and run `tessera up tasks.md`")
 
 
-def _forge(checkout: Checkout, remote: str | None, *, is_needed: bool) -> Forge | None:
-    """Detect the code host (GitHub, Gitea or Forgejo) behind `remote`. Return None if there is none.
-
-    If `is_needed` is true, raise `InvalidRequest` unless a code host that uses HTTPS was found.
-    """
-    from tessera.team.setup import forge
-
-    found = forge.detect(checkout, remote, os.environ) if remote else None
-    if not is_needed or (found and not forge.is_unencrypted(found)):
-        return found
-    if found:
-        cause = f"{found.url} does not use HTTPS, so the token would be sent unencrypted"
-    else:
-        cause = (
-            "the remote was not recognized as GitHub, Gitea or Forgejo" if remote else "there is no remote"
-        )
-    raise InvalidRequest(
-        f"cannot set up pull requests or issues automatically, because {cause}. Run `tessera init` "
-        "without --pull-requests and --issues. Then edit swarm.toml: set `kind` and `url` under [forge], and "
-        "add [forge.pull_requests] or [forge.issues]"
-    )
-
-
 def _token_note(forge: Forge, runtime: Runtime) -> str:
     from tessera.repository.forges import tokens
 
@@ -176,16 +150,6 @@ def _token_note(forge: Forge, runtime: Runtime) -> str:
         return f"from {tokens.find(forge, os.environ, runtime).source}"
     except InvalidRequest as error:
         return error.detail
-
-
-def installed_programs() -> list[str]:
-    """Return the tested agent programs that are installed. Raise `InvalidRequest` if there is none."""
-    if programs := [name for name in TESTED if shutil.which(name)]:
-        return programs
-    raise InvalidRequest(
-        f"no agent program found: install one of {', '.join(TESTED)}, or name another with --agent."
-        " To use your own script, run `tessera init --command COMMAND`"
-    )
 
 
 def _with_models(programs: Sequence[str], models: Sequence[str]) -> dict[str, str | None]:

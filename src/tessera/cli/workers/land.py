@@ -74,13 +74,13 @@ def land(
     from tessera.repository.worker_spec import WorkerSpec
     from tessera.team.supervisor import lander
 
+    spec = WorkerSpec(worker, str(repository.absolute()), (queue,), poll_seconds=1, drains=drain)
     try:
-        sections = worker_spec.sections(
-            repository, config, sandbox, keep=keep_settings, check=check, into=into, push=push, force=force
+        spec = worker_spec.with_settings(
+            spec, config, sandbox, keep=keep_settings, check=check, into=into, push=push, force=force
         )
     except ValueError:
         raise click.UsageError("--force needs a remote: name the remote with --push") from None
-    spec = WorkerSpec(worker, str(repository.absolute()), (queue,), poll_seconds=1, drains=drain, **sections)
     runtime = options.awake_runtime()
     with lander.polling(spec, store, warn, runtime) as forge:
         runner = lander.create_worker(

@@ -83,7 +83,6 @@ def plan(
     from tessera.team import planning
     from tessera.team.agents.daily_budget import Allowance, Ledger, is_subscription
     from tessera.team.agents.launching.choices import choices_of
-    from tessera.team.planning import Planner
     from tessera.team.supervisor.progress import say
 
     if document is not None:
@@ -114,9 +113,9 @@ def plan(
         say("warning: without a sandbox, a plain command runs with all of your permissions")
     is_included = is_subscription(block.executable, block.model)
     allowance = Allowance(Ledger(checkout.root, real_runtime()), team_config.budget, is_included, 2, None, {})
-    draft = Planner(block, allowance, workspaces, partial(planning.validate_draft, team_config), say).run(
-        goal, commit
-    )
+    draft = planning.Planner(
+        block, allowance, workspaces, partial(planning.validate_draft, team_config), say
+    ).run(goal, commit)
     if draft is None:
         say("interrupted: no plan was written")
         raise click.exceptions.Exit(INTERRUPTED)

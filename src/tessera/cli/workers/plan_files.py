@@ -22,7 +22,7 @@ from tessera.plans.model import Item, Plan
 from tessera.queue.models import TaskView
 from tessera.repository import config
 from tessera.repository.git.checkout import Checkout
-from tessera.team.supervisor import default_store, last_run, plan_record, processes, validation
+from tessera.team.supervisor import default_store, last_run, locks, plan_record, validation
 from tessera.team.supervisor.advice import LINES_MAX, Advice
 from tessera.team.supervisor.report import Run
 from tessera.team.supervisor.reruns import Reruns
@@ -67,7 +67,7 @@ class PlanFile:
         self._reruns: Reruns | None = None
         self._shown_summary = ""
         signature = importer.signature(path)
-        plan = importer.read(path, format, encoding)
+        plan = importer.read_plan(path, format, encoding)
         plan.is_sequential |= sequential
         settle = plan_readings.settled if may_ask else doubts.settled
         self._plan = settle(plan, stored=lambda: _stored(plan, queue, open_store) if open_store else set())
@@ -297,7 +297,7 @@ def apply(
             )
         if not dry_run:
             plan.store(store, target, advice, click.echo)
-            if not processes.is_running(checkout.control_path(processes.LOCK)):
+            if not locks.is_running(checkout.control_path(locks.LOCK)):
                 click.echo(f"No agents are running. To start them: {advice.command('up')}")
     for text in edit.refused:
         if text not in plan.version.refused:  # storing has printed those

@@ -1,7 +1,6 @@
 """`tessera work --processes`: run copies of the command, and replace those that crash or get stuck.
 
-The first argument is the file for the process's metrics, and the others are those of `tessera`. A deliberate
-exit has its own codes, because a task or a C library can end the process with 0 or 1 too.
+Each copy runs this module as its main program.
 """
 
 from __future__ import annotations
@@ -28,6 +27,7 @@ from tessera.worker import metrics, monitoring, program, reports, worker
 BACKOFF_SECONDS_MAX: Final = 8.0  # short, because healthy tasks wait while one task keeps crashing workers
 POLL_SECONDS: Final = 0.1
 SILENT_SECONDS_MAX: Final = 30  # a process whose metrics are older than this counts as stuck
+# A deliberate exit has its own codes, because a task or a C library can end the process with 0 or 1 too.
 ENDED: Final = 110
 FAILED: Final = {111: 1, 112: 2}  # with the command's exit codes
 FROZEN_SECONDS_MAX: Final = 120  # for which C code may keep every other thread from running
@@ -118,6 +118,7 @@ class WorkerProcesses:
 
 
 def _write_metrics_forever(file: str, has_metrics: bool, runtime: Runtime) -> None:
+    """Update the metrics every second. If this thread cannot run for a long time, the process exits."""
     while True:
         faulthandler.dump_traceback_later(FROZEN_SECONDS_MAX, exit=True, file=2)  # works without the GIL
         if has_metrics and monitoring.started.wait(1):
@@ -127,6 +128,7 @@ def _write_metrics_forever(file: str, has_metrics: bool, runtime: Runtime) -> No
 
 
 def _run_worker_process(file: str, *arguments: str) -> None:
+    """Run `tessera` with these arguments, and keep its metrics in `file`."""
     faulthandler.enable()
     has_metrics = settings.for_worker(os.environ).metrics_port is not None
     if has_metrics:

@@ -72,7 +72,7 @@ def take_over(store: Tessera, task_id: str, done: bool) -> None:
     from tessera.repository import config
     from tessera.repository.git.repository import Repository
     from tessera.repository.roots import root_of
-    from tessera.team import take_over as intervention
+    from tessera.team.take_over import hand_back, start_take_over
 
     name = person()
     current = Round.newest(store, task_id)
@@ -82,11 +82,11 @@ def take_over(store: Tessera, task_id: str, done: bool) -> None:
         root, real_runtime(), config.read(file).landing if file.exists() else None, click.echo
     )
     if done:
-        branch = intervention.hand_back(current, repository, name)
+        branch = hand_back(current, repository, name)
         click.echo(f"Returned {branch} to the merge queue. If no agents are running: tessera up")
     else:
         click.echo(
-            f"The task is yours. To work on it: git switch {intervention.take_over(current, repository)}\n"
+            f"The task is yours. To work on it: git switch {start_take_over(current, repository)}\n"
             f"When you have committed and switched back: tessera take-over {task_id} --done"
         )
 

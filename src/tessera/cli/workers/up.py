@@ -109,13 +109,13 @@ def up(
     from tessera.repository.git.checkout import Checkout
     from tessera.repository.git.repository import Repository
     from tessera.repository.sandbox.sandbox import Sandbox
-    from tessera.team.supervisor import default_store, lead_tasks, processes, units, validation
+    from tessera.team.supervisor import default_store, locks, processes, supervisor, units, validation
     from tessera.team.supervisor.advice import Advice
     from tessera.team.supervisor.console import Console
     from tessera.team.supervisor.preflight import Agreement
     from tessera.team.supervisor.report import Run
     from tessera.team.supervisor.target_check import Target
-    from tessera.team.supervisor.up import RunningTeam
+    from tessera.team.supervisor.up import ForegroundSupervisor
     from tessera.worker.command_handler import store_environment
 
     if tasks is None and (dry_run or apply or sequential or format or encoding or rerun):
@@ -165,7 +165,7 @@ def up(
     listed = plan.tasks if plan else []
     validation.require_agents_for(listed, team_config)
     env = {**os.environ, **store_environment(url, key_file)}
-    workers = _app_workers(app, given, checkout)
+    app_workers = _app_workers(app, given, checkout)
     if unit or launchd:
         public = options.without_password(url)
         if public != url:
@@ -174,21 +174,22 @@ def up(
         programs = [block.runs.split()[0] for block in team_config.agents for _ in range(block.count)]
         root = checkout.root
         args = [*(plan.arguments() if plan else ()), *(("--app", app) if app else ())]
-        if workers and workers.task:
+        if app_workers and app_workers.task:
             raise click.UsageError("a service would run the task again and again: name its app in --app")
         text = units.systemd(root, programs, env, args) if unit else units.launchd(root, env, args)
         click.echo(text, nl=False)
         return
     Sandbox.open(team_config.sandbox, say)  # fails before anything is installed or created
     validation.require_forge(team_config, checkout, env, say, runtime)
-    validation.require_programs(team_config, checkout, say)
-    with processes.Signals() as signals, processes.only_one(checkout.control_path(processes.LOCK)):
+    validation.warn_of_missing_access(team_config, checkout, say)
+    validation.require_programs(team_config, say)
+    with processes.Signals() as signals, locks.only_one(checkout.control_path(locks.LOCK)):
         checkout.ignore_store(env["TESSERA_STORE"])
         env["TESSERA_STORE"] = default_store.link_if_default(checkout, env["TESSERA_STORE"], say)
         repository = Repository(checkout, runtime, team_config.landing, say, team_config.forge)
         console.open_log(repository.clone.state)
         with (
-            lead_tasks.taken_over(checkout.root, env["TESSERA_STORE"], runtime) as team,
+            supervisor.taken_over(checkout.root, env["TESSERA_STORE"], runtime) as lead_tasks,
             options.opened(env["TESSERA_STORE"], _service_key(url, key_file), makes=True) as store,
         ):
             while tasks and plan:
@@ -199,15 +200,23 @@ def up(
                 say(f"{tasks} was edited meanwhile:")
                 plan = read_plan(tasks, team_config.queues[0], checkout=checkout, format=plan.version.format)
                 validation.require_agents_for(plan.tasks, team_config)
-            running = RunningTeam(
-                team_config, repository, store, env, advice, say, runtime, workers, drain=drain, team=team
+            running = ForegroundSupervisor(
+                team_config,
+                repository,
+                store,
+                env,
+                advice,
+                say,
+                app_workers,
+                drain=drain,
+                lead_tasks=lead_tasks,
             )
             run = plan.store(store, target, advice, say) if plan else Run()
             plans = WatchedPlans(team_config, repository, store, advice, say)
             plans.start(plan, options.without_password(env["TESSERA_STORE"]))
             succeeded = running.run(signals, run, plans, Agreement(accept_failures, plan_prompt.agrees))
-            if workers and workers.task:
-                if problem := workers.report(store, click.echo):
+            if app_workers and app_workers.task:
+                if problem := app_workers.report(store, click.echo):
                     raise click.ClickException(problem)
                 return
     if drain and not succeeded:
@@ -298,20 +307,18 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
     from tessera.core.system.supervised_process import FINISH
     from tessera.landing.dependencies import task_status
     from tessera.repository import config
-    from tessera.repository.git.checkout import CONTROL_DIRECTORY, Checkout
-    from tessera.team.supervisor import cleanup, lead_tasks, processes, reported, services
-    from tessera.team.supervisor.cleanup import remove_everything
+    from tessera.repository.git.checkout import Checkout
+    from tessera.team.supervisor import cleanup, locks, reported, services, supervisor
     from tessera.worker.command_handler import store_environment
 
     runtime = real_runtime()
     checkout = Checkout(Path.cwd(), runtime)
-    control = checkout.root / CONTROL_DIRECTORY
     key = _service_key(url, key_file)
     if finish:
         click.echo("waiting for running tasks: `tessera top` shows them, and `tessera down` stops them now")
     number = FINISH if finish else signal.SIGTERM
-    was_running = lead_tasks.stop(checkout.root, number)
-    was_running |= processes.end(control / processes.LOCK, number)
+    was_running = supervisor.stop_started_agents(checkout.root, number)
+    was_running |= locks.end(locks.up_lock(checkout.root), number)
     click.echo("the agents have stopped" if was_running else "no agents were running")
     workspace = config.Workspace()
     target = checkout.commit_of("HEAD")
@@ -327,10 +334,10 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
         for line in cleanup.report_leftovers(checkout, target, tasks):
             click.echo(line)
         return
-    if services.exists(checkout):
+    if services.has_key(checkout):
         with options.opened(url, key, makes=False) as store:
-            services.revoke_all(store, checkout)
-    remove_everything(
+            services.revoke_keys(store, checkout)
+    cleanup.remove_everything(
         checkout, workspace, store_environment(url, None)["TESSERA_STORE"], tasks, click.echo, runtime
     )
 

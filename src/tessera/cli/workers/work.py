@@ -369,8 +369,6 @@ def work(
             runtime=runtime,
         )
         if has_budget:
-            from tessera.cli.workers import command_worker
-
             command_worker.enforce_budgets(
                 runner, store, queues, agents, worker or default_name(), poll_seconds, runtime
             )

@@ -6,9 +6,10 @@ import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypedDict
+from typing import Any
 
 import msgspec
+from msgspec.structs import asdict, replace
 
 from tessera.cli.common.confinement import read_settings
 from tessera.core.errors import InvalidRequest
@@ -17,14 +18,11 @@ from tessera.repository.config import (
     ANSWER_WAIT_SECONDS,
     Agents,
     Budget,
-    Forge,
     Landing,
-    Review,
-    Sandbox,
-    Workspace,
 )
 from tessera.repository.git.checkout import Checkout
 from tessera.repository.worker_spec import WorkerSpec
+from tessera.team.supervisor.specs import with_shared_settings
 
 
 @dataclass(frozen=True)
@@ -94,7 +92,7 @@ def for_agents(
         raise InvalidRequest(
             f'--resume takes an agent\'s settings as a JSON object, such as {{"program": "codex"}}: {error}'
         ) from None
-    return WorkerSpec(
+    spec = WorkerSpec(
         name,
         str(flags.repository.absolute()),
         queues,
@@ -106,62 +104,33 @@ def for_agents(
         budgets=budgets_of(flags, queues),
         slots=parallel + 3,  # other workers may run in this repository
         poll_seconds=poll_seconds,
-        **sections(flags.repository, flags.config, flags.sandbox, keep=flags.keep_settings, into=flags.base),
     )
+    return with_settings(spec, flags.config, flags.sandbox, keep=flags.keep_settings, into=flags.base)
 
 
-class Sections(TypedDict):
-    """The repository-wide settings from `swarm.toml`, such as `[workspace]` and `[sandbox]`.
-
-    They are passed to `WorkerSpec` as keyword arguments.
-    """
-
-    budget: config.DailyBudget
-    workspace: Workspace
-    landing: Landing
-    sandbox: Sandbox
-    review: Review
-    forge: Forge | None
-    provenance: config.Provenance
-
-
-def sections(
-    repository: Path,
+def with_settings(
+    spec: WorkerSpec,
     file: str | None,
     use_sandbox: bool | None,
     *,
     keep: bool,
     **landing_flags: str | bool | None,
-) -> Sections:
-    """Read the repository-wide settings from the `swarm.toml` at `file`, or use defaults if it is None.
+) -> WorkerSpec:
+    """Return `spec` with the repository-wide settings of the `swarm.toml` at `file`, and with the flags.
 
-    Without a `file`, `[sandbox]` still comes from the repository's `swarm.toml`. `use_sandbox` overrides its
-    `enabled`. Each of `landing_flags` that is set overrides the `[landing]` setting of the same name.
-    `keep` is the value of `--keep-settings`.
+    Without a `file`, the defaults apply, but `[sandbox]` still comes from the repository's `swarm.toml`.
+    `use_sandbox` overrides its `enabled`. Each of `landing_flags` that is set overrides the `[landing]`
+    setting of the same name. `keep` is the value of `--keep-settings`.
     """
-    checkout = Checkout(repository.absolute())
+    checkout = Checkout(Path(spec.repository))
     path = Path(file) if file else checkout.root / config.FILE
-    found = None
     if path.exists():
-        found = config.read(path) if use_sandbox is False else read_settings(checkout, path, keep=keep)
-    settings = found if file else None
-    workspace, landing = (settings.workspace, settings.landing) if settings else (Workspace(), Landing())
-    sandbox = found.sandbox if found else Sandbox()
+        settings = config.read(path) if use_sandbox is False else read_settings(checkout, path, keep=keep)
+        spec = with_shared_settings(spec, settings) if file else replace(spec, sandbox=settings.sandbox)
     if use_sandbox is not None:
-        sandbox = msgspec.structs.replace(sandbox, enabled=use_sandbox)
+        spec = replace(spec, sandbox=replace(spec.sandbox, enabled=use_sandbox))
     overrides = {name: value for name, value in landing_flags.items() if value not in (None, False)}
-    landing = Landing(**msgspec.structs.asdict(landing) | overrides)
-    review, forge = (settings.review, settings.forge) if settings else (Review(), None)
-    provenance = settings.provenance if settings else config.Provenance(publish=False)
-    return Sections(
-        budget=settings.budget if settings else config.DailyBudget(),
-        workspace=workspace,
-        landing=landing,
-        sandbox=sandbox,
-        review=review,
-        forge=forge,
-        provenance=provenance,
-    )
+    return replace(spec, landing=Landing(**asdict(spec.landing) | overrides))
 
 
 def budgets_of(flags: AgentFlags, queues: Sequence[str]) -> dict[str, Budget]:

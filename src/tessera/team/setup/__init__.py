@@ -1,1 +1,1 @@
-"""`tessera init`: detect how a repository is installed and tested, and write its `swarm.toml`."""
+"""The set-up: detect its tools, draft `swarm.toml`, configure agent programs, and keep the consent."""

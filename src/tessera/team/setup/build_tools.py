@@ -8,15 +8,15 @@ import shlex
 from collections.abc import Sequence
 from typing import Final
 
+from tessera.agent_programs.record import table
 from tessera.team.setup.ci import Job, build_options
-from tessera.team.setup.toolchain import MAKEFILES, Directory, Toolchain, matches, strings, table
+from tessera.team.setup.toolchain import MAKEFILES, Directory, Toolchain, matches, strings
 
 _RUST_TEST: Final = re.compile(r"#\[(\w+::|cfg\(|rs)?test\b|//[/!] *```")
 _CMAKE_MANIFEST: Final = "CMakeLists.txt"
 _CMAKE_BUILD: Final = "cmake-build"
-_MACHINE_SPECIFIC_OPTION: Final = re.compile(
-    r"CMAKE_(?!\w+_STANDARD$)|VCPKG_"
-)  # such as the compiler that CI has
+# Options that describe the CI machine, such as its compiler.
+_MACHINE_SPECIFIC_OPTION: Final = re.compile(r"CMAKE_(?!\w+_STANDARD$)|VCPKG_")
 _TEST_OPTION: Final = re.compile(r"([^_]+_)?(\w*(BUILD|ENABLE|WITH)_?)?(UNIT_?)?TEST(S|ING)?", re.I)
 
 

@@ -1,6 +1,7 @@
 """Read a project's CI, to complete the detected commands and to list what the check leaves out.
 
-A workflow can do anything, so only commands of a known form are adopted.
+It reads GitHub, Gitea and Forgejo Actions, GitLab CI, and tox. A workflow can do anything, so only commands
+of a known form are adopted.
 """
 
 from __future__ import annotations
@@ -16,8 +17,9 @@ from typing import Any, Final, NamedTuple
 import yaml
 from msgspec.structs import replace
 
+from tessera.agent_programs.record import table
 from tessera.team.setup.python import PIP, PYTHON
-from tessera.team.setup.toolchain import MAKEFILES, Directory, Toolchain, strings, table
+from tessera.team.setup.toolchain import MAKEFILES, Directory, Toolchain, strings
 
 _DELIVERY: Final = re.compile(r"deploy|publish|\bsudo\b|upload|\bpush\b|(?<![-=])\brelease\b|secrets\.", re.I)
 _GITLAB: Final = ".gitlab-ci.yml"

@@ -44,50 +44,48 @@ class Approved(NamedTuple):
 
 def read(root: Path) -> TeamConfig:
     """Read a checkout's settings, as they apply to the agents that a lead starts."""
-    return for_team(config.read(root / FILE), root)
+    return as_agreed_to(config.read(root / FILE), root)
 
 
-def for_team(team_config: TeamConfig, root: Path) -> TeamConfig:
+def as_agreed_to(settings: TeamConfig, root: Path) -> TeamConfig:
     """Return the settings of the checkout `root` in the form in which the user agrees to them."""
-    return _with_included(with_budget(team_config), root)
+    return _with_included(with_budget(settings), root)
 
 
-def _with_included(team_config: TeamConfig, root: Path) -> TeamConfig:
+def _with_included(settings: TeamConfig, root: Path) -> TeamConfig:
     """Make `.worktreeinclude` part of the settings, so that a later pattern needs consent too."""
-    if team_config.workspace.include is not None:
-        return team_config
-    return replace(
-        team_config, workspace=replace(team_config.workspace, include=included_files.in_file(root))
-    )
+    if settings.workspace.include is not None:
+        return settings
+    return replace(settings, workspace=replace(settings.workspace, include=included_files.in_file(root)))
 
 
-def with_budget(team_config: TeamConfig) -> TeamConfig:
-    """Return the settings with only the team's queue under `budgets`, by default like the first queue."""
-    own = team_config.budgets.get(TEAM_QUEUE) or team_config.budgets.get(team_config.queues[0]) or Budget()
-    return replace(team_config, budgets={TEAM_QUEUE: own}, port=None)
+def with_budget(settings: TeamConfig) -> TeamConfig:
+    """Return the settings with only the leads' queue under `budgets`, by default like the first queue."""
+    own = settings.budgets.get(TEAM_QUEUE) or settings.budgets.get(settings.queues[0]) or Budget()
+    return replace(settings, budgets={TEAM_QUEUE: own}, port=None)
 
 
-def startable(team_config: TeamConfig) -> list[Startable]:
+def startable(settings: TeamConfig) -> list[Startable]:
     """Return the `[[agents]]` blocks whose agents a lead may start."""
     return [
         Startable(name, block.executable, block.model, is_subscription(block.executable, block.model))
-        for name, block in team_config.named_blocks.items()
+        for name, block in settings.named_blocks.items()
         if block.is_startable
     ]
 
 
-def renewed(earlier: Consent | None, root: Path, team_config: TeamConfig) -> Consent:
-    """Return a consent to `team_config`, the settings of the checkout `root`."""
+def renewed(earlier: Consent | None, root: Path, settings: TeamConfig) -> Consent:
+    """Return a consent to the `settings` of the checkout `root`."""
     known = earlier or Consent(str(root), team_id(root), {}, [])
     team = team_id(root) if original_of(known, root) else known.team  # a moved repository keeps its tasks
     return replace(
         known,
         root=str(root),
         team=team,
-        settings=msgspec.to_builtins(team_config),
-        agents=startable(team_config),
+        settings=msgspec.to_builtins(settings),
+        agents=startable(settings),
         is_confirmed=True,
-        reviewer=team_config.review.agent.executable if team_config.review.agent else "",
+        reviewer=settings.review.agent.executable if settings.review.agent else "",
     )
 
 
@@ -104,27 +102,24 @@ def original_of(consent: Consent, root: Path) -> Records | None:
 def agreed(consent: Consent) -> TeamConfig:
     """Return the settings of a consent, with the defaults of any that a later version has added."""
     try:
-        team_config = _with_included(
+        settings = _with_included(
             msgspec.convert(_without_nulls(consent.settings), TeamConfig), Path(consent.root)
         )
     except msgspec.ValidationError:
         raise InvalidRequest(_OTHER_VERSION) from None
     if "budget" in consent.settings:
-        return team_config
-    own = team_config.budgets.get(
-        TEAM_QUEUE, Budget()
-    )  # 0.8 stored the defaults as limits of the team's queue
+        return settings
+    # Version 0.8 stored the defaults as limits of the leads' queue.
+    own = settings.budgets.get(TEAM_QUEUE, Budget())
     defaults = {name: None for name in ("day_usd", "day_tokens") if getattr(own, name) == _DEFAULTS[name]}
-    return replace(team_config, budgets={TEAM_QUEUE: replace(own, **defaults)})
+    return replace(settings, budgets={TEAM_QUEUE: replace(own, **defaults)})
 
 
-def changes(consent: Consent, team_config: TeamConfig) -> list[str]:
-    """Return the names of the settings in `team_config` that the consent does not cover."""
+def changes(consent: Consent, settings: TeamConfig) -> list[str]:
+    """Return the names of those `settings` that the consent does not cover."""
     try:
         return list(
-            _differences(
-                msgspec.to_builtins(_tightened(consent, team_config)), msgspec.to_builtins(team_config)
-            )
+            _differences(msgspec.to_builtins(_tightened(consent, settings)), msgspec.to_builtins(settings))
         )
     except InvalidRequest:
         return ["settings of another version"]

@@ -1,25 +1,28 @@
-"""Draft a new `swarm.toml` for `tessera init` and `tessera team`, with comments on its main settings.
-
-Also find the user's package manager settings, such as `~/.npmrc`, whose credentials the sandbox would hide.
-"""
+"""Draft a new `swarm.toml` for `tessera init` and `tessera team`, with comments on its main settings."""
 
 from __future__ import annotations
 
 import json
+import os
 import re
 import textwrap
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec import Struct
+from msgspec.structs import replace
 
+from tessera.agent_programs import TESTED
+from tessera.core.errors import InvalidRequest
 from tessera.repository import config
 from tessera.repository.config import DEFAULT_DAY_TOKENS, DEFAULT_DAY_USD, Forge, Landing
+from tessera.repository.git.checkout import Checkout
 from tessera.repository.sandbox import package_settings
 from tessera.repository.sandbox.sandbox import Sandbox, SandboxUnavailable
-from tessera.team.setup.detection import Detected
-from tessera.team.setup.forge import is_unencrypted
+from tessera.team.setup.detection import Detected, detect
+from tessera.team.setup.forge import detect_forge, is_unencrypted
+from tessera.team.setup.mcp_config import installed_programs
 from tessera.team.setup.toolchain import Toolchain
 
 _WIDTH: Final = 100
@@ -63,6 +66,86 @@ class Choices(Struct, frozen=True):
     pull_requests: bool = False
     issues: str | None = None  # a label
     command: str | None = None  # a shell command that works as an agent
+
+
+class SandboxPlan(Struct, frozen=True):
+    """What `tessera init` writes and reports about the sandbox."""
+
+    is_wanted: bool = True
+    backend: str | None = None  # None if the sandbox is not wanted, or does not work
+    problem: str = ""  # why no backend works on this machine, and the remedies
+    registry_files: tuple[str, ...] = ()  # the user's package manager settings that hold credentials
+
+
+class Draft(NamedTuple):
+    """The text of a new `swarm.toml`, its parsed settings, and what they were derived from."""
+
+    text: str
+    settings: config.TeamConfig
+    detected: Detected
+    sandbox: SandboxPlan
+
+
+def create(
+    checkout: Checkout, choices: Choices, use_sandbox: bool | None, say: Callable[[str], object]
+) -> Draft:
+    """Detect a checkout's tools, sandbox and forge, and draft its settings. Nothing is written."""
+    detected = detect(checkout)
+    sandbox = plan_sandbox(use_sandbox, detected.toolchains, say)
+    remote = choices.push or detected.remote
+    forge = detect_forge(checkout, remote, os.environ) if remote else None
+    if choices.pull_requests or choices.issues is not None:
+        _require_forge(forge, remote)
+    if choices.pull_requests:
+        choices = replace(choices, push=remote)
+    text = render(choices, detected, sandbox, forge)
+    settings = config.parse(text.encode(errors="surrogateescape"), checkout.root / config.FILE)
+    return Draft(text, settings, detected, sandbox)
+
+
+def default_programs() -> list[str]:
+    """Return the agent programs for a user who names none. Raise `InvalidRequest` if none is installed."""
+    if programs := installed_programs():
+        return programs
+    raise InvalidRequest(
+        f"no agent program found: install one of {', '.join(TESTED)}, or name another with --agent."
+        " To use your own script, run `tessera init --command COMMAND`"
+    )
+
+
+def plan_sandbox(
+    wanted: bool | None, toolchains: Iterable[Toolchain], say: Callable[[str], object]
+) -> SandboxPlan:
+    """Test the sandbox, unless `wanted` is False. If it is True, raise `SandboxUnavailable` on failure.
+
+    Also find the user's package manager settings, such as `~/.npmrc`, whose credentials it would hide.
+    """
+    names = dict.fromkeys(name for toolchain in toolchains for name in toolchain.registry_files)
+    files = tuple(f"~/{name}" for name in names if package_settings.has_credentials(Path.home() / name))
+    try:
+        sandbox = Sandbox.open(config.Sandbox(enabled=wanted is not False), say)
+    except SandboxUnavailable as error:
+        if wanted:
+            raise
+        return SandboxPlan(problem=error.detail, registry_files=files)
+    return SandboxPlan(backend=sandbox.backend.name, registry_files=files) if sandbox else SandboxPlan(False)
+
+
+def _require_forge(forge: Forge | None, remote: str | None) -> None:
+    """Raise `InvalidRequest` unless a forge (GitHub, Gitea or Forgejo) that uses HTTPS was found."""
+    if forge and not is_unencrypted(forge):
+        return
+    if forge:
+        cause = f"{forge.url} does not use HTTPS, so the token would be sent unencrypted"
+    elif remote:
+        cause = "the remote was not recognized as GitHub, Gitea or Forgejo"
+    else:
+        cause = "there is no remote"
+    raise InvalidRequest(
+        f"cannot set up pull requests or issues automatically, because {cause}. Run `tessera init` "
+        "without --pull-requests and --issues. Then edit swarm.toml: set `kind` and `url` under [forge], and "
+        "add [forge.pull_requests] or [forge.issues]"
+    )
 
 
 def render(choices: Choices, detected: Detected, sandbox: SandboxPlan, forge: Forge | None = None) -> str:
@@ -236,27 +319,3 @@ def _with_comment(line: str, comment: str) -> str:
 def _toml(value: object) -> str:
     """Format a string, number, boolean or list as a TOML value."""
     return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")
-
-
-class SandboxPlan(Struct, frozen=True):
-    """What `tessera init` writes and reports about the sandbox."""
-
-    is_wanted: bool = True
-    backend: str | None = None  # None if the sandbox is not wanted, or does not work
-    problem: str = ""  # why no backend works on this machine, and the remedies
-    registry_files: tuple[str, ...] = ()  # the user's package manager settings that hold credentials
-
-
-def plan_sandbox(
-    wanted: bool | None, toolchains: Iterable[Toolchain], say: Callable[[str], object]
-) -> SandboxPlan:
-    """Test the sandbox, unless `wanted` is False. If it is True, raise `SandboxUnavailable` on failure."""
-    names = dict.fromkeys(name for toolchain in toolchains for name in toolchain.registry_files)
-    files = tuple(f"~/{name}" for name in names if package_settings.has_credentials(Path.home() / name))
-    try:
-        sandbox = Sandbox.open(config.Sandbox(enabled=wanted is not False), say)
-    except SandboxUnavailable as error:
-        if wanted:
-            raise
-        return SandboxPlan(problem=error.detail, registry_files=files)
-    return SandboxPlan(backend=sandbox.backend.name, registry_files=files) if sandbox else SandboxPlan(False)

@@ -32,7 +32,7 @@ class _Remote(NamedTuple):
     path: str
 
 
-def detect(checkout: Checkout, remote: str, env: Mapping[str, str]) -> config.Forge | None:
+def detect_forge(checkout: Checkout, remote: str, env: Mapping[str, str]) -> config.Forge | None:
     """Identify the hosting service behind `remote`, a remote's name or URL. None if unsupported."""
     rewritten = checkout.git.text("ls-remote", "--get-url", "--", remote)  # applies `insteadOf`, offline
     written = checkout.git.text("config", "--get", f"remote.{remote}.url", exit_codes=(0, 1))

@@ -7,9 +7,10 @@ import re
 import shlex
 from typing import Any, Final, NamedTuple
 
+from tessera.agent_programs.record import table
 from tessera.repository.workspace.install_inputs import REPEATED_SCRIPTS, can_repeat
 from tessera.repository.workspace.manifests import NOT_PROJECTS
-from tessera.team.setup.toolchain import Directory, Toolchain, matches, table
+from tessera.team.setup.toolchain import Directory, Toolchain, matches
 
 _MANIFEST: Final = "package.json"
 _PNPM_WORKSPACE: Final = "pnpm-workspace.yaml"

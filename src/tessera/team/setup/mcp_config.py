@@ -2,14 +2,16 @@
 
 API keys are never written. An entry only names the variable or file that holds the key.
 
-Claude Code has a section for each repository in its own settings, which covers all worktrees. The others read
-only a file in the checkout, so each worktree needs a copy, which is excluded from git.
+For the servers of one project, Claude Code has a section for each repository in its own settings, which
+covers all worktrees. The others read only a file in the checkout, so each worktree needs a copy, which is
+excluded from git.
 """
 
 from __future__ import annotations
 
 import copy
 import re
+import shutil
 import tomllib
 from collections.abc import Mapping
 from contextlib import suppress
@@ -17,6 +19,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final
 
+from tessera.agent_programs import TESTED
 from tessera.agent_programs.codex import CODEX, LOADED_TOOLS
 from tessera.agent_programs.opencode import is_version_2
 from tessera.agent_programs.record import table
@@ -40,7 +43,12 @@ _WAIT_LINE: Final = f"{_WAIT_KEY} = 10000  # Written by Tessera, so that the fir
 # By default, opencode 2 stops its MCP servers after an idle hour, which would leave nothing to wake it.
 _STAYS_LOADED: Final = {"location_idle_timeout": False}
 Entry = dict[str, Any]
-EXCLUDED_FILES: Final = {**CHECKOUT_FILES, "claude": permission_rules.FILE}
+EXCLUDED_FILES: Final = {**CHECKOUT_FILES, "claude": permission_rules.CLAUDE_FILE}
+
+
+def installed_programs() -> list[str]:
+    """Return the tested agent programs that are installed."""
+    return [name for name in TESTED if shutil.which(name)]
 
 
 def default_path(client: str, environ: Mapping[str, str]) -> Path:
@@ -303,13 +311,12 @@ def exclude_file(repository: Repository) -> Path:
     return repository.state.parent / "info" / "exclude"
 
 
-def exclude_text(clients: list[str], repository: Repository, *, excludes: bool) -> str:
-    """Return the private ignore rules, with or without those for the files of `clients`."""
+def exclude_text(client: str, repository: Repository, *, excludes: bool) -> str:
+    """Return the private ignore rules, with or without the rule for a client's file."""
     text = text_of(exclude_file(repository))
-    for client in clients:
-        rule = f"# Written by `tessera mcp install {client}`\n/{EXCLUDED_FILES[client]}\n"
-        if not excludes:
-            text = text.replace(rule, "")
-        elif rule not in text:
-            text += ("\n" if text and not text.endswith("\n") else "") + rule
-    return text
+    rule = f"# Written by `tessera mcp install {client}`\n/{EXCLUDED_FILES[client]}\n"
+    if not excludes:
+        return text.replace(rule, "")
+    if rule in text:
+        return text
+    return text + ("\n" if text and not text.endswith("\n") else "") + rule

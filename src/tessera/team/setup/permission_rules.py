@@ -1,8 +1,8 @@
 """Read and edit the permission rules that the set-up adds to the settings of Claude Code and opencode.
 
-`tessera team` writes such rules for Claude Code and opencode. Codex has none, so its shell can never decide.
-
-They belong in the local settings of the main checkout, which also apply in subdirectories and worktrees.
+The rules make a program ask before it runs a command that decides for the user, such as `tessera accept`.
+Codex has no such rules, so its shell can never decide. Claude Code also gets permission to use the MCP tools.
+Its rules are in the local settings of the main checkout, which also apply in subdirectories and worktrees.
 """
 
 from __future__ import annotations
@@ -27,7 +27,6 @@ PATTERNS: Final = ("*tessera *answer *", "*tessera accept *", "*tessera review *
 CLAUDE_FILE: Final = Path(".claude/settings.local.json")
 # These match the shell tools of versions 1 and 2. Without `*`, they would replace the user's `"bash": "ask"`.
 OPENCODE_SHELLS: Final = ("bash*", "shell*")
-FILE: Final = CLAUDE_FILE
 # These apply even in the default mode, where a model approves commands, and when permissions are bypassed.
 CLAUDE_ASK_RULES: Final = tuple(f"Bash({pattern})" for pattern in PATTERNS)
 _OPENCODE_ASKS: Final = dict.fromkeys(PATTERNS, "ask")
@@ -54,7 +53,7 @@ def _has_rule(program: str, repository: Repository, pattern: str) -> bool:
 
 def is_claude_file_tracked(checkout: Path) -> bool:
     """Return True if git tracks the settings, so that a rule would reach everyone who has the repository."""
-    command = ["git", "ls-files", str(FILE)]
+    command = ["git", "ls-files", str(CLAUDE_FILE)]
     return bool(subprocess.run(command, cwd=checkout, capture_output=True, check=False).stdout)  # noqa: S603
 
 

@@ -15,9 +15,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from tessera.agent_programs.record import table
 from tessera.repository.sandbox import toolchains
 from tessera.repository.workspace.manifests import NOT_PROJECTS
-from tessera.team.setup.toolchain import Directory, Toolchain, matches, strings, table
+from tessera.team.setup.toolchain import Directory, Toolchain, matches, strings
 
 _PYPROJECT: Final = "pyproject.toml"
 PYTHON: Final = ".venv/bin/python"
@@ -274,7 +275,7 @@ def _requirements_files(directory: Directory) -> list[str]:
 
 
 def _choose_interpreter(directory: Directory) -> str:
-    """Return the name or path of an installed Python that suits a project, or else `python3`."""
+    """Return the name or path of the Python version that the user works with, or else `python3`."""
     settings = _users_pyvenv_cfg(directory)
     used = re.search(r"(?m)^version(?:_info)? *= *(3\.\d+)", settings)
     pinned = re.search(r"(?m)^(3\.\d+)", directory.text(".python-version"))

@@ -1,4 +1,4 @@
-"""What `tessera mcp install --queue` has set up in a repository, so that it can be explained and undone."""
+"""The record of the MCP servers that a repository's set-up has added, to explain or undo that."""
 
 from __future__ import annotations
 

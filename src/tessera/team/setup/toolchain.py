@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from tessera.agent_programs.record import table
 from tessera.core.documents.toml_documents import parse_toml
 from tessera.core.text.text_decoding import decoded_with_replacements
 
@@ -111,13 +112,6 @@ class Directory:
     def json(self, name: str) -> dict[str, Any]:
         """Parse a JSON file. A missing or invalid file counts as empty."""
         return _parse(json.loads, self.text(name))
-
-
-def table(document: Any, *keys: str) -> dict[str, Any]:
-    """Return the nested dict `document[key1][key2]...`, or `{}` if it is missing or not a dict."""
-    for key in keys:
-        document = table(document).get(key)
-    return document if isinstance(document, dict) else {}
 
 
 def strings(value: object) -> list[str]:

@@ -1,1 +1,1 @@
-"""The lead's side of the agents that it starts. `team/on_demand` is the supervisor's side."""
+"""The lead's side of the agents that it starts. `team/supervisor` runs them."""

@@ -1,9 +1,7 @@
-"""Start the supervisor in the background, and restart it after a decision such as an approval or a retry.
+"""Start the background supervisor, and restart it after a decision such as an approval or a retry.
 
-It is a separate process, because it needs the environment of the user's terminal, of which Codex gives its
-MCP servers only a part.
-
-No interface reports its decisions. Each process that offers one watches the store instead.
+The work is done by the program `supervisor/lead_requests.py`. That is a separate process, because it needs
+the environment of the user's terminal, of which Codex gives its MCP servers only a part.
 """
 
 from __future__ import annotations
@@ -26,8 +24,7 @@ from tessera.core.credentials.redaction import redact
 from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import last_lines
 from tessera.core.times.timestamps import instant_us
-from tessera.team.started.models import Offer
-from tessera.team.started.records import Records, Repair, Repaired, Start, Started, SupervisorReport
+from tessera.team.started.records import Offer, Records, Repair, Repaired, Start, Started, SupervisorReport
 from tessera.team.started.stalls import unfinished
 from tessera.wake.reporting.presence import Process
 
@@ -63,19 +60,14 @@ class Launcher:
             return self._ask(request, environ)
 
     def _ask(self, request: Start, environ: Mapping[str, str]) -> Started:
-        if self._program and self._program.env == _public(environ):
+        if self._program and self._program.env == _without_private_variables(environ):
             with suppress(_NoResponse):  # it has exited
                 return self._program.ask(request, Started)
         try:
-            self._program = _Program("main", self._directory, environ)
+            self._program = _Program("start", self._directory, environ)
             return self._program.ask(request, Started)
         except (OSError, _NoResponse) as error:
             return _failure(Started, error)
-
-
-def launch(request: Start, directory: Path, environ: Mapping[str, str]) -> Started:
-    """Start the supervisor of the repository that contains `directory`. Do not wait for its agents."""
-    return _call("main", request, Started, directory, environ)
 
 
 def repair(request: Repair, directory: Path, environ: Mapping[str, str]) -> Repaired:
@@ -89,14 +81,14 @@ def list_models(block: str, directory: Path, environ: Mapping[str, str]) -> Offe
 
 
 def _call(
-    module: str,
+    kind: str,
     request: Start | Repair | str,
     response: type[Response],
     directory: Path,
     environ: Mapping[str, str],
 ) -> Response:
     try:
-        return _Program(module, directory, environ).ask(request, response, is_last=True)
+        return _Program(kind, directory, environ).ask(request, response, is_last=True)
     except (OSError, _NoResponse) as error:
         return _failure(response, error)
 
@@ -107,7 +99,7 @@ def _failure(response: type[Response], cause: Exception) -> Response:
     )
 
 
-def _public(environ: Mapping[str, str]) -> dict[str, str]:
+def _without_private_variables(environ: Mapping[str, str]) -> dict[str, str]:
     return {
         name: value
         for name, value in environ.items()
@@ -120,12 +112,12 @@ class _NoResponse(Exception):
 
 
 class _Program:
-    """A module of `team.on_demand`, which responds to lines of JSON. It exits once this object is gone."""
+    """A `lead_requests` process, which responds to lines of JSON. It exits once this object is gone."""
 
-    def __init__(self, module: str, directory: Path, environ: Mapping[str, str]) -> None:
-        self.env = _public(environ)
+    def __init__(self, kind: str, directory: Path, environ: Mapping[str, str]) -> None:
+        self.env = _without_private_variables(environ)
         self._process = process = subprocess.Popen(  # noqa: S603 - Tessera's own module
-            (sys.executable, "-P", "-m", f"tessera.team.on_demand.{module}"),
+            (sys.executable, "-P", "-m", "tessera.team.supervisor.lead_requests", kind),
             cwd=directory,
             env=self.env,
             stdin=subprocess.PIPE,
@@ -166,7 +158,7 @@ def start_supervisor(records: Records, environ: Mapping[str, str], *, renews: bo
     consent = records.consent()
     if (refusal := records.refusal()) or consent is None or not records.needs_start(renews=renews):
         return refusal
-    problem = launch(Start(renews=renews), Path(consent.root), environ).problem
+    problem = _call("start", Start(renews=renews), Started, Path(consent.root), environ).problem
     if problem and not records.running():
         with suppress(OSError):  # a full disk is reported separately
             records.save(SupervisorReport(Process(0, ""), is_on_demand=True, problem=problem))
@@ -174,9 +166,10 @@ def start_supervisor(records: Records, environ: Mapping[str, str], *, renews: bo
 
 
 class Restarts:
-    """Starts the supervisor if there is work, and the team's tasks have changed since the last try.
+    """Starts the supervisor if there is work, and the leads' tasks have changed since the last try.
 
-    So a process that only reads, such as `tessera status` after a reboot, starts no agent.
+    No interface reports its decisions, so each process that offers one watches the store. A process that only
+    reads, such as `tessera status` after a reboot, starts no agent.
     """
 
     def __init__(

@@ -9,11 +9,9 @@ import re
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
-import msgspec
-
 from tessera.core.errors import InvalidRequest
 from tessera.core.text.safe_text import shortened
-from tessera.team.started.records import Startable
+from tessera.team.started.records import Offer, Startable
 
 MODELS_SHOWN_MAX: Final = 30  # of each program
 DESCRIPTION_CHARS_MAX: Final = 80
@@ -21,14 +19,6 @@ _CHOOSE: Final = (
     "If a listed model is the one that the user means, call again with it, and its agent as `to`. Otherwise"
     " tell the user, and choose no other model for them."
 )
-
-
-class Offer(msgspec.Struct, frozen=True):
-    """The models that a lead may choose for an `[[agents]]` block."""
-
-    problem: str = ""  # why there are none
-    models: dict[str, str] = {}  # the display name of each id
-    descriptions: dict[str, str] = {}  # by id, in the program's words
 
 
 class Selection(NamedTuple):

@@ -16,7 +16,6 @@ from pathlib import Path
 from typing import Any, Final, Literal
 
 import msgspec
-from msgspec import Struct
 
 from tessera.changes.calls import Call
 from tessera.core.documents import lenient
@@ -77,14 +76,14 @@ class Consent(msgspec.Struct, frozen=True):
     """What the user has agreed to. Do not rename fields."""
 
     root: str  # the checkout whose `swarm.toml` applies
-    team: str  # an id that tells this repository's agents from others on the same store
+    team: str  # an id that distinguishes this repository's agents from others on the same store
     settings: dict[str, Any]  # as they were shown
     agents: list[Startable]
     key_file: str | None = None
     created: str = ""  # the text of the `swarm.toml` that `tessera team` wrote, if it did
     added_leads: list[str] = []  # the programs that had no set-up before
     reviewer: str = ""  # the program that `swarm.toml` has review every change
-    is_confirmed: bool = False  # False if version 0.8 stored it, which chose unsafe settings by itself
+    is_confirmed: bool = False  # False if version 0.8 stored it, which chose unsafe settings automatically
 
     def address(self, name: str) -> str:
         """Return the recipient that stands for a block, a program or `ANY`."""
@@ -99,7 +98,7 @@ class SupervisorReport(msgspec.Struct, frozen=True):
     """The last report of the process that runs the team's agents. It may outlast that process."""
 
     process: Process
-    is_on_demand: bool  # otherwise it is the user's `tessera up`
+    is_on_demand: bool  # a lead has started it in the background; otherwise it is `tessera up`
     obstacles: dict[str, str] | None = None  # for each of its addresses, why no agent starts, or ""
     problem: str = ""  # why it could not run
     trouble: str = ""  # why it cannot work now, although it runs
@@ -117,7 +116,7 @@ class Place(msgspec.Struct, frozen=True):
     base: str = ""  # of a new branch, instead of the lead's own
     needs_branch: bool = False  # a new one, even if `branch` names none
     is_follow_up: bool = False  # `branch` is the target of an earlier round, and so may be the user's
-    request: str = ""  # its other arguments, which tell two requests with the same text apart
+    request: str = ""  # its other arguments, which distinguish two requests with the same text
 
 
 class Start(msgspec.Struct, frozen=True):
@@ -137,6 +136,88 @@ class Started(msgspec.Struct, frozen=True):
     notice: str = ""  # which edits of `swarm.toml` are not in effect
     baseline: str = ""  # for a change: what fails on its target already
     advice: str = ""  # what the lead can do about `problem` without the user
+
+
+class Offer(msgspec.Struct, frozen=True):
+    """The models that a lead may choose for an `[[agents]]` block."""
+
+    problem: str = ""  # why there are none
+    models: dict[str, str] = {}  # the display name of each id
+    descriptions: dict[str, str] = {}  # by id, in the program's words
+
+
+class Proposal(msgspec.Struct, frozen=True):
+    """New values of `swarm.toml`, by a name in `PROPOSABLE_SETTINGS`. None restores the default."""
+
+    settings: dict[str, Any]
+
+    @property
+    def lines(self) -> list[str]:
+        """A line for each setting, in printable ASCII, so that no character can hide another."""
+        lines = (f"{name} = {json.dumps(value)}" for name, value in self.settings.items())
+        return [line.replace("\x7f", "\\u007f") for line in lines]
+
+
+class Repair(msgspec.Struct, frozen=True):
+    """A request to store a proposal, and also to try it, or to apply it after the user has accepted it."""
+
+    proposal: Proposal
+    step: Literal["store", "try", "accept"]
+
+
+class Repaired(msgspec.Struct, frozen=True):
+    """The response to `Repair`."""
+
+    problem: str = ""
+    text: str = ""  # for the lead
+
+
+class Verification(msgspec.Struct, frozen=True):
+    """The outcome of one run of the setup, the hooks and the check on the target branch."""
+
+    settings: str  # a digest of those that decide the outcome
+    target: str
+    commit: str
+    finished_at: int  # in microseconds
+    summary: str = ""  # such as "212 passed, 3 skipped"
+    obstacle: str = ""  # why no change can land, unless it removes this failure
+    test_count: int = 0
+    failing: tuple[str, ...] = ()
+    skipped: tuple[str, ...] = ()
+    findings: tuple[str, ...] = ()  # sentences that name those tests
+    output: str = ""  # the end of what the failing tests have printed
+    causes: tuple[str, ...] = ()  # sentences on what the worktree lacks
+    comparison: tuple[str, ...] = ()  # sentences on a run in the user's checkout
+    only_in_worktree: tuple[str, ...] = ()  # the failing tests that pass in the user's checkout
+    hosts: tuple[str, ...] = ()  # whose blocking seems to be the obstacle
+    has_failed_setup: bool = False
+    has_failed_hook: bool = False
+    goes_ahead: bool = False  # the user lets changes start despite the obstacle
+
+    @property
+    def holds_changes(self) -> bool:
+        """True if no agent may start a change."""
+        return bool(self.obstacle) and not self.goes_ahead
+
+    @property
+    def is_clean(self) -> bool:
+        """True if nothing has failed or was skipped."""
+        return not (self.obstacle or self.findings)
+
+    def describe(self) -> str:
+        """Return the outcome, and its likely causes."""
+        return "\n".join(self._lines())
+
+    def _lines(self) -> Iterator[str]:
+        if self.summary:
+            fails = " fails after" if self.obstacle and not self.has_failed_hook else ":"
+            yield f"The check on {self.target} ({self.commit[:12]}){fails} {self.summary}."
+        yield from self.findings
+        yield from filter(None, [self.obstacle])
+        yield from self.comparison
+        if self.causes:
+            yield "Likely causes:"
+            yield from (f"- {each}" for each in self.causes)
 
 
 class Records:
@@ -259,82 +340,8 @@ def team_id(root: Path) -> str:
 
 
 def relay(question_id: str) -> str:
-    """Tell a lead what to do with a question that only its user may answer."""
+    """Return the instruction to a lead for a question that only its user may answer."""
     return (
         "Only the user can decide. Show them the question, then call answer with only question_id"
         f" {question_id}, which asks them."
     )
-
-
-class Proposal(Struct, frozen=True):
-    """New values of `swarm.toml`, by a name in `PROPOSABLE_SETTINGS`. None restores the default."""
-
-    settings: dict[str, Any]
-
-    @property
-    def lines(self) -> list[str]:
-        """A line for each setting, in printable ASCII, so that no character can hide another."""
-        lines = (f"{name} = {json.dumps(value)}" for name, value in self.settings.items())
-        return [line.replace("\x7f", "\\u007f") for line in lines]
-
-
-class Repair(Struct, frozen=True):
-    """A request to store a proposal, and also to try it, or to apply it after the user has accepted it."""
-
-    proposal: Proposal
-    step: Literal["store", "try", "accept"]
-
-
-class Repaired(Struct, frozen=True):
-    """The response to `Repair`."""
-
-    problem: str = ""
-    text: str = ""  # for the lead
-
-
-class Verification(Struct, frozen=True):
-    """The outcome of one trial."""
-
-    settings: str  # a digest of those that decide the outcome
-    target: str
-    commit: str
-    finished_at: int  # in microseconds
-    summary: str = ""  # such as "212 passed, 3 skipped"
-    obstacle: str = ""  # why no change can land, unless it removes this failure
-    test_count: int = 0
-    failing: tuple[str, ...] = ()
-    skipped: tuple[str, ...] = ()
-    findings: tuple[str, ...] = ()  # sentences that name those tests
-    output: str = ""  # the end of what the failing tests have printed
-    causes: tuple[str, ...] = ()  # sentences on what the worktree lacks
-    comparison: tuple[str, ...] = ()  # sentences on a run in the user's checkout
-    only_in_worktree: tuple[str, ...] = ()  # the failing tests that pass in the user's checkout
-    hosts: tuple[str, ...] = ()  # whose blocking seems to be the obstacle
-    has_failed_setup: bool = False
-    has_failed_hook: bool = False
-    goes_ahead: bool = False  # the user lets changes start despite the obstacle
-
-    @property
-    def holds_changes(self) -> bool:
-        """True if no agent may start a change."""
-        return bool(self.obstacle) and not self.goes_ahead
-
-    @property
-    def is_clean(self) -> bool:
-        """True if nothing has failed or was skipped."""
-        return not (self.obstacle or self.findings)
-
-    def describe(self) -> str:
-        """Return the outcome, and its likely causes."""
-        return "\n".join(self._lines())
-
-    def _lines(self) -> Iterator[str]:
-        if self.summary:
-            fails = " fails after" if self.obstacle and not self.has_failed_hook else ":"
-            yield f"The check on {self.target} ({self.commit[:12]}){fails} {self.summary}."
-        yield from self.findings
-        yield from filter(None, [self.obstacle])
-        yield from self.comparison
-        if self.causes:
-            yield "Likely causes:"
-            yield from (f"- {each}" for each in self.causes)

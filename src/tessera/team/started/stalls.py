@@ -1,4 +1,4 @@
-"""Say why the tasks of started agents make no progress, to the lead, `tessera status` and the web UI alike.
+"""Explain why the tasks of started agents make no progress, to the lead, `tessera status` and the web UI.
 
 Each reason is derived from the repository's files and the disk at the time of asking. It therefore needs no
 running process and no writable store, and disappears with its cause.
@@ -47,7 +47,7 @@ class Stall(NamedTuple):
 
 
 class Situation:
-    """A team's state at one moment. Each part is read when it is first needed."""
+    """The state of a repository's started agents at one moment. Each part is read when it is first needed."""
 
     def __init__(self, records: Records) -> None:
         self._records = records

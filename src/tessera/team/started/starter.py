@@ -47,7 +47,7 @@ class Starter:
         self._started_us = self._polled_us = runtime.elapsed_us() - RETRY_SECONDS * SECOND_US
         self._own: Process | None = None  # the supervisor that has this lead's environment
         self.notice = ""  # of the last `prepare`: edits of `swarm.toml` that are not in effect, and failures
-        self._baselines: set[str] = set()  # that the lead has been told
+        self._baselines: set[str] = set()  # that the lead has received
 
     @property
     def is_set_up(self) -> bool:
@@ -150,7 +150,7 @@ class Starter:
             return
         before = self._supervisor()
         renews = has_work and before != self._own
-        if not (self._records.needs_start(renews=renews) and self._uses_team_store()):
+        if not (self._records.needs_start(renews=renews) and self._uses_repository_store()):
             return
         report = self._records.supervisor()
         seconds = RETRY_SECONDS if before or (report and report.problem) else RESTART_SECONDS
@@ -163,7 +163,7 @@ class Starter:
             self._restarts.poll(store)
 
     def situation(self) -> Situation | None:
-        """Return the team's current state, or None outside a repository."""
+        """Return the current state of the started agents, or None outside a repository."""
         return Situation(self._records) if self._records else None
 
     def _supervisor(self) -> Process | None:
@@ -174,7 +174,7 @@ class Starter:
         if (current := self._supervisor()) != before:
             self._own = current
 
-    def _uses_team_store(self) -> bool:
+    def _uses_repository_store(self) -> bool:
         location = self._records and repository_store.recorded(self._records.repository)
         return bool(location) and store_id(location or "") == self._store
 
@@ -182,7 +182,7 @@ class Starter:
         consent = self._records and self._records.consent()
         if self._records is None or not consent:
             raise Forbidden(f"worktree: {_NOT_SET_UP}", next=_SET_UP)
-        if not self._uses_team_store():
+        if not self._uses_repository_store():
             raise InvalidState(
                 "worktree: this session does not use the repository's store, where started agents get tasks",
                 next="Ask the user to restart you without TESSERA_STORE.",

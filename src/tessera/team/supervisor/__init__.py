@@ -1,1 +1,1 @@
-"""`tessera up` and `tessera down`: start, supervise and clean up after the processes of a team."""
+"""Run a team's workers, for `tessera up` and for leads alike. Start reading at `supervisor.py`."""

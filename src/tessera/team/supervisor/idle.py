@@ -149,9 +149,7 @@ class Drain:
         for queue in self._queues:
             for state in ("leased", "ready"):
                 for task in tasks_in(self._store, queue, state):
-                    # With pull requests, a parent is postponed until its subtasks have landed.
-                    is_postponed = state == "ready" and task.not_before and not task.failures
-                    needs = (*task.depends_on, *(task.children if is_postponed else ()))
+                    needs = _needs(task) if state == "ready" else task.depends_on
                     awaited = (each.deciding for each in map(resolve, needs) if each)
                     if task.task_id in blocked:
                         runnable.add(task.task_id)
@@ -309,6 +307,9 @@ class PeopleWatch:
 
 
 def _needs(task: TaskView) -> Sequence[str]:
-    """Return the tasks that must land before a ready task starts. A postponed parent needs its subtasks."""
+    """Return the tasks that must land before a ready task starts.
+
+    With pull requests, a parent is postponed until its subtasks have landed.
+    """
     is_postponed = task.not_before and not task.failures
     return (*task.depends_on, *(task.children if is_postponed else ()))

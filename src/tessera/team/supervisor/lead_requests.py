@@ -1,4 +1,8 @@
-"""The program that a lead runs to start agents. It responds to each `Start`, and forks the supervisor."""
+"""The program that a lead's MCP server runs to start agents, repair the settings or list models.
+
+Its argument is `start`, `repair` or `models`. Requests and responses are lines of JSON on stdin and stdout.
+For `start`, it also forks the background supervisor, unless a supervisor is running.
+"""
 
 from __future__ import annotations
 
@@ -24,56 +28,77 @@ from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.times.timestamps import rfc3339
 from tessera.landing import uncommitted
 from tessera.repository.config import FILE, TeamConfig, Workspace
-from tessera.repository.git.checkout import CONTROL_DIRECTORY, Checkout
+from tessera.repository.git.checkout import Checkout
 from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
 from tessera.repository.processes import known_secrets
 from tessera.team.setup import consent as consents
-from tessera.team.started.records import Consent, Records, Start, Started, SupervisorReport
-from tessera.team.supervisor import new_changes, processes, progress, specs
-from tessera.team.verification import baseline as briefing
+from tessera.team.started.records import Consent, Records, Repair, Start, Started, SupervisorReport
+from tessera.team.supervisor import locks, new_changes, processes, progress, specs
+from tessera.team.verification.baseline import describe_baseline
 from tessera.wake.reporting.presence import this_process
 
 LOG_BYTES_MAX: Final = 2_000_000  # a longer log is emptied at the next start
 LOCK_SECONDS_MAX: Final = 90  # for an exiting supervisor, which first stops its workers
 LOCK_POLL_SECONDS: Final = 0.05
 EXIT_POLL_SECONDS: Final = 1.0
-_OTHER_TEAM: Final = (
+_UP_IS_RUNNING: Final = (
     "`tessera up` was started before `tessera team`, or with another store. Restart it, or stop it and run"
     " `tessera team`."
 )
 
 
 def main() -> None:
-    """Respond to the requests on stdin, one in each line, until it ends or no supervisor is running."""
-    runtime = real_runtime()
-    directory = Path.cwd()
-    repository = repository_store.repository_of(directory)
+    """Carry out the requests of the kind that the argument names."""
+    kind = sys.argv[1]
+    repository = repository_store.repository_of(Path.cwd())
     if repository is None or worktree_owner.is_agents_process():
-        sys.exit("only a lead in a git repository can start agents")
+        action = "propose settings" if kind == "repair" else "start agents"
+        sys.exit(f"only a lead in a git repository can {action}")
     records = Records(repository)
+    runtime = real_runtime()
+    if kind == "start":
+        _serve_starts(records, runtime)
+    elif kind == "repair":
+        from tessera.team.supervisor.settings_repair import repair
+
+        _respond(repair(msgspec.json.decode(sys.stdin.buffer.read(), type=Repair), records, runtime))
+    else:
+        from tessera.team.supervisor.model_listing import list_models  # its SDK takes a second to load
+
+        _respond(list_models(msgspec.json.decode(sys.stdin.buffer.read(), type=str), records, runtime))
+
+
+def _respond(response: msgspec.Struct) -> None:
+    os.write(sys.stdout.fileno(), b"\n")  # ends any warning on the same stream
+    sys.stdout.buffer.write(msgspec.json.encode(response) + b"\n")
+    sys.stdout.flush()
+
+
+def _serve_starts(records: Records, runtime: Runtime) -> None:
+    """Respond to each `Start` on stdin, until stdin ends or no supervisor is running."""
+    directory = Path.cwd()
     while line := sys.stdin.buffer.readline():
         request = msgspec.json.decode(line, type=Start)
         try:
             os.chdir(directory)  # it may have been replaced
             response = _prepare(request, records, runtime)
             if records.running() and records.needs_start(renews=request.renews):
-                processes.end(records.lock, signal.SIGTERM)
+                locks.end(records.lock, signal.SIGTERM)
             if not records.running() and (problem := _fork_supervisor(records, runtime)):
                 response = Started(problem)
         except (TesseraError, GitError, OSError) as error:
             advice = error.extra.get("next", "") if isinstance(error, TesseraError) else ""
             response = Started(_described(error), advice=str(advice))
-        os.write(sys.stdout.fileno(), b"\n")  # ends any warning on the same stream
-        sys.stdout.buffer.write(msgspec.json.encode(response) + b"\n")
-        sys.stdout.flush()
+        _respond(response)
         while not select.select([sys.stdin], [], [], EXIT_POLL_SECONDS)[0]:
             if not records.running():
                 return
 
 
 def _prepare(request: Start, records: Records, runtime: Runtime) -> Started:
-    consent, team_config, notice = consents.approved(records)
+    """Check the consent, and describe the lead's checkout for the task, if the request has one."""
+    consent, settings, notice = consents.approved(records)
     root = Path(consent.root)
     if not records.running():
         _require_permission(records, root)
@@ -81,28 +106,25 @@ def _prepare(request: Start, records: Records, runtime: Runtime) -> Started:
         return Started()
     directory = Path.cwd()
     checkout = Checkout(directory)
-    settings = (
-        Workspace(include=()) if request.worktree == "read" else team_config.workspace
-    )  # a copy gets none
-    ignored = new_changes.ignored_files_in(checkout, directory, request.text, settings)
+    no_ignored_files = Workspace(include=())  # a snapshot has none
+    workspace = no_ignored_files if request.worktree == "read" else settings.workspace
+    ignored = new_changes.ignored_files_in(checkout, directory, request.text, workspace)
     if request.worktree == "read":
-        return Started(call=_snapshot(records, consent, team_config, ignored, runtime), notice=notice)
-    change = new_changes.describe(
-        checkout, directory, team_config.landing, request.text, request.place, ignored
-    )
-    if change.is_uncommitted and (snapshot := _snapshot(records, consent, team_config, (), runtime).snapshot):
+        return Started(call=_snapshot(records, consent, settings, ignored, runtime), notice=notice)
+    change = new_changes.describe(checkout, directory, settings.landing, request.text, request.place, ignored)
+    if change.is_uncommitted and (snapshot := _snapshot(records, consent, settings, (), runtime).snapshot):
         omitted = tuple(each for each in snapshot.omitted if not each.startswith(f"{FILE} "))
         change = msgspec.structs.replace(change, missing=omitted)
     owner = checkout if checkout.root == root else Checkout(root)
-    baseline = briefing.describe_baseline(records, owner, team_config, change.base or change.target)
+    baseline = describe_baseline(records, owner, settings, change.base or change.target)
     return Started(call=Call(change=change), notice=notice, baseline=baseline)
 
 
 def _snapshot(
-    records: Records, consent: Consent, team_config: TeamConfig, ignored: Sequence[str], runtime: Runtime
+    records: Records, consent: Consent, settings: TeamConfig, ignored: Sequence[str], runtime: Runtime
 ) -> Call:
-    repository = Repository(Path(consent.root), runtime, team_config.landing, forge=team_config.forge)
-    secrets = known_secrets.of_worker(specs.lander_spec(team_config, records.repository.root), runtime)
+    repository = Repository(Path(consent.root), runtime, settings.landing, forge=settings.forge)
+    secrets = known_secrets.of_worker(specs.lander_spec(settings, records.repository.root), runtime)
     return uncommitted.take_snapshot(
         repository, Path.cwd(), redaction.Redactor(secrets), consent.created, ignored
     )
@@ -111,8 +133,8 @@ def _snapshot(
 def _require_permission(records: Records, root: Path) -> None:
     if refusal := records.refusal():
         raise InvalidRequest(refusal)
-    if processes.is_held(root / CONTROL_DIRECTORY / processes.LOCK):
-        raise InvalidRequest(_OTHER_TEAM)
+    if locks.is_held(locks.up_lock(root)):
+        raise InvalidRequest(_UP_IS_RUNNING)
 
 
 def _fork_supervisor(records: Records, runtime: Runtime) -> str:
@@ -148,7 +170,7 @@ def _take_over(records: Records, stack: ExitStack, runtime: Runtime) -> processe
     until_us = runtime.elapsed_us() + LOCK_SECONDS_MAX * SECOND_US
     while not records.running():
         try:
-            stack.enter_context(processes.only_one(records.lock))
+            stack.enter_context(locks.only_one(records.lock))
         except InvalidRequest:  # its holder is starting, or exiting
             if runtime.elapsed_us() >= until_us:
                 raise
@@ -196,34 +218,17 @@ def _supervise(records: Records, signals: processes.Signals, runtime: Runtime) -
 def _run(
     records: Records, signals: processes.Signals, say: Callable[[str], object], runtime: Runtime
 ) -> bool:
-    """Run the agents until they are idle, or the settings change. Return True if another run is needed."""
-    from tessera.team.supervisor.background import POLL_SECONDS, OnDemand
+    """Open the store, and run a supervisor with the current settings. Return True if another is needed."""
+    from tessera.team.supervisor.background import BackgroundSupervisor
     from tessera.worker.command_handler import store_environment
 
     consent = consents.approved(records).consent
-    root = Path(consent.root)
-    _require_permission(records, root)
+    _require_permission(records, Path(consent.root))
     url = repository_store.default_location(records.repository)
     key = key_files.read(consent.key_file) if consent.key_file and store_urls.is_service(url) else None
     env = {**os.environ, **store_environment(url, consent.key_file)}
     with tessera.open(url, key=key, runtime=runtime) as store:
-        run = OnDemand(records, store, env, say, runtime)
-        try:
-            while not (run.is_idle or signals.stop.is_set()):
-                is_replaced = processes.is_held(root / CONTROL_DIRECTORY / processes.LOCK)
-                if is_replaced or (signals.finish and run.has_finished):
-                    return False
-                if signals.finish:
-                    run.finish()
-                if not run.step():
-                    return not signals.finish
-                signals.stop.wait(POLL_SECONDS)
-        finally:
-            run.close()
-            if signals.any_arrived():
-                records.note_deliberate_exit()
-        records.forget_supervisor()  # first, so that a lead that adds a task from now on starts another
-        return not signals.any_arrived() and run.has_tasks()
+        return BackgroundSupervisor(records, store, env, say, runtime).run(signals)
 
 
 def _described(error: Exception) -> str:

@@ -1,19 +1,15 @@
-"""The program that lists the models of an `[[agents]]` block. It opens a session, but sends no prompt."""
+"""List the models of an `[[agents]]` block. This opens a session of its program, but sends no prompt."""
 
 from __future__ import annotations
 
 import asyncio
-import sys
 from pathlib import Path
 from typing import Final
-
-import msgspec
 
 from tessera.core.credentials.redaction import redact
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.failures.account_errors import ProgramError
-from tessera.core.locations import repository_store, worktree_owner
-from tessera.core.runtime import Runtime, real_runtime
+from tessera.core.runtime import Runtime
 from tessera.core.system.temporary_directories import TemporaryDirectory
 from tessera.repository.config import FILE, Agents
 from tessera.repository.git.checkout import Checkout
@@ -34,24 +30,18 @@ from tessera.team.agents.acp_client.turn_usage import TurnUsage
 from tessera.team.agents.launching.choices import choices_of
 from tessera.team.agents.launching.programs import program_for
 from tessera.team.setup import consent as consents
-from tessera.team.started.models import Offer
-from tessera.team.started.records import Records
+from tessera.team.started.records import Offer, Records
 
 _NO_CHOICE: Final = f"it offers no choice of models, unless the user sets `model` in {FILE}"
 
 
-def main() -> None:
-    """Read the name of a block from stdin, and print its `Offer`."""
-    name = msgspec.json.decode(sys.stdin.buffer.read(), type=str)
-    repository = repository_store.repository_of(Path.cwd())
-    if repository is None or worktree_owner.is_agents_process():
-        sys.exit("only a lead in a git repository can start agents")
+def list_models(name: str, records: Records, runtime: Runtime) -> Offer:
+    """Return the models of the block `name`, or why it has none."""
     try:
-        offer = _offer(Records(repository), name, real_runtime())
+        return _offer(records, name, runtime)
     except (TesseraError, CannotStart, ProgramError, SetupFailed, GitError, OSError) as error:
         cause = error.detail if isinstance(error, TesseraError) else str(error)
-        offer = Offer(f"its models could not be listed: {redact(cause)}")
-    sys.stdout.buffer.write(msgspec.json.encode(offer))
+        return Offer(f"its models could not be listed: {redact(cause)}")
 
 
 def _offer(records: Records, name: str, runtime: Runtime) -> Offer:
@@ -94,7 +84,3 @@ async def _models(
 
 async def _refuse(_: Request) -> str:
     return REFUSE
-
-
-if __name__ == "__main__":
-    main()

@@ -1,4 +1,4 @@
-"""Prepare a change that a lead delegates: choose the branch in which it lands, and find the files it lacks."""
+"""Prepare a change that a lead delegates: choose its branch, and find the files that its agent will lack."""
 
 from __future__ import annotations
 

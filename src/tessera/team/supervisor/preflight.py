@@ -1,9 +1,7 @@
 """Test the repository before `tessera up` starts any agent.
 
-Fetch the target branch, try signing a commit, and verify the setup, the check and the hooks.
-
-Without `into`, the target is the checked-out branch. A restart on another branch would then land unfinished
-work there, and might push that branch. `tessera up` refuses to start instead.
+Make sure that the target branch is the one that unfinished work is meant for. Then fetch it, try signing a
+commit, and verify the setup, the check and the hooks.
 """
 
 from __future__ import annotations
@@ -271,7 +269,11 @@ def record_target(repository: Repository, queues: Sequence[str], stopped_at: str
 
 
 def require_same_target(store: Tessera, repository: Repository, queues: Sequence[str]) -> None:
-    """Raise `InvalidRequest` if `into` is not set, and unfinished work is meant for another branch."""
+    """Raise `InvalidRequest` if `into` is not set, and unfinished work is meant for another branch.
+
+    Without `into`, the target is the checked-out branch. A restart on another branch would then land the
+    work there, and might push that branch.
+    """
     target = repository.target
     git = repository.checkout.git
     if target.startswith(TAKE_OVER_PREFIX):

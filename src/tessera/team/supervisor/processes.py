@@ -1,9 +1,4 @@
-"""Start, pause and stop the processes of a team, as the signals to their supervisor demand.
-
-Workers, agents and checks have their own sessions, so the terminal's signal reaches only `tessera up`. Two
-kinds of process keep running: Tessera's git commands, which may hold locks in the user's checkout, and the
-watchdogs that end the others if `tessera up` is killed.
-"""
+"""Start, pause and stop the processes of a team, and record the signals that ask for that."""
 
 from __future__ import annotations
 
@@ -20,16 +15,12 @@ from typing import Final
 import msgspec
 import psutil
 
-from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import Runtime
-from tessera.core.system.file_lock import locked, try_lock
 from tessera.core.system.process_errors import PROCESS_ERRORS
 from tessera.core.system.supervised_process import FINISH, SupervisedProcess
 from tessera.repository.processes import strays
 from tessera.repository.worker_spec import WorkerSpec
 from tessera.storage.writers import exclusive_writers
-from tessera.team.supervisor.locks import LOCK as LOCK
-from tessera.wake.system.processes import started
 
 STOP_SECONDS: Final = 30.0  # for a worker to release its tasks
 _WORKER: Final = (sys.executable, "-P", "-m", "tessera.team.supervisor.worker_process")
@@ -113,64 +104,13 @@ class Signals:
 
 
 @contextmanager
-def only_one(path: Path) -> Iterator[None]:
-    """Context manager that locks the file `path`, so that only one team runs in a checkout.
-
-    The file holds this process's id, for `tessera down`.
-
-    Raise `InvalidRequest` if another process holds the lock.
-    """
-    running = InvalidRequest(
-        "the agents of this repository are already running: stop them with `tessera down`,"
-        " or add --apply to give them a plan or a --rerun"
-    )
-    with locked(path, busy=running) as fd:
-        os.ftruncate(fd, 0)
-        os.write(fd, str(os.getpid()).encode())
-        try:
-            yield
-        finally:
-            os.ftruncate(fd, 0)
-
-
-def is_running(path: Path) -> bool:
-    """Return True if the process that the lock file `path` names is alive."""
-    with suppress(OSError, ValueError):
-        return started(int(path.read_text())) is not None
-    return False
-
-
-def is_held(path: Path) -> bool:
-    """Return True if the lock file `path` is locked. A reused process id does not count."""
-    if is_running(path):  # testing a free lock could make a concurrent `tessera up` fail
-        with suppress(OSError), path.open() as file:
-            return not try_lock(file.fileno(), shared=True)
-    return False
-
-
-def end(path: Path, number: signal.Signals) -> bool:
-    """Send a signal to the `tessera up` process that holds the lock file `path`, and wait for it to exit.
-
-    Return False if no process holds the lock.
-    """
-    try:
-        file = path.open("r")
-    except FileNotFoundError:
-        return False
-    with file:
-        if not try_lock(file.fileno()):
-            with suppress(ProcessLookupError, ValueError):  # it is already exiting
-                pid = int(file.read())
-                os.kill(pid, number)
-                os.kill(pid, signal.SIGCONT)  # it may be paused
-            with locked(path):
-                return True
-    return False
-
-
-@contextmanager
 def pausing(supervised: Sequence[SupervisedProcess], store_url: str, runtime: Runtime) -> Iterator[None]:
-    """Context manager in which SIGTSTP also stops `supervised` and the commands in their worktrees."""
+    """Context manager in which SIGTSTP also stops `supervised` and the commands in their worktrees.
+
+    Workers, agents and checks have their own sessions, so Ctrl-Z reaches only `tessera up`. Two kinds of
+    process keep running: Tessera's git commands, which may hold locks in the user's checkout, and the
+    watchdogs that end the others if `tessera up` is killed.
+    """
 
     def pause(*_: object) -> None:
         signal.signal(signal.SIGTSTP, signal.SIG_IGN)

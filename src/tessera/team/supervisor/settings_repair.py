@@ -1,23 +1,19 @@
-"""The program that carries out a lead's `propose_settings`. It responds to a `Repair` on stdin."""
+"""Carry out a lead's `propose_settings`: store its proposal, try it in the sandbox, or apply it."""
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
-
-import msgspec
 
 from tessera.api.briefing.untrusted import quote
 from tessera.core.credentials.redaction import redact
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import SECOND_US
-from tessera.core.locations import repository_store, worktree_owner
-from tessera.core.runtime import Runtime, real_runtime
+from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import last_lines
 from tessera.repository.config import FILE, TeamConfig
-from tessera.repository.git.checkout import CONTROL_DIRECTORY, HEADS, Checkout
+from tessera.repository.git.checkout import HEADS, Checkout
 from tessera.repository.git.clone import content_of
 from tessera.repository.git.command import GitError
 from tessera.team.setup import consent as consents
@@ -30,7 +26,7 @@ from tessera.team.started.records import (
     Repaired,
     Verification,
 )
-from tessera.team.supervisor import processes, verification_process
+from tessera.team.supervisor import locks, verification_process
 from tessera.team.verification.baseline import digest_of
 
 WAIT_SECONDS: Final = 35  # Codex abandons a call after 60 seconds
@@ -42,17 +38,12 @@ _NEXT: Final = (
 )
 
 
-def main() -> None:
-    """Print the response to the request."""
-    request = msgspec.json.decode(sys.stdin.buffer.read(), type=Repair)
-    repository = repository_store.repository_of(Path.cwd())
-    if repository is None or worktree_owner.is_agents_process():
-        sys.exit("only a lead in a git repository can propose settings")
+def repair(request: Repair, records: Records, runtime: Runtime) -> Repaired:
+    """Carry out a request, and return the outcome or the problem as a text for the lead."""
     try:
-        response = Repaired(text=_Repair(Records(repository), real_runtime()).run(request))
+        return Repaired(text=_Repair(records, runtime).run(request))
     except (TesseraError, GitError, OSError) as error:
-        response = Repaired(problem=redact(error.detail if isinstance(error, TesseraError) else str(error)))
-    sys.stdout.buffer.write(msgspec.json.encode(response))
+        return Repaired(problem=redact(error.detail if isinstance(error, TesseraError) else str(error)))
 
 
 class _Repair:
@@ -69,19 +60,22 @@ class _Repair:
         proposal = request.proposal
         if request.step == "accept":
             proposals.accept(self._records, self._consent, proposal)
-            is_up = processes.is_held(self._root / CONTROL_DIRECTORY / processes.LOCK)
+            is_up = locks.is_held(locks.up_lock(self._root))
             restart = " They must restart `tessera up`, which has the earlier ones." if is_up else ""
-            return f"The user has accepted the settings.{restart}\n{self._of_agreed()}"
+            return f"The user has accepted the settings.{restart}\n{self._outcome_of_agreed_settings()}"
         if not proposal.settings:
-            return f"{self._of_agreed()}\nRead {self._root / FILE}. You can propose: {', '.join(PROPOSABLE_SETTINGS)}."
+            names = ", ".join(PROPOSABLE_SETTINGS)
+            return (
+                f"{self._outcome_of_agreed_settings()}\nRead {self._root / FILE}. You can propose: {names}."
+            )
         if proposals.applied(self._settings, proposal) == self._settings:
             if request.step == "store":
                 raise InvalidRequest("these settings are in effect already")
-            return f"These settings are in effect already.\n{self._of_agreed()}"
+            return f"These settings are in effect already.\n{self._outcome_of_agreed_settings()}"
         self._records.save(proposal)
         return self._try(proposal) if request.step == "try" else ""
 
-    def _of_agreed(self) -> str:
+    def _outcome_of_agreed_settings(self) -> str:
         settings = consents.approved(self._records).settings
         return self._outcome(settings, self._records.verification, "Call again without settings")
 
@@ -119,7 +113,3 @@ class _Repair:
         while is_running() and self._runtime.elapsed_us() < until_us:
             self._runtime.sleep(POLL_SECONDS)
         return not is_running()
-
-
-if __name__ == "__main__":
-    main()

@@ -1,19 +1,16 @@
-"""Derive a team's processes from `swarm.toml`: agent workers, the merge worker and services."""
+"""Derive the settings of a team's workers from `swarm.toml`: the agent workers and the merge worker."""
 
 from __future__ import annotations
 
-import socket
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
-from tessera.core.runtime import Runtime
-from tessera.core.settings import from_environ
+from msgspec.structs import replace
+
 from tessera.landing.lifecycle.other_clones import worker_name
 from tessera.repository.config import Agents, Budget, TeamConfig
 from tessera.repository.worker_spec import WorkerSpec
-from tessera.wake import Client, WakeError
-from tessera.wake.gita import gita_registry
 
 POLL_SECONDS: Final = 2  # between an idle agent's claims
 LIVE_POLLS_PER_SECOND: Final = 4  # for all sessions of a block together, because each has its own worker
@@ -25,21 +22,11 @@ def agent_specs(settings: TeamConfig, root: Path) -> list[WorkerSpec]:
     Each `[[agents]]` block gets one worker. A block with `live = true` gets one for each interactive session.
     """
     return [
-        WorkerSpec(
-            worker_name(name, root),
-            str(root),
-            tuple(block.all_queues),
-            block,
+        replace(
+            _supervised_spec(name, block.all_queues, settings, root),
+            agents=block,
             resumes=_resumable_by(block, settings),
-            budget=settings.budget,
-            slots=_slots(settings),
             budgets={queue: settings.budgets.get(queue, Budget()) for queue in block.all_queues},
-            workspace=settings.workspace,
-            sandbox=settings.sandbox,
-            landing=settings.landing,
-            review=settings.review,
-            forge=settings.forge,
-            is_supervised=True,
             poll_seconds=max(POLL_SECONDS, block.count / LIVE_POLLS_PER_SECOND if block.live else 0),
         )
         for name, block in named_agents(settings)
@@ -57,64 +44,28 @@ def named_agents(settings: TeamConfig) -> Iterator[tuple[str, Agents]]:
 
 def lander_spec(settings: TeamConfig, root: Path) -> WorkerSpec:
     """Return the configuration of the merge worker, which merges finished tasks from all queues."""
-    return WorkerSpec(
-        worker_name(f"landing-{settings.queues[0]}", root),
-        str(root),
-        tuple(settings.queues),
+    spec = _supervised_spec(f"landing-{settings.queues[0]}", settings.queues, settings, root)
+    return replace(spec, budgets=settings.budgets, poll_seconds=1)
+
+
+def with_shared_settings(spec: WorkerSpec, settings: TeamConfig) -> WorkerSpec:
+    """Return `spec` with the sections of `swarm.toml` that apply to every worker."""
+    return replace(
+        spec,
         budget=settings.budget,
-        slots=_slots(settings),
-        budgets=settings.budgets,
         workspace=settings.workspace,
         sandbox=settings.sandbox,
         landing=settings.landing,
         review=settings.review,
         forge=settings.forge,
         provenance=settings.provenance,
-        is_supervised=True,
-        poll_seconds=1,
     )
 
 
-def web_ui(settings: TeamConfig, env: Mapping[str, str]) -> list[str]:
-    """Return the `tessera` arguments that serve the web UI.
-
-    Without a `port` setting, the web UI uses the default port, or a free port if the default is taken.
-    """
-    if settings.port is None:
-        return ["serve", "--link-only", "--port", str(from_environ(env).port), "--port-fallback"]
-    return ["serve", "--link-only", "--port", str(settings.port)]
-
-
-def needs_wake_service(settings: TeamConfig, root: Path, env: Mapping[str, str], runtime: Runtime) -> bool:
-    """Return True if this team should start the wake service, which sends prompts to idle agents.
-
-    All of these must hold:
-
-    - The team has interactive agents.
-    - No wake service is running yet.
-    - The repository is registered with gita, the multi-repository tool whose list the service uses.
-    """
-    registry = gita_registry.Registry(gita_registry.registry_path(env), runtime)
-    if any(block.live for block in settings.agents) and registry.name_of(root) is not None:
-        try:
-            Client().ping()
-        except WakeError:
-            return True
-    return False
-
-
-def is_free(port: int) -> bool:
-    """Return True if a service could listen on a loopback port."""
-    try:
-        socket.create_server(("127.0.0.1", port)).close()
-    except OSError:
-        return False
-    return True
-
-
-def _slots(settings: TeamConfig) -> int:
-    """Return into how many shares a budget is divided. One is for reviews."""
-    return sum(block.count for block in settings.agents) + 1
+def _supervised_spec(name: str, queues: Iterable[str], settings: TeamConfig, root: Path) -> WorkerSpec:
+    slots = sum(block.count for block in settings.agents) + 1  # shares of a budget; one is for reviews
+    spec = WorkerSpec(worker_name(name, root), str(root), tuple(queues), slots=slots, is_supervised=True)
+    return with_shared_settings(spec, settings)
 
 
 def _resumable_by(block: Agents, settings: TeamConfig) -> tuple[Agents, ...]:

@@ -1,4 +1,7 @@
-"""One run of `tessera up`: prepare the queues, supervise the processes, clean up and summarize."""
+"""The supervisor of `tessera up`, which keeps all of a team's workers and services running in a terminal.
+
+It tests the repository first, follows edits of the plan while it runs, and ends with a summary.
+"""
 
 from __future__ import annotations
 
@@ -7,43 +10,46 @@ from collections.abc import Callable, Mapping
 from contextlib import ExitStack, suppress
 from typing import TYPE_CHECKING, Final, Protocol
 
-import msgspec
+from msgspec.structs import replace
 
-from tessera.changes.names import POLLING_QUEUE_SUFFIX, TEAM_LANDINGS
-from tessera.core.errors import InvalidRequest, RateLimited, Unavailable
+from tessera.changes.names import POLLING_QUEUE_SUFFIX
+from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.locations.store_urls import is_service
-from tessera.core.runtime import Runtime
-from tessera.core.system.supervised_process import SupervisedProcess
 from tessera.landing.dependencies.task_status import is_success
 from tessera.landing.lifecycle import other_clones
 from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.landing.merging import destinations
 from tessera.library import Tessera
 from tessera.repository.blockers import Blocked
-from tessera.repository.config import FILE, TeamConfig
-from tessera.repository.git.checkout import CONTROL_DIRECTORY
+from tessera.repository.config import TeamConfig
 from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
 from tessera.repository.sandbox import sandbox
-from tessera.repository.workspace.workspaces import Workspaces
-from tessera.team.agents.launching.programs import TESSERA
-from tessera.team.supervisor import cleanup, console, plan_record, preflight, processes, reported, services
-from tessera.team.supervisor import specs as parts
+from tessera.team.supervisor import (
+    cleanup,
+    console,
+    locks,
+    plan_record,
+    preflight,
+    processes,
+    reported,
+    services,
+    specs,
+)
 from tessera.team.supervisor.advice import Advice
 from tessera.team.supervisor.idle import Drain, PeopleWatch
 from tessera.team.supervisor.preflight import Agreement, Preflight
-from tessera.team.supervisor.processes import LOCK, Signals, only_one, stop_all, supervised_worker
+from tessera.team.supervisor.processes import Signals
 from tessera.team.supervisor.progress import OpenQuestions
-from tessera.team.supervisor.queues import define_queues
 from tessera.team.supervisor.report import Run
 from tessera.team.supervisor.run_reporter import RunReporter
+from tessera.team.supervisor.supervisor import Ending, Supervisor, define_queues
 
 if TYPE_CHECKING:
     from tessera.team.supervisor.app_workers import AppWorkers
     from tessera.team.supervisor.lead_tasks import LeadTasks
 
-POLL_SECONDS: Final = 0.5
 MAINTENANCE_SECONDS: Final = 300  # between key renewals, and between searches for leftovers
 NEWS_SECONDS: Final = 10  # between searches for new questions, and for other clones on the same queues
 # Starts the line that is printed once the plan is stored and the preflight is over.
@@ -66,8 +72,8 @@ class Plans(Protocol):
         """Return `run` with what the applied edits have changed about it."""
 
 
-class RunningTeam:
-    """Runs and supervises a checkout's team: its agent workers, merge worker and services."""
+class ForegroundSupervisor(Supervisor):
+    """Runs a checkout's agent workers, merge workers and services until it is stopped or has drained."""
 
     def __init__(
         self,
@@ -77,161 +83,97 @@ class RunningTeam:
         env: Mapping[str, str],
         advice: Advice,
         say: Callable[[str], object],
-        runtime: Runtime,
         app: AppWorkers | None = None,
         *,
         drain: bool = False,
-        team: LeadTasks | None = None,
+        lead_tasks: LeadTasks | None = None,
     ) -> None:
-        """Set up the team and create any missing queues, without starting a process.
-
-        `env` is the environment for the team's processes, and must contain `TESSERA_STORE`. With `drain`,
-        the team also stops when there is nothing left to do. With `team`, its agents also take the tasks for
-        which leads start agents.
+        """Create any missing queues. With `drain`, the run also ends when there is nothing left to do.
 
         Raise `InvalidRequest` if another clone is working on the same queues and `swarm.toml` sets no remote
         through which the clones could share their commits, or if unfinished work is meant for another branch.
         """
-        landing = msgspec.structs.replace(
-            settings.landing, into=repository.target
-        )  # the user may switch branch
-        self._repository = repository
-        self._workspaces = Workspaces.open(repository, settings.workspace, settings.sandbox, say)
-        self._settings = settings = msgspec.structs.replace(settings, landing=landing)
-        self._store = store
-        self._store_url = env["TESSERA_STORE"]
-        self._advice = advice
-        self._say = say
-        self._runtime = runtime
-        self._polls = settings.forge is not None and settings.forge.is_polled
-        self._has_lost_forge = False
-        self._define_queues()
-        preflight.require_same_target(store, repository, settings.queues)
+        landing = replace(settings.landing, into=repository.target)  # the user may switch branches
+        settings = replace(settings, landing=landing)
+        super().__init__(settings, repository, store, env, say, lead_tasks)
         root = repository.root
-        if not landing.push and (others := other_clones.holding_leases(store, settings.queues, root)):
-            raise InvalidRequest(other_clones.explanation(others))
-        workflows = [app.process(other_clones.worker_name("workflows", root), env, runtime)] if app else []
+        queues = settings.queues
+        runtime = self._runtime
+        self._advice = advice
         self._app = app
-        app_queues = app.start(store, say, runtime) if app else []
-        specs = parts.agent_specs(settings, root)
-        specs = team.join(store, settings, specs) if team else specs
-        self._team = team
-        if team:
-            team.needs_space_for(repository)
-        self._drain = Drain(store, settings.queues, runtime, app_queues)
-        self._questions = OpenQuestions(store, [*settings.queues, *app_queues], say)
-        self._serves_web_ui = not is_service(env["TESSERA_STORE"])
-        agents = sum(block.count for block in settings.agents)
-        self._people = PeopleWatch(store, settings.queues, root, agents, runtime, app_queues)
-        state = repository.clone.state
-        self._agents = [supervised_worker(spec, state, env, runtime) for spec in specs]
         self._drains = drain
-        ends_by_itself = drain or bool(app and app.task)
-        lander_spec = msgspec.structs.replace(parts.lander_spec(settings, root), drains=ends_by_itself)
-        lander_specs = [lander_spec, team.lander(settings)] if team else [lander_spec]
-        landers = [supervised_worker(spec, state, env, runtime) for spec in lander_specs]
-        self._processes = [*self._services(env), *self._agents, *landers, *workflows]
+        self._polls_forge = settings.forge is not None and settings.forge.is_polled
+        self._has_lost_forge = False
         self._exited: set[str] = set()  # the names of processes that have not been cleaned up after
         self._other_clones: set[str] = set()
         self._maintain_at_us = self._news_at_us = 0
-        self._is_finishing = False
         self._locks = ExitStack()
 
+        polling = [queues[0] + POLLING_QUEUE_SUFFIX] if self._polls_forge else []
+        define_queues(store, [*queues, *map(landing_tasks.queue_for, queues), *polling])
+        preflight.require_same_target(store, repository, queues)
+        if not landing.push and (others := other_clones.holding_leases(store, queues, root)):
+            raise InvalidRequest(other_clones.explanation(others))
+        workflows = [app.process(other_clones.worker_name("workflows", root), env, runtime)] if app else []
+        app_queues = app.start(store, say, runtime) if app else []
+
+        agents, lead_landers = self._plan_workers()
+        self._lander = replace(specs.lander_spec(settings, root), drains=drain or bool(app and app.task))
+        self._drain = Drain(store, queues, runtime, app_queues)
+        self._questions = OpenQuestions(store, [*queues, *app_queues], say)
+        agent_count = sum(block.count for block in settings.agents)
+        self._people = PeopleWatch(store, queues, root, agent_count, runtime, app_queues)
+        self._processes = [
+            *services.service_processes(settings, root, env, say, runtime),
+            *map(self._worker_process, [*agents, self._lander, *lead_landers]),
+            *workflows,
+        ]
+
     def run(self, signals: Signals, run: Run, plans: Plans, agreement: Agreement) -> bool:
-        """Run the preflight checks, and then keep all processes running until a signal arrives.
+        """Run the preflight checks, supervise the processes, and print the summary.
 
         `run` describes the plan that the user gave, if any. Return False if any task is unfinished, if a task
         failed during this run, or if an item of the plan has failed or was lost at any time. Raise
         `InvalidRequest` if the preflight checks fail.
         """
-        with processes.pausing(self._processes, self._store_url, self._runtime), self._locks:
-            return self._run(signals, run, plans, agreement)
+        with processes.pausing(self._processes, self._env["TESSERA_STORE"], self._runtime), self._locks:
+            self._describe_sandbox()
+            self._clean_up_after_all()  # an earlier supervisor may have been killed
+            if not Preflight(self._lander, self._workspaces, agreement, self._say).run(signals):
+                self._say("stopped before any agent started")
+                return self._drain.is_empty()
+            self._begin(run, plans)
+            self.supervise(signals)
+            return self._conclude()
 
-    def _run(self, signals: Signals, run: Run, plans: Plans, agreement: Agreement) -> bool:
-        if self._workspaces.sandbox is not None:
-            self._say(sandbox.sandbox_summary(self._workspaces.sandbox))
-            for warning in sandbox.missing_path_warnings(
-                self._workspaces.sandbox.settings, self._repository.root
-            ):
+    def _describe_sandbox(self) -> None:
+        opened = self._workspaces.sandbox
+        if opened is not None:
+            self._say(sandbox.sandbox_summary(opened))
+            for warning in sandbox.missing_path_warnings(opened.settings, self._repository.root):
                 self._say(f"warning: {warning}")
         else:
             self._say(sandbox.TURNED_OFF)
-            if self._settings.forge is not None and self._settings.forge.is_polled:
+            if self._polls_forge:
                 self._say(sandbox.FORGE_WARNING)
-        self._clean_up_after_all()  # an earlier team may have been killed
-        spec = parts.lander_spec(self._settings, self._repository.root)
-        if not Preflight(spec, self._workspaces, agreement, self._say).run(signals):
-            self._say("stopped before any agent started")
-            return self._drain.is_empty()
-        preflight.record_target(self._repository, self._settings.queues)
-        reporter = RunReporter(self._store, self._repository, self._advice, self._say)
-        run = msgspec.structs.replace(
-            run, queues=tuple(self._settings.queues), started_at=self._drain.started_at
+
+    def _begin(self, run: Run, plans: Plans) -> None:
+        queues = self._settings.queues
+        preflight.record_target(self._repository, queues)
+        self._plans = plans
+        self._reporter = RunReporter(self._store, self._repository, self._advice, self._say)
+        self._run = self._reporter.begin(
+            replace(run, queues=tuple(queues), started_at=self._drain.started_at)
         )
-        run = reporter.begin(run)
         self._say(f"{STARTED}: {self._advice.command('top')}")
         if log := console.log_in(self._repository.clone.state):
             self._say(f"The full log is in {log}")
-        try:
-            while not signals.stop.is_set():
-                try:
-                    plans.poll()
-                    run = plans.updated(run)
-                    if self._supervise(finish=signals.finish):
-                        break
-                    if not (signals.finish or self._drain.is_giving_up) and self._people.has_news():
-                        reporter.interim(run, self._people.other_questions())
-                except (Unavailable, RateLimited, GitError) as error:
-                    self._say(f"retrying: {error}")
-                signals.stop.wait(POLL_SECONDS)
-        finally:
-            plans.close()
-            stop_all(self._processes)
-        plans.finish()
-        run = plans.updated(run)
-        self._clean_up_after_all()
-        with suppress(OSError):  # a full disk must not prevent the summary
-            preflight.record_target(self._repository, self._settings.queues, self._store.counts().as_of)
-        self._warn_of_other_clones()
-        self._sync_checkout()
-        with suppress(GitError, OSError):
-            other_clones.reconcile_commits(self._store, self._repository, self._settings.queues)
-        return self._summarize(reporter, run) and not self._has_lost_forge
 
-    def _define_queues(self) -> None:
-        queues = self._settings.queues
-        polling = [queues[0] + POLLING_QUEUE_SUFFIX] if self._polls else []
-        define_queues(self._store, [*queues, *map(landing_tasks.queue_for, queues), *polling])
-
-    def _services(self, env: Mapping[str, str]) -> list[SupervisedProcess]:
-        settings = self._settings
-        services = {}
-        if self._serves_web_ui:
-            services["the web UI"] = parts.web_ui(settings, env)
-            if settings.port and not parts.is_free(settings.port):
-                self._say(
-                    f"the web UI cannot start, because port {settings.port} is in use: "
-                    f"change `port` in {FILE}"
-                )
-        if parts.needs_wake_service(settings, self._repository.root, env, self._runtime):
-            services["the wake service"] = ["wake", "serve"]
-        env = {"TESSERA_LOG_REQUESTS": "errors", **env}  # an open page would flood the terminal
-        return [
-            SupervisedProcess(name, (*TESSERA, *args), env, self._runtime) for name, args in services.items()
-        ]
-
-    def _supervise(self, *, finish: bool) -> bool:
-        """Run one pass of the supervisor loop. Return True if `tessera up` should stop.
-
-        A pass cleans up after crashed or finished child processes, and starts or restarts children as needed.
-        """
+    def _step(self) -> Ending | None:
+        self._plans.poll()
+        self._run = self._plans.updated(self._run)
         self._restore_lock()
-        if finish and not self._is_finishing:
-            self._is_finishing = True
-            for process in self._agents:
-                process.finish()
-            self._say("no new tasks will start; the running tasks will finish and land")
-        self._exited |= {process.name for process in self._processes if process.has_exited(self._say)}
+        self._exited.update(self._newly_exited())
         now_us = self._runtime.elapsed_us()
         if self._exited or now_us >= self._maintain_at_us:
             self._maintain()
@@ -240,31 +182,54 @@ class RunningTeam:
             self._news_at_us = now_us + NEWS_SECONDS * SECOND_US
             self._questions.report_new()
             self._warn_of_other_clones()
-            if self._team:
-                self._team.report(self._store, broken={})
+            if self._lead_tasks:
+                self._lead_tasks.report(self._store, broken={})
+
         if self._app and self._app.has_ended(self._store):
-            return True
+            return Ending.NO_WORK
         if self._drains and self._has_drained() and self._has_polled():
-            return True
-        if (
-            finish
-            and not any(process.is_running for process in self._agents)
-            and not self._drain.is_landing()
-            and not (self._team and self._team.has_work(self._store, [TEAM_LANDINGS]))
-        ):
-            return True
+            return Ending.NO_WORK
+        if self._has_finished() and not self._drain.is_landing():
+            return Ending.FINISHED
+
         for process in self._processes:
             process.start_if_due()
-        return False
+        if not (self._is_finishing or self._drain.is_giving_up) and self._people.has_news():
+            self._reporter.interim(self._run, self._people.other_questions())
+        return None
+
+    def _report_error(self, error: Exception) -> None:
+        self._say(f"retrying: {error}")
+
+    def _finish(self) -> None:
+        super()._finish()
+        self._say("no new tasks will start; the running tasks will finish and land")
+
+    def _stop(self) -> None:
+        self._plans.close()
+        super()._stop()
+
+    def _conclude(self) -> bool:
+        """Clean up, update the checkout and print the summary. Return True if the run was a success."""
+        self._plans.finish()
+        run = self._plans.updated(self._run)
+        self._clean_up_after_all()
+        with suppress(OSError):  # a full disk must not prevent the summary
+            preflight.record_target(self._repository, self._settings.queues, self._store.counts().as_of)
+        self._warn_of_other_clones()
+        self._sync_checkout()
+        with suppress(GitError, OSError):
+            other_clones.reconcile_commits(self._store, self._repository, self._settings.queues)
+        return self._summarize(run) and not self._has_lost_forge
 
     def _restore_lock(self) -> None:
         """Create the lock file again after `git clean` has deleted it, so that `tessera down` finds it."""
-        if not (self._repository.root / CONTROL_DIRECTORY / LOCK).exists():
+        if not locks.up_lock(self._repository.root).exists():
             with suppress(InvalidRequest, OSError):
-                self._locks.enter_context(only_one(self._repository.checkout.control_path(LOCK)))
+                self._locks.enter_context(locks.only_one(self._repository.checkout.control_path(locks.LOCK)))
 
     def _has_drained(self) -> bool:
-        if self._team and self._team.has_work(self._store):
+        if self._lead_tasks and self._lead_tasks.has_work(self._store):
             return False
         with plan_record.exclusive(self._repository.checkout):
             return self._drain.is_empty() or self._drain.is_stuck()
@@ -276,7 +241,7 @@ class RunningTeam:
         posted back. Also return True if there is no forge to poll, or if polling keeps failing.
         """
         queues = self._settings.queues
-        if not self._polls:
+        if not self._polls_forge:
             return True
         from tessera.landing import poller
 
@@ -288,19 +253,13 @@ class RunningTeam:
         return progress is not None and progress.is_current(self._store.counts())
 
     def _maintain(self) -> None:
-        cleanup.remove_unused(self._store, self._repository, self._workspaces)
-        cleanup.release_leases(self._store, self._exited.__contains__)
+        self._clean_up(self._exited.__contains__)
         self._exited.clear()
         checkout = self._repository.checkout
-        is_renewed = self._serves_web_ui and services.renew(self._store, checkout, self._runtime)
+        serves_web_ui = not is_service(self._env["TESSERA_STORE"])
+        is_renewed = serves_web_ui and services.renew_key(self._store, checkout, self._runtime)
         if is_renewed and not sys.stdout.isatty():  # a terminal gets a sign-in link instead
-            self._say(f"the key for the web UI is in {services.shown_path(checkout, self._runtime)}")
-
-    def _clean_up_after_all(self) -> None:
-        cleanup.remove_unused(self._store, self._repository, self._workspaces)
-        cleanup.release_leases(self._store, lambda worker: other_clones.is_own(worker, self._repository.root))
-        if self._team:
-            self._team.release_snapshots(self._store, self._repository)
+            self._say(f"the key for the web UI is in {services.shown_key_path(checkout, self._runtime)}")
 
     def _warn_of_other_clones(self) -> None:
         if self._repository.remote is None:
@@ -318,7 +277,7 @@ class RunningTeam:
         except GitError as error:
             self._say(f"warning: could not fast-forward {self._repository.target} to the remote: {error}")
 
-    def _summarize(self, reporter: RunReporter, run: Run) -> bool:
+    def _summarize(self, run: Run) -> bool:
         """Delete obsolete branches and print the summary. Return True if the run was a success."""
         repository = self._repository
         store = self._store
@@ -332,5 +291,5 @@ class RunningTeam:
         repository.branches.collect_garbage()
         for line in cleanup.report_leftovers(repository.checkout, target, tasks, with_pull_requests=False):
             self._say(line)
-        reporter.end(run, tasks, self._people.other_questions())
+        self._reporter.end(run, tasks, self._people.other_questions())
         return is_success(tasks, run.listed, self._drain.started_at) and not run.is_incomplete

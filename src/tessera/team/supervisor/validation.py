@@ -1,4 +1,4 @@
-"""Reject mistakes in `swarm.toml` and in a task list before `tessera up` changes anything."""
+"""Reject mistakes in `swarm.toml` and in a task list before a supervisor changes anything."""
 
 from __future__ import annotations
 
@@ -35,19 +35,23 @@ _GITHUB_PUSH: Final = (
 )
 
 
-def require_programs(settings: TeamConfig, checkout: Checkout, say: Callable[[str], object]) -> None:
+def warn_of_missing_access(settings: TeamConfig, checkout: Checkout, say: Callable[[str], object]) -> None:
+    """Print a warning for each login or file that the agent programs need, but would not get."""
+    for warning in missing_access.all_warnings(settings, checkout, os.environ):
+        say(f"warning: {warning}")
+
+
+def require_programs(settings: TeamConfig, say: Callable[[str], object]) -> None:
     """Raise `InvalidRequest` if an agent program or command that `settings` uses is not installed.
 
     If a program needs an Agent Client Protocol adapter (an npm package), this installs the adapter.
     """
-    for warning in missing_access.all_warnings(settings, checkout, os.environ):
-        say(f"warning: {warning}")
     for block in filter(None, (*settings.agents, settings.review.agent)):
         require_program(block, settings, say)
 
 
 def require_program(block: Agents, settings: TeamConfig, say: Callable[[str], object]) -> None:
-    """Do what `require_programs` does for one of the team's blocks."""
+    """Raise `InvalidRequest` if the program or command of one block is not installed. Install its adapter."""
     if block.live:
         from tessera.repository.sandbox.sandbox import Sandbox
         from tessera.team.agents.live import session

@@ -27,7 +27,7 @@ from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.setup import consent as consents
 from tessera.team.setup import proposals
 from tessera.team.started.records import Records, Verification
-from tessera.team.supervisor import lead_tasks, processes, progress, specs
+from tessera.team.supervisor import lead_tasks, locks, processes, progress, specs
 from tessera.team.verification import gate
 from tessera.team.verification.baseline import digest_of
 from tessera.team.verification.verifier import Verifier
@@ -39,13 +39,13 @@ _PROGRAM: Final = (sys.executable, "-P", "-m", "tessera.team.supervisor.verifica
 def start(records: Records, root: Path, target: str, settings: str) -> Callable[[], bool]:
     """Verify `target` with the settings of this digest. Return a function that is true while that runs.
 
-    A process that does the same already is joined. Any other is stopped.
+    If the same verification is running already, it continues. Any other is stopped.
     """
     job = records.verifier.with_suffix(".job")
     wanted = os.fsencode(f"{target} {settings}")
-    if processes.is_held(records.verifier) and content_of(job) == wanted:
-        return lambda: processes.is_held(records.verifier)
-    processes.end(records.verifier, signal.SIGTERM)
+    if locks.is_held(records.verifier) and content_of(job) == wanted:
+        return lambda: locks.is_held(records.verifier)
+    locks.end(records.verifier, signal.SIGTERM)
     job.write_bytes(wanted)
     with open(records.verification_log, "wb", opener=lambda path, flags: os.open(path, flags, 0o600)) as log:
         process = subprocess.Popen(  # noqa: S603 - Tessera's own module
@@ -67,7 +67,7 @@ def main() -> None:
     assert repository is not None
     records = Records(repository)
     try:
-        with suppress(Stopped), processes.Signals() as signals, processes.only_one(records.verifier):
+        with suppress(Stopped), processes.Signals() as signals, locks.only_one(records.verifier):
             _verify(records, sys.argv[1], sys.argv[2], signals, real_runtime())
     except (TesseraError, Blocked, GitError, OSError) as error:
         sys.exit(f"warning: nothing was verified: {error}")
@@ -104,11 +104,8 @@ def _from_trial(records: Records, verifier: Verifier, commit: str) -> Verificati
     trial = records.trial()
     checker = Checker(verifier.workspaces.repository, verifier.workspaces)
     stored = checker.stored(commit)
-    if not (trial and stored) or (trial.settings, trial.commit, trial.obstacle) != (
-        verifier.settings,
-        commit,
-        "",
-    ):
+    is_same = trial and (trial.settings, trial.commit) == (verifier.settings, commit)
+    if not (trial and stored and is_same) or trial.obstacle:
         return None
     checker.note_target(stored)
     return trial

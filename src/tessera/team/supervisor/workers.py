@@ -21,7 +21,7 @@ from tessera.team.agents.command import ShellCommandHandler
 from tessera.team.agents.dependency_gate import Gate
 from tessera.team.agents.handler import Settings
 from tessera.team.supervisor import cleanup
-from tessera.team.verification import gate as verification
+from tessera.team.verification.gate import VerificationGate
 from tessera.worker import Worker
 from tessera.worker.attempt import Handler
 from tessera.worker.circuit_breaker import CircuitBreaker
@@ -97,7 +97,7 @@ def agent_worker(
         parallel=1 if agents.live else agents.count,
         effect_classes=agents.effect_classes or None,
         addresses=spec.addresses,
-        # A long poll would leave a session unattended, or claim a task after the team's budget is spent.
+        # A long poll would leave a session unattended, or claim a task after the leads' budget is spent.
         wait_seconds=0 if agents.live or TEAM_QUEUE in spec.queues else LONG_POLL_SECONDS,
         poll_seconds=spec.poll_seconds,
         grace_seconds=GRACE_SECONDS + 1,
@@ -125,7 +125,7 @@ def agent_worker(
             return await asyncio.to_thread(gate.claim_delay, spec.queues) or decision
 
         watched = reporter.watch(handler, is_agent=agents.program is not None)
-        verified = verification.Gate(spec, workspaces, say).guard(watched)
+        verified = VerificationGate(spec, workspaces, say).guard(watched)
         worker.handles(*((*kinds, JOIN_KIND) if kinds else ()))(gate.guard(verified))
         survive_pauses(worker)
         wake_on_arrival(worker)

@@ -60,7 +60,7 @@ def turn(records: Records, runtime: Runtime, should_stop: Callable[[], bool]) ->
 
 
 @dataclass
-class Gate:
+class VerificationGate:
     """Verifies the settings of one agent worker before it starts a change."""
 
     spec: WorkerSpec
