@@ -195,7 +195,7 @@ def test_the_checkout_keeps_the_users_own_poetry_environment(tmp_path, monkeypat
         workspace=Workspace(env={"POETRY_VIRTUALENVS_IN_PROJECT": "true"}),
     )
 
-    assert in_checkout.run(tmp_path, workers, str).summary == "3 passed"
+    assert in_checkout.run_in_checkout(tmp_path, workers, str).summary == "3 passed"
 
 
 def test_yes_asks_nothing_on_a_terminal(team, project):

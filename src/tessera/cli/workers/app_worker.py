@@ -9,7 +9,7 @@ import click
 from click.core import ParameterSource
 
 from tessera.cli.common import new_stores, options
-from tessera.cli.workers.app_loading import load_app
+from tessera.cli.workers.apps import load_app
 from tessera.cli.workers.reporter import TerminalReporter
 from tessera.core.runtime import Runtime
 from tessera.durable.app import PARALLEL_DEFAULT

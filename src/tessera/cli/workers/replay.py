@@ -62,7 +62,7 @@ def replay(
       tessera replay pipeline:app
       tessera replay pipeline:app --json
     """
-    from tessera.cli.workers.app_loading import load_app
+    from tessera.cli.workers.apps import load_app
     from tessera.core.runtime import real_runtime
 
     ctx = click.get_current_context()

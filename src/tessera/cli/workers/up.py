@@ -243,7 +243,7 @@ def _app_workers(address: str | None, given: str | None, checkout: Checkout) -> 
         return None
     import msgspec
 
-    from tessera.cli.workers.app_loading import load
+    from tessera.cli.workers.apps import load
     from tessera.team.supervisor.app_workers import AppWorkers
 
     app, task = load(address) if address else (None, None)

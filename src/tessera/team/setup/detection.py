@@ -83,7 +83,7 @@ def detect(checkout: Checkout) -> Detected:
     )
     jobs = tuple(ci.read_jobs(root))
     toolchains = [_SUBMODULES] if submodules.FILE in root.files else []
-    toolchains += projects.find(root, _hook_commands(checkout, root))
+    toolchains += projects._find_projects(root, _hook_commands(checkout, root))
     toolchains += [_PRE_COMMIT] if _PRE_COMMIT.manifest in root.committed else []
     path = [directory for toolchain in toolchains for directory in toolchain.path]
     env = {"PATH": ":".join([*path, "${PATH}"])} if path else {}

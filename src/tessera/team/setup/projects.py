@@ -15,7 +15,7 @@ from tessera.team.setup.toolchain import Directory, Toolchain, matches
 
 _DETECTORS: Final = (python.detect, javascript.detect, build_tools.cargo, build_tools.go)
 # A manifest, or Python tests, which need none. The group is the project's directory.
-_SIGN: Final = re.compile(
+_PROJECT_FILE: Final = re.compile(
     r"(.+?)/(package\.json|pyproject\.toml|setup\.py|requirements([-_/][\w-]+)?\.txt|Cargo\.toml"
     r"|go\.(mod|work)|tests/test_[^/]*\.py)"
 )
@@ -27,7 +27,7 @@ _PROGRAMS: Final = {
 }
 
 
-def find(root: Directory, hooks: str) -> list[Toolchain]:
+def _find_projects(root: Directory, hooks: str) -> list[Toolchain]:
     """Return the toolchains of all projects, parents first. `hooks` is the text of the commit hooks."""
     nested = _nested(root)
     own = _at_root(root.without(_python_tests(nested)), nested)
@@ -46,14 +46,16 @@ def find(root: Directory, hooks: str) -> list[Toolchain]:
 
 def _nested(root: Directory) -> list[Toolchain]:
     """Return the toolchains below the root, except for those that a project above them includes."""
-    has_commits = any(_SIGN.fullmatch(f"./{name}") for name in root.committed)
-    signs = filter(None, map(_SIGN.fullmatch, root.committed if has_commits else root.files))
+    has_commits = any(_PROJECT_FILE.fullmatch(f"./{name}") for name in root.committed)
+    signs = filter(None, map(_PROJECT_FILE.fullmatch, root.committed if has_commits else root.files))
     paths = sorted({sign[1] for sign in signs if not NOT_PROJECTS.search(sign[1])})
-    above = _detected(root)
+    above = _toolchains_in(root)
     found: list[Toolchain] = []
     for path in paths:
         parents = [each for each in (*above, *found) if each.contains(path)]
-        found += [each for tool in _detected(root.subdirectory(path)) if (each := _beside(tool, parents))]
+        found += [
+            each for tool in _toolchains_in(root.subdirectory(path)) if (each := _beside(tool, parents))
+        ]
     return found
 
 
@@ -88,7 +90,7 @@ def _beside(toolchain: Toolchain, parents: Sequence[Toolchain]) -> Toolchain | N
 def _at_root(root: Directory, nested: Sequence[Toolchain]) -> list[Toolchain]:
     """Return the root's toolchains in the order in which their commands run."""
     jobs = tuple(ci.read_jobs(root))
-    found = [ci.complete_toolchain(toolchain, root, jobs) for toolchain in _detected(root)]
+    found = [ci.complete_toolchain(toolchain, root, jobs) for toolchain in _toolchains_in(root)]
     native = build_tools.cmake(root, jobs) or build_tools.meson(root, jobs)
     has_check = any(toolchain.check for toolchain in found)
     is_tested = has_check or any(toolchain.is_tested for toolchain in nested)
@@ -104,7 +106,7 @@ def _at_root(root: Directory, nested: Sequence[Toolchain]) -> list[Toolchain]:
     return found
 
 
-def _detected(directory: Directory) -> list[Toolchain]:
+def _toolchains_in(directory: Directory) -> list[Toolchain]:
     found = (detector(directory) for detector in _DETECTORS)
     return [replace(toolchain, directory=directory.name) for toolchain in found if toolchain]
 
@@ -122,7 +124,7 @@ def _only_delegates(make: Toolchain, nested: Sequence[Toolchain]) -> bool:
     """Return True if each command of a recipe names a project that has its own part of the check."""
     tested = [each.directory for each in nested if each.is_tested]
     lines = [line for line in make.script.splitlines() if not re.match(r"\s*@?(echo|#)", line)]
-    return bool(lines) and all(any(_names(line, path) for path in tested) for line in lines)
+    return bool(lines) and all(any(_mentions(line, path) for path in tested) for line in lines)
 
 
 def _is_needed(toolchain: Toolchain, found: Sequence[Toolchain], uses: str) -> bool:
@@ -135,7 +137,7 @@ def _is_needed(toolchain: Toolchain, found: Sequence[Toolchain], uses: str) -> b
         return True
     if is_javascript and toolchain.directory in _linked(found):
         return True
-    is_named = toolchain.directory == "." or _names(uses, toolchain.directory)
+    is_named = toolchain.directory == "." or _mentions(uses, toolchain.directory)
     return is_named and bool(re.search(_PROGRAMS[toolchain.language], uses))
 
 
@@ -151,7 +153,7 @@ def _linked(found: Sequence[Toolchain]) -> Iterator[str]:
         yield from paths
 
 
-def _names(text: str, path: str) -> bool:
+def _mentions(text: str, path: str) -> bool:
     return bool(re.search(rf"(?<![\w-]){re.escape(path)}(?![\w-])", text))
 
 

@@ -22,10 +22,10 @@ from tessera.team.setup.edits import Edits
 from tessera.team.started.records import PROPOSABLE_SETTINGS, Consent, Proposal, Records
 
 # Any agent could run these commands in its sandbox.
-TRIED: Final = ("workspace.install", "workspace.setup", "landing.check")
+TRIED_SETTINGS: Final = ("workspace.install", "workspace.setup", "landing.check")
 
 
-def applied(settings: TeamConfig, proposal: Proposal) -> TeamConfig:
+def with_proposal(settings: TeamConfig, proposal: Proposal) -> TeamConfig:
     """Return the settings after a proposal. Raise `InvalidRequest` if a lead may not make it."""
     if not proposal.settings.keys() <= set(PROPOSABLE_SETTINGS):
         raise InvalidRequest(
@@ -41,23 +41,23 @@ def applied(settings: TeamConfig, proposal: Proposal) -> TeamConfig:
 
 def for_trial(settings: TeamConfig, proposal: Proposal) -> TeamConfig:
     """Return the agreed settings, with the part of a proposal that may run before the user accepts it."""
-    tried = {name: value for name, value in proposal.settings.items() if name in TRIED}
+    tried = {name: value for name, value in proposal.settings.items() if name in TRIED_SETTINGS}
     return edits.applied(settings, tried) if settings.sandbox.enabled else settings
 
 
-def accept(records: Records, consent: Consent, proposal: Proposal) -> None:
+def accept_proposal(records: Records, consent: Consent, proposal: Proposal) -> None:
     """Add a proposal to `swarm.toml` and to the consent. Other edits of the file still need consent."""
     root = Path(consent.root)
-    settings = applied(consents.agreed(consent), proposal)
+    settings = with_proposal(consents.agreed(consent), proposal)
     created = consent.created
     if (root / FILE).exists():
         config.read(root / FILE)  # raises if it cannot be edited
-        created = write(root / FILE, proposal.settings, created)
+        created = write_and_track(root / FILE, proposal.settings, created)
     records.save(replace(consent, settings=msgspec.to_builtins(settings), created=created))
     records.discard_proposal()
 
 
-def write(path: Path, chosen: Edits, created: str) -> str:
+def write_and_track(path: Path, chosen: Edits, created: str) -> str:
     """Edit a `swarm.toml`. Return the updated `created`, the text that Tessera has generated."""
     if content_of(path) == created.encode():
         created = edits.in_text(created, chosen)

@@ -87,7 +87,7 @@ class Starter:
         name = _known_name(consent, "to", to or ANY)
         agents = [agent for agent in consent.agents if name in (ANY, agent.name, agent.program)]
         agents.sort(key=lambda agent: agent.program != own_program)
-        found = models.select(
+        found = models.select_model(
             agents, model, lambda block: list_models(block, self._directory, self._environ())
         )
         return consent.address(found.agent.name), found.model

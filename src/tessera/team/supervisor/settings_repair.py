@@ -59,7 +59,7 @@ class _Repair:
     def run(self, request: Repair) -> str:
         proposal = request.proposal
         if request.step == "accept":
-            proposals.accept(self._records, self._consent, proposal)
+            proposals.accept_proposal(self._records, self._consent, proposal)
             is_up = locks.is_held(locks.up_lock(self._root))
             restart = " They must restart `tessera up`, which has the earlier ones." if is_up else ""
             return f"The user has accepted the settings.{restart}\n{self._outcome_of_agreed_settings()}"
@@ -68,7 +68,7 @@ class _Repair:
             return (
                 f"{self._outcome_of_agreed_settings()}\nRead {self._root / FILE}. You can propose: {names}."
             )
-        if proposals.applied(self._settings, proposal) == self._settings:
+        if proposals.with_proposal(self._settings, proposal) == self._settings:
             if request.step == "store":
                 raise InvalidRequest("these settings are in effect already")
             return f"These settings are in effect already.\n{self._outcome_of_agreed_settings()}"
@@ -87,7 +87,7 @@ class _Repair:
                 f" sandbox. {_NEXT}"
             )
         outcome = self._outcome(tried, self._records.trial, "Call again with the same settings")
-        untried = ", ".join(name for name in proposal.settings if name not in proposals.TRIED)
+        untried = ", ".join(name for name in proposal.settings if name not in proposals.TRIED_SETTINGS)
         without = f", without {untried}, which the user must accept first" if untried else ""
         ending = "" if outcome.startswith(_RUNNING) else f"\n{_NEXT}"
         return f"A trial in the sandbox{without}. No setting has changed.\n{outcome}{ending}"

@@ -26,7 +26,7 @@ _FOR_WORKTREES: Final = re.compile(
 )
 
 
-def is_possible(team_config: TeamConfig) -> bool:
+def can_run_in_checkout(team_config: TeamConfig) -> bool:
     """Return True unless the check needs what Tessera gives a worktree, such as the port of its database."""
     needs_port = any("TESSERA_PORT" in value for value in team_config.workspace.env.values())
     return (
@@ -36,7 +36,7 @@ def is_possible(team_config: TeamConfig) -> bool:
     )
 
 
-def run(root: Path, team_config: TeamConfig, say: Callable[[str], object]) -> CheckResult:
+def run_in_checkout(root: Path, team_config: TeamConfig, say: Callable[[str], object]) -> CheckResult:
     """Run the check as the user would: without a sandbox, and without the setup command."""
     results = []
     for part in team_config.landing.parts:
@@ -46,7 +46,7 @@ def run(root: Path, team_config: TeamConfig, say: Callable[[str], object]) -> Ch
     return CheckResult(tuple(results))
 
 
-def compared(verification: Verification, own: CheckResult) -> Verification:
+def with_comparison(verification: Verification, own: CheckResult) -> Verification:
     """Add the difference from the checkout's result. Where there is none, drop the likely causes."""
     if own.failure and not own.named(Status.PASSED):
         cause = error_summary(own.failure.output) or own.failure.headline

@@ -25,7 +25,7 @@ from tessera.repository.workspace.installation_pool import Pool
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.agents.committing.commit_hooks import CommitHooks, Rejected
 from tessera.team.started.records import Verification
-from tessera.team.verification import causes
+from tessera.team.verification import diagnosis
 from tessera.worker import Failed
 
 OUTPUT_CHARS_MAX: Final = 1_200
@@ -129,7 +129,9 @@ class Verifier:
         if result.setup_error is None:
             self._hook_failure = self._try_hooks(worktree, commit)
         if result.failure or result.named(Status.SKIPPED) or self._hook_failure:
-            self._causes = causes.find(self.workspaces, worktree, commit, result, self._hook_failure)
+            self._causes = diagnosis.likely_causes(
+                self.workspaces, worktree, commit, result, self._hook_failure
+            )
 
     def _try_hooks(self, worktree: Worktree, commit: str) -> str:
         """Return why a commit hook fails whatever the change is, or ""."""

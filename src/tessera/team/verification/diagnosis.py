@@ -45,7 +45,7 @@ _CHANGE_INSTALLS: Final = ("NODE_ENV", "NODE_OPTIONS", "PYTHONPATH")
 _INTERPRETERS: Final = {"Python": "python3", "Node": "node"}
 
 
-def find(
+def likely_causes(
     workspaces: Workspaces, worktree: Worktree, commit: str, result: CheckResult, hook_failure: str
 ) -> list[str]:
     """Return a sentence for each likely cause of the failures and skipped tests in `result`."""

@@ -21,7 +21,7 @@ from tessera.core.loggers import get_logger
 from tessera.durable import App, Task
 from tessera.durable.handle import is_loading_app
 
-log = get_logger("tessera")
+_setup_log = get_logger("tessera")
 _DJANGO_VARIABLE: Final = "DJANGO_SETTINGS_MODULE"
 _DJANGO_DEFAULT: Final = re.compile(
     rf"""^[^#\n]*setdefault\(\s*["']{_DJANGO_VARIABLE}["'],\s*["']([\w.]+)["']""", re.MULTILINE
@@ -179,4 +179,6 @@ def _try_django_setup(settings: str) -> None:
     try:
         _set_up_django(settings)
     except Exception as error:  # the tasks may not need Django
-        log.warning("Could not set Django up with %s, so tasks cannot use its models: %s", settings, error)
+        _setup_log.warning(
+            "Could not set Django up with %s, so tasks cannot use its models: %s", settings, error
+        )
