@@ -23,7 +23,7 @@ MODULES = (
     "tessera.cli.message.commands",
     "tessera.cli.service.serve",
     "tessera.cli.service.wake_metrics",
-    "tessera.cli.workers.app_worker",
+    "tessera.cli.workers.apps",
     "tessera.cli.workers.work",
     "tessera.client",
     "tessera.durable",

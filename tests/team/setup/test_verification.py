@@ -11,7 +11,7 @@ import pytest
 
 from tessera.repository.config import Landing, Workspace
 from tessera.team.agents.launching.programs import TESSERA
-from tessera.team.verification import in_checkout
+from tessera.team.verification import diagnosis
 from tests.support.team.landings import RecordedCheck
 from tests.support.team.small_suite import OLD, TESTS, UNITTEST
 from tests.support.team.started_team import ASKS, SCRIPTED, question_id, users_files
@@ -195,7 +195,7 @@ def test_the_checkout_keeps_the_users_own_poetry_environment(tmp_path, monkeypat
         workspace=Workspace(env={"POETRY_VIRTUALENVS_IN_PROJECT": "true"}),
     )
 
-    assert in_checkout.run_in_checkout(tmp_path, workers, str).summary == "3 passed"
+    assert diagnosis.run_in_checkout(tmp_path, workers, str).summary == "3 passed"
 
 
 def test_yes_asks_nothing_on_a_terminal(team, project):

@@ -34,7 +34,7 @@ from tessera.repository.git.checkout import Checkout
 from tessera.repository.git.clone import content_of
 from tessera.repository.sandbox import allowed_hosts
 from tessera.team.setup import consent as consents
-from tessera.team.setup import draft, edits, mcp_config, proposals
+from tessera.team.setup import draft, edits, mcp_config
 from tessera.team.started import launching, stalls
 from tessera.team.started.records import Consent, Proposal, Records
 from tessera.team.supervisor import cleanup, locks, supervisor, validation
@@ -190,7 +190,7 @@ def _leads_proposal(records: Records, settings: config.TeamConfig, answers: Answ
     if proposal is None or marker_in(os.environ) or answers.yes or answers.verify or answers.accept_failures:
         return {}
     with suppress(InvalidRequest):  # it no longer suits the file
-        if proposals.with_proposal(settings, proposal) != settings:
+        if edits.with_proposal(settings, proposal) != settings:
             return proposal.settings
     records.discard_proposal()
     return {}
@@ -317,7 +317,7 @@ class _SettingsSource:
             created = edits.in_text(self.draft, chosen)
             self.path.write_text(created, encoding="utf-8")
         elif edits.applied(self.settings, chosen) != self.settings and not self.is_from_consent:
-            created = proposals.write_and_track(self.path, chosen, created)
+            created = edits.write_and_track(self.path, chosen, created)
         return created
 
 

@@ -28,7 +28,7 @@ from tessera.team.agents.committing.commit_hooks import HOOKS
 from tessera.team.setup import consent as consents
 from tessera.team.started.records import AGREEMENT, Records, Verification
 from tessera.team.supervisor import verification_process
-from tessera.team.verification import in_checkout
+from tessera.team.verification import diagnosis
 from tessera.team.verification.baseline import current_verification, digest_of
 
 POLL_SECONDS: Final = 0.1
@@ -59,7 +59,7 @@ def run(
         allowed_hosts.decide(state, last.hosts, is_allowed=True)
         return run(records, checkout, runtime, again=True, accepts=accepts, asks=asks)
     unagreed = set(last.failing) - known_failures.read(state).agreed
-    if asks and not (accepts or last.comparison) and in_checkout.can_run_in_checkout(settings):
+    if asks and not (accepts or last.comparison) and diagnosis.can_run_in_checkout(settings):
         last = _compare(records, checkout.root, settings, last)
     _conclude(last, state, is_agreed=not unagreed, accepts=accepts, asks=asks)
     return not last.holds_changes
@@ -139,7 +139,7 @@ def _compare(records: Records, root: Path, settings: TeamConfig, last: Verificat
     if not plan_prompt.agrees("Run the check in your checkout too, without a sandbox?"):
         result = replace(last, comparison=("It was not compared with your checkout.",))
     else:
-        result = in_checkout.with_comparison(last, in_checkout.run_in_checkout(root, settings, click.echo))
+        result = diagnosis.with_comparison(last, diagnosis.run_in_checkout(root, settings, click.echo))
         _show("\n".join(result.comparison))
     if records.verification() == last:
         records.save(result)

@@ -14,8 +14,8 @@ from typing import Final
 
 from msgspec import structs
 
-from tessera.cli.workers.key_offer import KeyOffer
 from tessera.cli.workers.plan_files import PlanFile
+from tessera.cli.workers.plan_prompt import KeyOffer
 from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.text.safe_text import visible
 from tessera.landing.lifecycle.tasks import tasks_in

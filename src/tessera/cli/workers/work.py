@@ -67,7 +67,7 @@ def _or_app(body: options.Body) -> options.Body:
             ctx.with_resource(monitoring.log_to_stderr())
             ctx.exit(_supervise(processes, params, real_runtime()))
         if _is_app(params):
-            from tessera.cli.workers.app_worker import work_on_app
+            from tessera.cli.workers.apps import work_on_app
 
             work_on_app(params["queue"], app_queues, real_runtime())
         elif app_queues:

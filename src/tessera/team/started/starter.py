@@ -1,22 +1,37 @@
-"""Start agents for one lead, and keep their supervisor running."""
+"""Start agents for one lead, with the model that it asks for, and keep their supervisor running.
+
+Why: docs/decisions/team.md#a-lead-chooses-from-the-programs-own-models
+"""
 
 from __future__ import annotations
 
+import re
 import subprocess
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from tessera.changes.calls import Call
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState
 from tessera.core.limits import SECOND_US
 from tessera.core.locations import repository_store
 from tessera.core.runtime import Runtime
+from tessera.core.text.safe_text import shortened
 from tessera.library import Tessera
 from tessera.monitoring.triage.agent_list import normalized
-from tessera.team.started import launching, models
+from tessera.team.started import launching
 from tessera.team.started.launching import Launcher, list_models, repair
-from tessera.team.started.records import ANY, Consent, Place, Records, Repair, Start, Startable, Worktree
+from tessera.team.started.records import (
+    ANY,
+    Consent,
+    Offer,
+    Place,
+    Records,
+    Repair,
+    Start,
+    Startable,
+    Worktree,
+)
 from tessera.team.started.stalls import Situation
 from tessera.wake.reporting.presence import Process, store_id
 
@@ -25,6 +40,12 @@ RETRY_SECONDS: Final = 60  # the same, after it has failed, or to replace anothe
 _NOT_SET_UP: Final = "the user has not allowed you to start agents in this repository"
 _SET_UP: Final = "Ask the user to run `tessera team` in a terminal of their own. Do not run it yourself."
 _FOR_USER: Final = "Tell the user, and call again once they have fixed it. Do not run that command yourself."
+MODELS_SHOWN_MAX: Final = 30  # of each program
+DESCRIPTION_CHARS_MAX: Final = 80
+_CHOOSE_MODEL: Final = (
+    "If a listed model is the one that the user means, call again with it, and its agent as `to`. Otherwise"
+    " tell the user, and choose no other model for them."
+)
 
 
 class Starter:
@@ -87,7 +108,7 @@ class Starter:
         name = _known_name(consent, "to", to or ANY)
         agents = [agent for agent in consent.agents if name in (ANY, agent.name, agent.program)]
         agents.sort(key=lambda agent: agent.program != own_program)
-        found = models.select_model(
+        found = select_model(
             agents, model, lambda block: list_models(block, self._directory, self._environ())
         )
         return consent.address(found.agent.name), found.model
@@ -207,3 +228,64 @@ def _known_name(consent: Consent, argument: str, wanted: str) -> str:
 
 def _described(agent: Startable) -> str:
     return f"{agent.name} ({', '.join(filter(None, (agent.program, agent.model)))})"
+
+
+class Selection(NamedTuple):
+    """A block, and the program's id of a model. The id is empty if the block's own `model` applies."""
+
+    agent: Startable
+    model: str
+
+
+def select_model(agents: Sequence[Startable], wanted: str, offer_of: Callable[[str], Offer]) -> Selection:
+    """Return the first of `agents` that has the model `wanted`. `offer_of` takes the name of a block.
+
+    Raise `InvalidRequest` with what each of them offers instead.
+    """
+    for agent in agents:
+        if agent.model and _model_key(agent.model, agent) == _model_key(wanted, agent):
+            return Selection(agent, "")
+    lines = []
+    for agent in agents:
+        fixed = f"the user's swarm.toml sets its model to {agent.model}, which cannot be overridden"
+        offer = Offer(fixed) if agent.model else offer_of(agent.name)
+        if model := _find_model(offer, wanted, agent):
+            return Selection(agent, model)
+        is_only = sum(each.program == agent.program for each in agents) == 1
+        name = agent.program if is_only and agent.name.startswith(f"{agent.program}-") else agent.name
+        lines.append(f"{name}: {offer.problem or _listed_models(offer, wanted)}")
+    raise InvalidRequest("\n".join([f"model: {wanted} is not available.", *lines]), next=_CHOOSE_MODEL)
+
+
+def _find_model(offer: Offer, wanted: str, agent: Startable) -> str | None:
+    """Return the only model with this id or display name. A part of a name selects nothing."""
+    if wanted in offer.models:
+        return wanted
+    key = _model_key(wanted, agent)
+    found = [
+        each
+        for each, name in offer.models.items()
+        if key in (_model_key(each, agent), _model_key(name, agent))
+    ]
+    return found[0] if len(found) == 1 else None
+
+
+def _model_key(name: str, agent: Startable) -> list[str]:
+    """Return the words of a name without that of its program: "claude-opus-5-5" is like "Opus 5.5"."""
+    return [word for word in _words(name) if word != agent.program]
+
+
+def _words(name: str) -> list[str]:
+    return re.findall(r"[^\W_]+", name.casefold())
+
+
+def _listed_models(offer: Offer, wanted: str) -> str:
+    """List the ids, with those first that share the most letters with `wanted` in whole words."""
+    words = set(_words(wanted))
+    ids = sorted(offer.models, key=lambda each: -len("".join(words.intersection(_words(each)))))
+    more = f" and {len(ids) - MODELS_SHOWN_MAX:,} more" if len(ids) > MODELS_SHOWN_MAX else ""
+    described = {
+        each: f"{each} ({shortened(text, DESCRIPTION_CHARS_MAX)})"
+        for each, text in offer.descriptions.items()
+    }
+    return ", ".join(described.get(each, each) for each in ids[:MODELS_SHOWN_MAX]) + more

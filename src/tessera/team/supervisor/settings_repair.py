@@ -17,7 +17,7 @@ from tessera.repository.git.checkout import HEADS, Checkout
 from tessera.repository.git.clone import content_of
 from tessera.repository.git.command import GitError
 from tessera.team.setup import consent as consents
-from tessera.team.setup import proposals
+from tessera.team.setup import edits
 from tessera.team.started.records import (
     PROPOSABLE_SETTINGS,
     Proposal,
@@ -59,7 +59,7 @@ class _Repair:
     def run(self, request: Repair) -> str:
         proposal = request.proposal
         if request.step == "accept":
-            proposals.accept_proposal(self._records, self._consent, proposal)
+            edits.accept_proposal(self._records, self._consent, proposal)
             is_up = locks.is_held(locks.up_lock(self._root))
             restart = " They must restart `tessera up`, which has the earlier ones." if is_up else ""
             return f"The user has accepted the settings.{restart}\n{self._outcome_of_agreed_settings()}"
@@ -68,7 +68,7 @@ class _Repair:
             return (
                 f"{self._outcome_of_agreed_settings()}\nRead {self._root / FILE}. You can propose: {names}."
             )
-        if proposals.with_proposal(self._settings, proposal) == self._settings:
+        if edits.with_proposal(self._settings, proposal) == self._settings:
             if request.step == "store":
                 raise InvalidRequest("these settings are in effect already")
             return f"These settings are in effect already.\n{self._outcome_of_agreed_settings()}"
@@ -80,14 +80,14 @@ class _Repair:
         return self._outcome(settings, self._records.verification, "Call again without settings")
 
     def _try(self, proposal: Proposal) -> str:
-        tried = proposals.for_trial(self._settings, proposal)
+        tried = edits.for_trial(self._settings, proposal)
         if tried == self._settings:
             return (
                 "Nothing was tried: before the user accepts, only the commands can be, and only in a"
                 f" sandbox. {_NEXT}"
             )
         outcome = self._outcome(tried, self._records.trial, "Call again with the same settings")
-        untried = ", ".join(name for name in proposal.settings if name not in proposals.TRIED_SETTINGS)
+        untried = ", ".join(name for name in proposal.settings if name not in edits.TRIED_SETTINGS)
         without = f", without {untried}, which the user must accept first" if untried else ""
         ending = "" if outcome.startswith(_RUNNING) else f"\n{_NEXT}"
         return f"A trial in the sandbox{without}. No setting has changed.\n{outcome}{ending}"

@@ -25,7 +25,7 @@ from tessera.repository.git.repository import Repository
 from tessera.repository.processes import known_secrets
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.setup import consent as consents
-from tessera.team.setup import proposals
+from tessera.team.setup import edits
 from tessera.team.started.records import Records, Verification
 from tessera.team.supervisor import lead_tasks, locks, processes, progress, specs
 from tessera.team.verification import gate
@@ -79,7 +79,7 @@ def _verify(records: Records, target: str, digest: str, signals: processes.Signa
     proposal = records.proposal()
     is_trial = digest != digest_of(settings)
     if is_trial and proposal:
-        settings = proposals.for_trial(settings, proposal)
+        settings = edits.for_trial(settings, proposal)
     if digest != digest_of(settings):
         raise InvalidRequest("the settings have changed meanwhile")
     landing = replace(lead_tasks.only_for_lead_tasks(settings).landing, into=target)
