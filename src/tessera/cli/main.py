@@ -65,7 +65,7 @@ COMMANDS: Final[Headings] = {
         "instructions": ("handover.commands", "Set instructions for the workers of a queue."),
     },
     "Coding agents": {
-        "init": ("workers.init", "Lower-level `team`: only write `swarm.toml`."),
+        "init": ("team.init", "Lower-level `team`: only write `swarm.toml`."),
         "plan": ("workers.plan", "Have an agent break a goal down into a list of tasks."),
         "up": ("workers.up", "Start and supervise the coding agents in `swarm.toml`."),
         "open": ("workers.up", "Attach to a running agent, or reopen a task's conversation."),
