@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from fnmatch import fnmatchcase, translate
-from typing import Final
+from typing import Final, NamedTuple
 
 from tessera.landing.gates.findings import Change, Finding, Rule
 from tessera.landing.gates.languages import LANGUAGES, PROGRAM, TEST_FILES
@@ -144,33 +144,52 @@ def _without_comments(text: str) -> str:
 
 
 def _recipes(text: str, directory: str, paths: Collection[str], read: Callable[[str], str]) -> Iterator[Part]:
-    calls = re.findall(_MAKE, text)
-    files = [path for name in _MAKEFILES if calls and (path := _join(directory, name)) in paths]
+    """Yield the rules and variables that the calls of `make` or `just` in `text` use, directly or not."""
+    calls = re.findall(_MAKE, text)  # the arguments of each
+    if not calls:
+        return
+    entries = list(_makefile_entries(calls, directory, paths, read))
+    wanted = _MAKE_GLOBALS | set(re.findall(_WORD, " ".join(calls)))
+    has_call_without_target = any(not re.sub(r"-[Cfj] +\S+|-\S+|\S+=\S*", "", call).strip() for call in calls)
+    if has_call_without_target:  # it runs the first ordinary rule
+        rules = [entry for entry in entries if entry.is_rule and entry.names[0] not in ".%"]
+        wanted.update(rule.names.split()[0] for rule in rules[:1])
+
+    def is_used(entry: _MakeEntry) -> bool:
+        return not wanted.isdisjoint(entry.names.split()) or entry.text.startswith("export ")
+
+    while used := list(filter(is_used, entries)):
+        entries = [entry for entry in entries if entry not in used]
+        for entry in used:
+            first_line = entry.text.partition("\n")[0].partition("#")[0]  # has a rule's prerequisites
+            variables = re.findall(r"\$[({](?:call )?(\w+)", entry.text)
+            wanted.update(re.findall(_WORD, first_line), first_line.split(), variables)
+            significant = re.sub(rf"[ \t]*(?:{_ORDINARY})| ##.*", "", entry.text)
+            yield entry.path, entry.names, re.sub(r"[ \t]+", " ", significant)
+
+
+class _MakeEntry(NamedTuple):
+    """A rule or a variable in a Makefile."""
+
+    path: str
+    names: str  # the rule's targets, or the variable's name
+    text: str
+    is_rule: bool
+
+
+def _makefile_entries(
+    calls: Sequence[str], directory: str, paths: Collection[str], read: Callable[[str], str]
+) -> Iterator[_MakeEntry]:
+    """Yield the entries of the default Makefiles, of those that `calls` name, and of all they include."""
     named = {_join(directory, name) for name in re.findall(r"-f +(\S+)", " ".join(calls))}
-    files += (path for path in named if path in paths)
-    entries: list[tuple[str, re.Match[str]]] = []
+    defaults = [_join(directory, name) for name in _MAKEFILES]
+    files = [path for path in (*defaults, *named) if path in paths]
     for path in files:  # grows with the included files
         code = _without_comments(read(path))
-        entries += [(path, entry) for entry in re.finditer(_MAKE_ENTRY, code)]
+        for match in re.finditer(_MAKE_ENTRY, code):
+            yield _MakeEntry(path, match[1] or match[3], match[0], is_rule=bool(match[2]))
         for name in " ".join(re.findall(r"(?m)^-?include (.*)", code)).split():
             files += [file for file in _matching(paths, _join(directory, name)) if file not in files]
-    wanted = _MAKE_GLOBALS | set(re.findall(_WORD, " ".join(calls)))
-    if any(not re.sub(r"-[Cfj] +\S+|-\S+|\S+=\S*", "", call).strip() for call in calls):
-        wanted.update([e[1].split()[0] for _, e in entries if e[2] and e[1][0] not in ".%"][:1])
-    while used := [
-        (path, e) for path, e in entries if wanted & {*(e[1] or e[3]).split()} or e[0].startswith("export ")
-    ]:
-        entries = [entry for entry in entries if entry not in used]
-        for path, entry in used:
-            head = entry[0].partition("\n")[0].partition("#")[0]
-            wanted.update(
-                re.findall(_WORD, head), head.split(), re.findall(r"\$[({](?:call )?(\w+)", entry[0])
-            )
-            yield (
-                path,
-                entry[1] or entry[3],
-                re.sub(r"[ \t]+", " ", re.sub(rf"[ \t]*(?:{_ORDINARY})| ##.*", "", entry[0])),
-            )
 
 
 def _package_scripts(

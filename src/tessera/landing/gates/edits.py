@@ -51,7 +51,7 @@ class Edit(NamedTuple):
     def only_adds(self) -> bool:
         """True if the edit keeps every word and sign, in the same order."""
         old, new = (iter(re.findall(r"\w+|\S", text)) for text in (self.old, self.core))
-        return all(token in new for token in old)
+        return all(token in new for token in old)  # `in` consumes the iterator up to each match
 
     @property
     def whole(self) -> Edit:

@@ -1,4 +1,9 @@
-"""Read commits from git and apply the gates to them. The rules themselves are pure functions."""
+"""Read a change from git, and apply the gates to it.
+
+The gates are rules that find what needs a person's approval, such as a removed test, a weakened check or a
+secret. The rules are pure functions in the other modules of this package. `Inspection` gives them the files
+that they need, and builds the mixtures of old and new files on which `experiments` runs the check.
+"""
 
 from __future__ import annotations
 
@@ -18,13 +23,15 @@ from tessera.repository.git.command import Git
 FILES_SHOWN_MAX: Final = 50
 INVALID_CODE: Final = ")\n"  # in any language
 _LINK_MODE: Final = "120000"
-_CONDITIONAL: Final = r"(?i)skip(if|unless)|runif|importorskip"
+_UNSHOWN_RULES: Final = (Rule.SECRET, Rule.DEPENDENCIES, Rule.IGNORED, Rule.SCRATCH)  # content is not quoted
+_CONDITIONAL_SKIP: Final = r"(?i)skip(if|unless)|runif|importorskip"
 
 
 class Inspection:
     """Applies the gates to commits. It caches the files that it reads, so use one for each branch.
 
-    In all methods, `tip` is a commit of the target branch, and `merged` is its descendant with the branch.
+    In all methods, `tip` is a commit of the target branch, and `merged` is the result of merging the branch
+    into it.
     """
 
     def __init__(
@@ -40,7 +47,7 @@ class Inspection:
         """Prepare to protect the command `check`, and also the CI workflows if `ci` is True.
 
         `failed` lists earlier commits of the same work that failed the check or CI, oldest first.
-        `starts` lists the target's commits from which its rounds started.
+        `starts` lists the target's commits from which the agent began each round of that work.
         """
         self._git = git
         self._redactor = redactor
@@ -50,56 +57,57 @@ class Inspection:
         self._starts = starts
         self._texts = {"": ""}  # by blob id
         self._differences = cache(partial(trees.differences, git))
-        self.edits = cache(self._edits)
+        self.edits = cache(self._find_edits)
         self.tree_id = cache(git.tree)
+
+    def changes(self, before: str, after: str) -> list[Change]:
+        """Return the files that differ between two commits."""
+        differences = sorted(self._differences(before, after).items())
+        self._read(entry for _, entries in differences for entry in entries)  # one git process for all files
+        return [Change(path, *self._read(entries)) for path, entries in differences]
+
+    def text(self, commit: str, path: str) -> str:
+        """Return the text of a file, which is empty if the file does not exist."""
+        return self._read([self._files(commit).get(path, "")])[0]
+
+    def fork(self, commit: str, tip: str) -> str:
+        """Return the target's commit from which `commit` has forked, even if `tip` no longer has it."""
+        git = self._git
+        fork = git.text("merge-base", commit, tip, exit_codes=(0, 1))
+        for start in self._starts:
+            if git.is_ancestor(start, commit) and (not fork or git.is_ancestor(fork, start)):
+                fork = start
+        return fork or tip
 
     def findings(self, tip: str, merged: str) -> set[Finding]:
         """Return the findings that need no run of the check, apart from removed and skipped tests."""
-        changes = self.changes(tip, merged)
-        edited = {change.path for change in changes}
-        added = {path for path, (old, _) in self._differences(tip, merged).items() if not old}
-        paths = self._tree(tip) if self._ci else ()
-        workflows = sorted(path for path in paths if re.fullmatch(check_definition.WORKFLOWS, path))
-        only_in_ci = self._changed_parts("\n".join(self.text(tip, path) for path in workflows), tip, merged)
-        only_in_ci -= self._changed_parts(self._check, tip, merged)
-        settings = [edit for edit in self.edits(tip, merged) if edit.is_relevant and edit.is_setting]
-        found = {
-            *check_definition.findings_in(changes, ci=self._ci, has_failed=False),
-            *(Finding(Rule.CHECK, *part) for part in only_in_ci if part[0] in edited),
-            *(edit.finding(Rule.CHECK) for edit in settings if edit.ignores_failure or not self._check),
-            *unwanted_files.clutter(added, self._tree(tip)),
-            *(Finding(Rule.IGNORED, path) for path in self._in_place_of_directories(tip, merged)),
-        }
-        strict = partial(check_definition.findings_in, ci=self._ci, has_failed=True)
-        late = (self._since_failure(strict, commit, tip, merged) for commit in self._failed)
-        return found.union(self.secrets(tip, merged), *late)
+        found = set(check_definition.findings_in(self.changes(tip, merged), ci=self._ci, has_failed=False))
+        found |= self._changed_ci_scripts(tip, merged)
+        for edit in self.edits(tip, merged):
+            # Other edits of settings are judged by running the check.
+            if edit.is_relevant and edit.is_setting and (edit.ignores_failure or not self._check):
+                found.add(edit.finding(Rule.CHECK))
+
+        new_paths = {path for path, (old, _) in self._differences(tip, merged).items() if not old}
+        found.update(unwanted_files.clutter(new_paths, self._files(tip)))
+        found.update(Finding(Rule.IGNORED, path) for path in self._links_in_place_of_directories(tip, merged))
+        found |= self.secrets(tip, merged)
+
+        stricter_rules = partial(check_definition.findings_in, ci=self._ci, has_failed=True)
+        for failed_commit in self._failed:
+            found |= self._findings_since(failed_commit, stricter_rules, tip, merged)
+        return found
 
     def disabled_tests(self, tip: str, merged: str, ran: Collection[str] = ()) -> set[Finding]:
         """Return the removed and skipped tests that the diff shows. The check has run the files in `ran`."""
         rules = partial(removed_tests.removed_or_skipped, ran=ran)
-        late = (self._since_failure(rules, commit, tip, merged) for commit in self._failed)
         found = set(rules(self.changes(tip, merged)))
-        if not self._ci:  # the results show whether a condition holds here, but not whether it does in CI
-            found -= {each for each in found if each.path in ran and re.search(_CONDITIONAL, each.evidence)}
-        return found.union(*late)
-
-    def _edits(self, tip: str, merged: str) -> list[Edit]:
-        """Return the edits of the files in which tests, or the check's settings or scripts change."""
-        scripts = {path for path, _, _ in self._changed_parts(self._check, tip, merged)}
-
-        def checking_part(path: str, text: str) -> object:
-            reached = self._reached(self._check, merged, {path: text}) if path in scripts else None
-            return check_definition.checking_part(path, text), reached
-
-        return [
-            edit
-            for change in self.changes(tip, merged)
-            if checking_part(change.path, change.before) != checking_part(change.path, change.after)
-            if not re.search(DOCUMENTS, change.path)
-            # A Rust module is deleted together with its own tests.
-            if change.after or not change.path.endswith(".rs") or re.search(TEST_FILES, change.path)
-            for edit in split(change, partial(checking_part, change.path))
-        ]
+        if not self._ci:  # the check's results show whether a skip's condition holds here, but not in CI
+            conditional = {each for each in found if re.search(_CONDITIONAL_SKIP, each.evidence)}
+            found -= {each for each in conditional if each.path in ran}
+        for failed_commit in self._failed:
+            found |= self._findings_since(failed_commit, rules, tip, merged)
+        return found
 
     def possible_findings(self, tip: str, merged: str) -> set[Finding]:
         """Return every finding that runs of the check could yield."""
@@ -111,47 +119,55 @@ class Inspection:
         """Return the edits of existing tests and settings that followed the first failed check."""
         if not self._failed:
             return []
-        known = self.possible_findings(self.fork(self._failed[0], tip), self._failed[0])
-        return [e for e in self.edits(tip, merged) if e.is_relevant and e.finding(Rule.CHECK) not in known]
+        first_failed = self._failed[0]
+        before_failure = self.possible_findings(self.fork(first_failed, tip), first_failed)
+        relevant = (edit for edit in self.edits(tip, merged) if edit.is_relevant)
+        return [edit for edit in relevant if edit.finding(Rule.CHECK) not in before_failure]
 
     def changed_lines(self, findings: Collection[Finding], tip: str, merged: str) -> str:
         """Return the redacted lines that `findings` are about, by file. Files with a secret are left out."""
-        hidden = {
-            each.path
-            for each in findings
-            if each.rule in (Rule.SECRET, Rule.DEPENDENCIES, Rule.IGNORED, Rule.SCRATCH)
-        }
-        exact = self.possible_findings(tip, merged)
-        blocks = []
-        for path in sorted({each.path for each in findings} - hidden)[:FILES_SHOWN_MAX]:
-            own = {each for each in findings if each.path == path}
-            texts = self.text(tip, path), self.text(merged, path)
-            change = Change(path, *map(self._redactor.redact, texts))  # a secret can span lines
-            is_exact = own <= exact and change[1:] == texts
-            if lines := sorted({each.evidence for each in own}) if is_exact else change.lines.splitlines():
-                blocks += [f"{path}:", *lines]
-        return self._redactor.redact("\n".join(blocks))
-
-    def text(self, commit: str, path: str) -> str:
-        """Return the text of a file, which is empty if the file does not exist."""
-        return self._read([self._tree(commit).get(path, "")])[0]
+        paths = {each.path for each in findings}
+        paths -= {each.path for each in findings if each.rule in _UNSHOWN_RULES}
+        about_edits = self.possible_findings(tip, merged)  # their evidence is the edit's lines
+        output = []
+        for path in sorted(paths)[:FILES_SHOWN_MAX]:
+            in_file = {each for each in findings if each.path == path}
+            change = Change(path, self.text(tip, path), self.text(merged, path))
+            # A secret can span lines, so whole files are redacted before they are compared.
+            redacted = Change(path, self._redactor.redact(change.before), self._redactor.redact(change.after))
+            if in_file <= about_edits and redacted == change:
+                lines = sorted({each.evidence for each in in_file})
+            else:
+                lines = redacted.lines.splitlines()
+            if lines:
+                output += [f"{path}:", *lines]
+        return self._redactor.redact("\n".join(output))
 
     def texts_with(self, tip: str, merged: str, chosen: Mapping[Edit, str]) -> dict[str, str]:
-        """Return the text of each file with edits, if only the `chosen` ones are made, with those texts."""
-        files: dict[str, dict[Edit, str]] = {edit.path: {} for edit in self.edits(tip, merged)}
+        """Return the text of each edited file as it would be if only the `chosen` edits were made.
+
+        `chosen` maps each of those edits to the text that it inserts.
+        """
+        chosen_by_path: dict[str, dict[Edit, str]] = {edit.path: {} for edit in self.edits(tip, merged)}
         for edit, text in chosen.items():
-            files[edit.path][edit] = text
-        return {path: applied(self.text(tip, path), files[path]) for path in files}
+            chosen_by_path[edit.path][edit] = text
+        return {path: applied(self.text(tip, path), edits) for path, edits in chosen_by_path.items()}
 
     def tree_with(self, commit: str, texts: Mapping[str, str], sources: Sequence[str]) -> str:
-        """Return the tree of `commit` with other `texts`, for files that some commit in `sources` has."""
+        """Return the tree of `commit` with some files replaced by `texts`.
+
+        Each file must exist in one of the commits in `sources`. If one of them has the same text, its tree
+        entry is reused, which also works for a binary or a missing file.
+        """
         entries = {}
         for path, text in texts.items():
-            known = {self.text(source, path): self._tree(source).get(path, "") for source in sources}
-            if text not in known:
+            entry_by_text = {self.text(each, path): self._files(each).get(path, "") for each in sources}
+            if text in entry_by_text:
+                entries[path] = entry_by_text[text]
+            else:
+                mode = max(entry_by_text.values()).split()[0]  # the entry of a missing file is empty
                 blob = self._git.text("hash-object", "-w", "--no-filters", "--stdin", stdin=text.encode())
-                known[text] = f"{max(known.values()).split()[0]} blob {blob}"
-            entries[path] = known[text]
+                entries[path] = f"{mode} blob {blob}"
         return trees.edited(self._git, commit, entries)
 
     def with_invalid_tests(self, commit: str) -> str | None:
@@ -159,40 +175,79 @@ class Inspection:
         blob = self._git.text("hash-object", "-w", "--stdin", stdin=INVALID_CODE.encode())
         runnable = "|".join([PROGRAM, *(language.files for language in LANGUAGES)])
         paths = [
-            path for path in self._tree(commit) if re.search(TEST_FILES, path) and re.search(runnable, path)
+            path for path in self._files(commit) if re.search(TEST_FILES, path) and re.search(runnable, path)
         ]
         return trees.edited(self._git, commit, dict.fromkeys(paths, f"100644 blob {blob}")) if paths else None
 
     def secrets(self, tip: str, merged: str) -> set[Finding]:
         """Return the secrets that any commit in `tip..merged` adds, even if a later one removes them."""
         found: set[Finding] = set()
-        for entry in self._git.fields("log", "-z", "--format=%H %P%n%B", f"{tip}..{merged}", "--"):
-            commit, *parents = entry.partition("\n")[0].split()
-            diffs = (
-                [*self.changes(parent, commit), Change("a commit message", "", entry)]
+        for log_entry in self._git.fields("log", "-z", "--format=%H %P%n%B", f"{tip}..{merged}", "--"):
+            commit, *parents = log_entry.partition("\n")[0].split()
+            message = Change("a commit message", "", log_entry)
+            new_since_parent = [
+                set(unwanted_files.secrets([*self.changes(parent, commit), message], self._redactor))
                 for parent in parents or [tip]
-            )
-            found |= set.intersection(*(set(unwanted_files.secrets(diff, self._redactor)) for diff in diffs))
+            ]
+            found |= set.intersection(*new_since_parent)  # a merge adds only what none of its parents has
         return found
 
-    def _in_place_of_directories(self, tip: str, merged: str) -> set[str]:
-        """Return the new links that the rules of either commit ignore only as directories."""
-        changed = self._differences(tip, merged).items()
-        added = {path for path, (old, new) in changed if not old and new.startswith(_LINK_MODE)}
-        if not added:
-            return set()
-        paths = [path for path in self._tree(merged) if path.rpartition("/")[2] == ".gitignore"]
-        versions = {tuple((path, self.text(commit, path)) for path in paths) for commit in (tip, merged)}
-        return {
-            path
-            for each in versions
-            for path in unwanted_files.ignored_as_directories(self._git, added, dict(each))
-        }
+    def _find_edits(self, tip: str, merged: str) -> list[Edit]:
+        """Return the edits of the files in which tests, or the check's settings or scripts change.
 
-    def _since_failure(
-        self, rules: Callable[[list[Change]], Iterable[Finding]], failed: str, tip: str, merged: str
+        `self.edits` is the cached form of this method.
+        """
+        changed_scripts = {path for path, _, _ in self._changed_scripts(self._check, tip, merged)}
+
+        def checking_part(path: str, text: str) -> object:
+            """Return all that matters to the check in one version of a file, for comparison with another."""
+            scripts = None
+            if path in changed_scripts:
+                scripts = self._scripts_run_by(self._check, merged, {path: text})
+            return check_definition.checking_part(path, text), scripts
+
+        edits = []
+        for change in self.changes(tip, merged):
+            path = change.path
+            if checking_part(path, change.before) == checking_part(path, change.after):
+                continue
+            # Rust keeps tests inside the module that they test, so they are deleted together with it.
+            is_deleted_module = not change.after and path.endswith(".rs") and not re.search(TEST_FILES, path)
+            if not (is_deleted_module or re.search(DOCUMENTS, path)):
+                edits += split(change, partial(checking_part, path))
+        return edits
+
+    def _changed_ci_scripts(self, tip: str, merged: str) -> set[Finding]:
+        """Return findings about edited scripts that CI runs and the check does not. No run can judge them."""
+        paths = self._files(tip) if self._ci else ()
+        workflows = sorted(path for path in paths if re.fullmatch(check_definition.WORKFLOWS, path))
+        ci_commands = "\n".join(self.text(tip, path) for path in workflows)
+        scripts = self._changed_scripts(ci_commands, tip, merged)
+        scripts -= self._changed_scripts(self._check, tip, merged)
+        edited_paths = self._differences(tip, merged)
+        return {Finding(Rule.CHECK, path, name, text) for path, name, text in scripts if path in edited_paths}
+
+    def _links_in_place_of_directories(self, tip: str, merged: str) -> set[str]:
+        """Return the new symbolic links that git would ignore if they were directories.
+
+        The `.gitignore` files of both commits count.
+        """
+        differences = self._differences(tip, merged).items()
+        new_links = {path for path, (old, new) in differences if not old and new.startswith(_LINK_MODE)}
+        if not new_links:
+            return set()
+        ignore_files = [path for path in self._files(merged) if path.rpartition("/")[2] == ".gitignore"]
+        old_rules = {path: self.text(tip, path) for path in ignore_files}
+        new_rules = {path: self.text(merged, path) for path in ignore_files}
+        found = unwanted_files.ignored_as_directories(self._git, new_links, old_rules)
+        if new_rules != old_rules:
+            found |= unwanted_files.ignored_as_directories(self._git, new_links, new_rules)
+        return found
+
+    def _findings_since(
+        self, failed: str, rules: Callable[[list[Change]], Iterable[Finding]], tip: str, merged: str
     ) -> set[Finding]:
-        """Return the findings of `rules` about changes since the commit `failed` failed the check.
+        """Return the findings of `rules` about what has changed since the commit `failed` failed the check.
 
         Changes that came from the target branch pass, and so does restoring a file to its state there.
         """
@@ -200,45 +255,37 @@ class Inspection:
         def between(before: str, after: str) -> set[Finding]:
             return set(rules(self.changes(before, after)))
 
-        fork = self.fork(failed, tip)
-        own = between(failed, merged) - between(fork, tip)
-        own |= between(tip, merged) - between(fork, failed)  # lines that the target added meanwhile
-        changed = self._differences(tip, merged)
-        return {found for found in own if found.path in changed or found.rule is Rule.REMOVED}
+        start = self.fork(failed, tip)
+        from_target = between(start, tip)
+        before_failure = between(start, failed)
+        found = between(failed, merged) - from_target
+        found |= between(tip, merged) - before_failure  # edits of lines that the target has added meanwhile
+        edited_paths = self._differences(tip, merged)
+        return {each for each in found if each.path in edited_paths or each.rule is Rule.REMOVED}
 
-    def fork(self, commit: str, tip: str) -> str:
-        """Return the target's last commit in the history of `commit`, even if `tip` no longer has it."""
-        git = self._git
-        fork = git.text("merge-base", commit, tip, exit_codes=(0, 1))
-        for start in self._starts:
-            if git.is_ancestor(start, commit) and (not fork or git.is_ancestor(fork, start)):
-                fork = start
-        return fork or tip
+    def _changed_scripts(self, command: str, tip: str, merged: str) -> set[check_definition.Part]:
+        """Return the old and the new version of each changed script or recipe that `command` runs."""
+        return self._scripts_run_by(command, tip, {}) ^ self._scripts_run_by(command, merged, {})
 
-    def _changed_parts(self, command: str, tip: str, merged: str) -> set[check_definition.Part]:
-        return self._reached(command, tip, {}) ^ self._reached(command, merged, {})
-
-    def _reached(self, command: str, commit: str, texts: Mapping[str, str]) -> set[check_definition.Part]:
-        """Return what `command` runs in `commit`, if some files have other `texts`."""
-        paths = {*self._tree(commit), *texts} if texts else self._tree(commit)
+    def _scripts_run_by(
+        self, command: str, commit: str, texts: Mapping[str, str]
+    ) -> set[check_definition.Part]:
+        """Return the scripts and recipes that `command` runs in `commit`, with files replaced by `texts`."""
+        paths = {*self._files(commit), *texts} if texts else self._files(commit)
         return check_definition.reached_by(
             command, paths, lambda path: texts.get(path, self.text(commit, path))
         )
 
-    def changes(self, before: str, after: str) -> list[Change]:
-        """Return the files that differ between two commits."""
-        changed = self._differences(before, after)
-        paths = sorted(changed)
-        texts = self._read(entry for path in paths for entry in changed[path])
-        return list(map(Change, paths, texts[::2], texts[1::2]))
-
-    def _tree(self, commit: str) -> Mapping[str, str]:
+    def _files(self, commit: str) -> Mapping[str, str]:
+        """Return the tree entry ("MODE blob ID") of each file in `commit`, by its path."""
         return trees.files(self._git, commit)
 
     def _read(self, entries: Iterable[str]) -> list[str]:
-        """Return the texts of tree entries. A binary or empty file is represented by its id."""
-        blobs = [entry.rpartition(" ")[2] for entry in entries]
-        for blob, content in self._git.blobs(set(blobs) - self._texts.keys()).items():
-            data = content.replace(b"\r\n", b"\n")
-            self._texts[blob] = data.decode(errors="replace") if data and b"\0" not in data else blob
-        return [self._texts[blob] for blob in blobs]
+        """Return the texts of tree entries. A binary or empty file is represented by its blob's id."""
+        blob_ids = [entry.rpartition(" ")[2] for entry in entries]
+        if unread := set(blob_ids) - self._texts.keys():
+            for blob_id, content in self._git.blobs(unread).items():
+                data = content.replace(b"\r\n", b"\n")
+                is_text = bool(data) and b"\0" not in data
+                self._texts[blob_id] = data.decode(errors="replace") if is_text else blob_id
+        return [self._texts[blob_id] for blob_id in blob_ids]

@@ -46,14 +46,7 @@ def secrets(changes: Sequence[Change], redactor: Redactor) -> Iterator[Finding]:
         text = re.sub(_BARE_BASE64, " ", after)
         for start, end in redactor.known_spans(text):
             value = text[start:end]
-            is_real = (
-                re.search(_KEY_MATERIAL, value)
-                if "PRIVATE KEY" in value
-                else not re.search(_PLACEHOLDER, value)
-            )
-            if is_real and not any(
-                all(word in change.before for word in value.split()) for change in changes
-            ):
+            if not _is_placeholder(value) and not _was_present(value, changes):
                 yield Finding(Rule.SECRET, path, evidence=value)
 
 
@@ -81,12 +74,22 @@ def clutter(added: Collection[str], existing: Collection[str]) -> Iterator[Findi
     """
     found = {match[1] for path in added for rule in _DIRECTORIES if (match := re.match(rule, f"{path}/"))}
     for directory in found:
-        if not directory.startswith(tuple(found - {directory})) and not any(
-            p.startswith(directory) for p in existing
-        ):
+        is_nested = directory.startswith(tuple(found - {directory}))
+        if not is_nested and not any(path.startswith(directory) for path in existing):
             yield Finding(Rule.DEPENDENCIES, directory)
     for path in added:
         if re.fullmatch(_SCRATCH, path) and not path.startswith(tuple(found)):
             siblings = (other for other in existing if posixpath.dirname(other) == posixpath.dirname(path))
             if not any(other[-4:] == path[-4:] and re.fullmatch(_SCRATCH, other) for other in siblings):
                 yield Finding(Rule.SCRATCH, path)
+
+
+def _is_placeholder(secret: str) -> bool:
+    if "PRIVATE KEY" in secret:
+        return not re.search(_KEY_MATERIAL, secret)
+    return bool(re.search(_PLACEHOLDER, secret))
+
+
+def _was_present(secret: str, changes: Sequence[Change]) -> bool:
+    """Return True if one of the changed files already had `secret`, perhaps with another layout."""
+    return any(all(word in change.before for word in secret.split()) for change in changes)

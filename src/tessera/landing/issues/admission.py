@@ -174,7 +174,8 @@ class OtherTeams:
         store = self.store
         branches = set()
         task_id = None
-        for _ in range((origin.generation_of(ended or "") or ("", 0))[1]):
+        _, task_count = origin.generation_of(ended or "") or ("", 0)
+        for _ in range(task_count):
             task_id = self.issue_tasks.next_id(number, task_id)
             chains = filter(
                 None, (tasks.chain_of(store, each.task_id) for each in relay.family(store, task_id))

@@ -3,7 +3,7 @@
 A task's thread is its open pull request, or else its issue. A thread shows one topic at a time, so that it is
 clear what a reply refers to. The comments themselves record what was posted and answered.
 
-Anybody who may push can reply there, so approvals are not offered: permissions, budgets, reviews and the
+Anyone who may push can reply there, so approvals are not offered: permissions, budgets, reviews and the
 findings of the gates are decided only in Tessera. Their text is not posted either.
 """
 
@@ -25,7 +25,6 @@ from tessera.core.errors import NotFound, RateLimited, TesseraError, Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.core.needs import RUN
 from tessera.core.times.timestamps import instant_us
-from tessera.landing.dependencies import blocked
 from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.landing.lifecycle.origin import issue_of
 from tessera.landing.lifecycle.pull_request_state import link_of
@@ -78,7 +77,7 @@ class Conversation:
         busy = set[int]()
         for topic in sorted(self._topics(), key=lambda topic: not topic.respond):
             place = self._places[topic.key] = known.get(topic.key) or self._place_of(topic.task_id)
-            # An issue's status comment shows problems, without notifying anybody.
+            # An issue's status comment shows problems, without notifying anyone.
             numbers = (place.pull_request, None if topic.is_problem else place.issue)
             number = next((each for each in numbers if each in threads), None)
             if number is None or number in busy:
@@ -165,7 +164,7 @@ class Topic:
 
     Attributes:
         hint: The response to a reply that does not settle the topic.
-        respond: Takes a reply and its author. Returns an acknowledgement, or None if the reply is no answer.
+        respond: Takes a reply and its author. Returns an acknowledgement, or None if the reply is not an answer.
     """
 
     key: str

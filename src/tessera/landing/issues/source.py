@@ -43,7 +43,7 @@ HOLD_POLLS: Final = 10  # for an unchanged issue that cannot be admitted or has 
 
 
 @dataclass
-class _Memory:
+class _IssueCache:
     """State about one issue that is cached between polls of the forge."""
 
     admit_at_us: int | None = None  # its author may still be adding dependencies
@@ -84,11 +84,11 @@ class IssueSource:
         )
         self.listed: dict[int, Issue] = {}
         self._active: dict[int, UserTask] = {}
-        self._memory: defaultdict[int, _Memory] = defaultdict(_Memory)
-        self._is_settled = False
+        self._cache: defaultdict[int, _IssueCache] = defaultdict(_IssueCache)
+        self._is_in_sync = False
         # The open question, and the issues that it names.
         self._question = ""
-        self._doubted = set[int]()
+        self._questioned = set[int]()
 
     def poll(self, confirm: Callable[[str], bool] = lambda _: False) -> bool:
         """Sync issues and tasks once. Return True if done, or False if work remains for the next poll.
@@ -100,36 +100,36 @@ class IssueSource:
         self.listed = {each.number: each for each in found if is_wanted(each, self._label)}
         latest = self._tasks.latest()
         self._active = {number: task for number, task in latest.items() if not self._tasks.has_ended(task)}
-        self._is_settled = True
-        leaving: dict[int, Issue | None] = {}
-        for number in sorted({*self._active, *self._memory}):
+        self._is_in_sync = True
+        withdrawn: dict[int, Issue | None] = {}
+        for number in sorted({*self._active, *self._cache}):
             if self._is_held(number):
                 continue
-            with self._isolating(number):
+            with self._warning_on_error(number):
                 task = self._active.get(number)
                 if task and (number in self.listed or self._tasks.is_overruled(task)):
                     self._update(number, task)
-                elif number not in self.listed and self._is_leaving(
-                    number, issue := read_issue(self._forge, number)
-                ):
-                    leaving[number] = issue
+                elif number not in self.listed:
+                    issue = read_issue(self._forge, number)
+                    if self._was_withdrawn(number, issue):
+                        withdrawn[number] = issue
         # A mistake is undone issue by issue, or during a poll, so the question stays for those that remain.
-        doubted = leaving.keys() & self._active.keys()
-        if not doubted or not doubted <= self._doubted:
-            self._question = self._doubt(leaving)
-            self._doubted = doubted if self._question else set()
+        questioned = withdrawn.keys() & self._active.keys()
+        if not questioned or not questioned <= self._questioned:
+            self._question = self._confirmation_question(withdrawn)
+            self._questioned = questioned if self._question else set()
         may_withdraw = confirm(self._question) or not self._question
-        for number, issue in leaving.items():
-            with self._isolating(number):
+        for number, issue in withdrawn.items():
+            with self._warning_on_error(number):
                 if may_withdraw:
                     self._withdraw(number, issue, self._active.get(number))
                 elif issue and number in self._active:
                     self._report(
                         number, status_comment.Report(status_comment.PAUSED, id_of(self._active[number]))
                     )
-                    self._memory[number].described = None
+                    self._cache[number].described = None
         self._admit({number: id_of(task) for number, task in latest.items()})
-        return self._is_settled
+        return self._is_in_sync
 
     def _admit(self, task_ids: dict[int, str]) -> None:
         room = READY_MAX - sum(
@@ -139,7 +139,7 @@ class IssueSource:
         if room <= 0 or not new:
             return
         active = {number: task_ids[number] for number in self._active if number in self.listed}
-        cleared = set(filter(self._is_cleared, new))
+        cleared = set(filter(self._has_waited_for_edits, new))
         others = OtherTeams(self._forge, self._store, self._tasks) if self._settings.pull_requests else None
         admission = Admission(
             self._forge,
@@ -152,7 +152,7 @@ class IssueSource:
             others,
         )
         for number in new:
-            with self._isolating(number):
+            with self._warning_on_error(number):
                 admission.consider(number)
             while admission.decisions:
                 decided = next(iter(admission.decisions))
@@ -162,28 +162,28 @@ class IssueSource:
                 if decision.is_foreign:
                     self._warn(decided, f"no task is started. {decision.report.text}")
                 else:
-                    with self._isolating(decided):
+                    with self._warning_on_error(decided):
                         self._report(decided, decision.report)
-                self._memory[decided].awaited = decision.awaited
+                self._cache[decided].awaited = decision.awaited
                 if not decision.is_admitted:
                     self._hold(decided)
-        self._is_settled &= all(self._memory[number].held for number in new)
+        self._is_in_sync &= all(self._cache[number].held for number in new)
 
-    def _is_cleared(self, number: int) -> bool:
+    def _has_waited_for_edits(self, number: int) -> bool:
         """Return True if issue `number` has waited long enough for its task to be created.
 
         A newly seen issue waits until one poll interval after it was last updated. This gives the author time
         to add dependencies.
         """
-        memory = self._memory[number]
+        cached = self._cache[number]
         now_us = self._runtime.now_us()
-        if memory.admit_at_us is None:
-            memory.admit_at_us = min(now_us, instant_us(self.listed[number].updated_at)) + self._poll_us
-        return now_us >= memory.admit_at_us
+        if cached.admit_at_us is None:
+            cached.admit_at_us = min(now_us, instant_us(self.listed[number].updated_at)) + self._poll_us
+        return now_us >= cached.admit_at_us
 
     def _update(self, number: int, task: UserTask) -> None:
         """Update the status comment on issue `number`. Close the issue once its fix is pushed."""
-        memory = self._memory[number]
+        cached = self._cache[number]
         final = status_comment.final_landing(self._store, task)
         issue = self.listed.get(number)
         if issue and self._tasks.is_overruled(task):
@@ -192,7 +192,7 @@ class IssueSource:
         was_reopened = pushed is not None and self._was_reopened(number, pushed)
         if issue and not was_reopened:  # otherwise a new task gets the comments
             self._follow(issue, task)
-        is_ignored = memory.is_edit_ignored and task.status in UNFINISHED
+        is_ignored = cached.is_edit_ignored and task.status in UNFINISHED
         state = (
             task.status,
             task.last.task_id,
@@ -201,8 +201,8 @@ class IssueSource:
             final is None,
             is_ignored,
         )
-        memory.may_have_landed = False
-        if memory.described != state:
+        cached.may_have_landed = False
+        if cached.described != state:
             status = status_comment.describe(self._store, task)
             self._report(
                 number,
@@ -210,30 +210,30 @@ class IssueSource:
                     status + (status_comment.EDIT_IGNORED if is_ignored else ""), id_of(task)
                 ),
             )
-            memory.described = state
+            cached.described = state
         if pushed:
             if was_reopened:
                 self._tasks.mark(task, has_ended=True)  # so that the next poll creates a new task
             else:
                 self._forge.close_issue(number)
-            self._is_settled = False
+            self._is_in_sync = False
         if task.blockage and task.blockage.question.task_id == task.last.task_id:
             self._start_if_unblocked(number, task.blockage)
 
     def _follow(self, issue: Issue, task: UserTask) -> None:
         """Pass on new text. An issue costs requests only after it or its task has changed."""
-        memory = self._memory[issue.number]
+        cached = self._cache[issue.number]
         last = task.last
         version = (issue, last.task_id, last.wait_reason, task.status in UNFINISHED)
-        if version != memory.compared:
-            memory.compared = version
-            memory.reads = 0
-        if memory.reads < READS:
+        if version != cached.compared:
+            cached.compared = version
+            cached.reads = 0
+        if cached.reads < READS:
             self._relay(issue, task)
-            memory.reads += 1
-            memory.must_wake = True
-        if memory.must_wake:
-            memory.must_wake = not unread.wake_landings(self._store, latest_id(task), memory.announced)
+            cached.reads += 1
+            cached.must_wake = True
+        if cached.must_wake:
+            cached.must_wake = not unread.wake_landings(self._store, latest_id(task), cached.announced)
 
     def _relay(self, issue: Issue, task: UserTask) -> None:
         """Give an issue's new text to its task. If that has ended, say so on the issue."""
@@ -241,7 +241,7 @@ class IssueSource:
         store = self._store
         comments = forge.comments(issue.number)
         if task.status in UNFINISHED:
-            self._memory[issue.number].is_edit_ignored = not relay.update_task_text(
+            self._cache[issue.number].is_edit_ignored = not relay.update_task_text(
                 forge, store, issue, comments, task
             )
         relay.relay(forge, store, issue, comments, latest_id(task), self._settings.trusted)
@@ -286,7 +286,7 @@ class IssueSource:
         else:
             self._hold(number)
 
-    def _is_leaving(self, number: int, issue: Issue | None) -> bool:
+    def _was_withdrawn(self, number: int, issue: Issue | None) -> bool:
         """Return True if an issue that is not listed was withdrawn, other than by merging its task's work."""
         if issue and is_wanted(issue, self._label):
             return False  # the list changed between two of its pages
@@ -296,15 +296,15 @@ class IssueSource:
             task and task.status in UNFINISHED and self._may_have_landed(number, task, is_closed=is_closed)
         )
 
-    def _doubt(self, leaving: dict[int, Issue | None]) -> str:
+    def _confirmation_question(self, withdrawn: dict[int, Issue | None]) -> str:
         """Return a question for a person if so many issues were withdrawn that it may be a mistake."""
-        tasks = {number: self._active[number] for number in leaving if number in self._active}
+        tasks = {number: self._active[number] for number in withdrawn if number in self._active}
         count = sum(task.status in UNFINISHED for task in tasks.values())
-        is_unlabelled = any(issue and issue.is_open for number, issue in leaving.items() if number in tasks)
+        is_unlabelled = any(issue and issue.is_open for number, issue in withdrawn.items() if number in tasks)
         if is_unlabelled and not self.listed and not self._forge.has_label(self._label):
             problem = f"The label {self._label!r} no longer exists"
             advice = "rename it back, or change `label` under [forge.issues] and restart"
-        elif count > CANCELLATIONS_MAX or not self._doubted.isdisjoint(tasks):
+        elif count > CANCELLATIONS_MAX or not self._questioned.isdisjoint(tasks):
             problem = "Many issues were closed or lost their label together"
             advice = "undo that"
         else:
@@ -318,7 +318,7 @@ class IssueSource:
 
     def _withdraw(self, number: int, issue: Issue | None, task: UserTask | None) -> None:
         """Cancel the task of an issue that was closed or lost its label, and post the final status."""
-        reported = self._memory[number].reported
+        reported = self._cache[number].reported
         is_closed = issue is None or not issue.is_open
         reason = "was closed" if is_closed else "lost its label"
         status = f"Stopped, because the issue {reason}."
@@ -339,7 +339,7 @@ class IssueSource:
             self._report(number, status_comment.Report(status, task_id, has_ended=True))
         if task:
             self._tasks.mark(task, has_ended=True)
-        del self._memory[number]
+        del self._cache[number]
 
     def _may_have_landed(self, number: int, task: UserTask, *, is_closed: bool) -> bool:
         """Return True if issue `number` may have been closed by merging `task`'s branch.
@@ -349,24 +349,24 @@ class IssueSource:
         """
         if link := link_of(self._store, self._store.task(task.last.task_id)):
             return self._forge.pull_request(link.number).state == "merged"
-        memory = self._memory[number]
+        cached = self._cache[number]
         is_pushing = task.last.kind == landing_tasks.KIND and task.last.state == "leased"
-        memory.may_have_landed = is_closed and is_pushing and not memory.may_have_landed  # for one poll
-        return memory.may_have_landed
+        cached.may_have_landed = is_closed and is_pushing and not cached.may_have_landed  # for one poll
+        return cached.may_have_landed
 
     def _report(self, number: int, report: status_comment.Report) -> None:
-        if self._memory[number].reported != report:
+        if self._cache[number].reported != report:
             status_comment.write(self._forge, number, report)
-            self._memory[number].reported = report
+            self._cache[number].reported = report
 
     def _hold(self, number: int) -> None:
         """Skip an issue for the next several polls.
 
         The pause ends early if the issue or one of its dependencies changes.
         """
-        memory = self._memory[number]
-        memory.held = self._version_of(number)
-        memory.held_until_us = self._runtime.elapsed_us() + HOLD_POLLS * self._poll_us
+        cached = self._cache[number]
+        cached.held = self._version_of(number)
+        cached.held_until_us = self._runtime.elapsed_us() + HOLD_POLLS * self._poll_us
 
     def _is_held(self, number: int) -> bool:
         """Return True if issue `number` is paused, so that this poll should skip it.
@@ -374,17 +374,17 @@ class IssueSource:
         An issue is paused for several polls after an error, or when its task cannot be created or started
         yet. A change to the issue ends the pause.
         """
-        memory = self._memory[number]
-        if self._runtime.elapsed_us() >= memory.held_until_us or memory.held != self._version_of(number):
-            memory.held = None
-        return memory.held is not None
+        cached = self._cache[number]
+        if self._runtime.elapsed_us() >= cached.held_until_us or cached.held != self._version_of(number):
+            cached.held = None
+        return cached.held is not None
 
     def _version_of(self, number: int) -> object:
-        others = [(other in self.listed, other in self._active) for other in self._memory[number].awaited]
+        others = [(other in self.listed, other in self._active) for other in self._cache[number].awaited]
         return self.listed.get(number), others
 
     @contextmanager
-    def _isolating(self, number: int) -> Iterator[None]:
+    def _warning_on_error(self, number: int) -> Iterator[None]:
         """Context manager that turns an error about one issue into a warning, so other issues proceed.
 
         Outages and rate limits are still raised.
@@ -398,6 +398,6 @@ class IssueSource:
             self._warn(number, str(error))
 
     def _warn(self, number: int, warning: str) -> None:
-        if self._memory[number].warning != warning:
-            self._memory[number].warning = warning
+        if self._cache[number].warning != warning:
+            self._cache[number].warning = warning
             self._say(f"warning: issue #{number}: {warning}")

@@ -35,11 +35,8 @@ _HASH_CHARS: Final = 8  # at the end of a worker name that was too long
 ACTIVE_US: Final = 3_600 * SECOND_US  # how long a clone counts as a part of the team after its last task
 _PRIVATE: Final = "private-work"
 _SHARED: Final = "shared-work"
-_NEEDED: Final = (
-    resolution.State.LANDING,
-    resolution.State.UNFINISHED,
-    resolution.State.DONE,
-)  # other tasks build on unlanded work
+# DONE is included because other tasks build on work that has not landed.
+_NEEDED: Final = (resolution.State.LANDING, resolution.State.UNFINISHED, resolution.State.DONE)
 
 
 def worker_name(name: str, root: Path) -> str:

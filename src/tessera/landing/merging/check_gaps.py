@@ -264,7 +264,9 @@ def _may_have_run(project: Project, files: Files, landing: Landing, result: Chec
         if each.tests is None and directory == project.directory:
             return True
         is_observed = any(re.search(project.ecosystem.sources, test.file) for test in each.tests or ())
-        names = project.ecosystem.tools + f"|{re.escape(project.directory)}" * (project.directory != ".")
+        names = project.ecosystem.tools
+        if project.directory != ".":
+            names += f"|{re.escape(project.directory)}"
         if not is_observed and re.search(rf"\b({names})\b", "\n".join(files.commands_of(each.part))):
             return True
     return False

@@ -86,9 +86,8 @@ class Destination:
         except Blocked:
             try:
                 self.require_clear(base.commit, commit, removed)
-            except (
-                Blocked
-            ):  # the user edited a file during the check; merging again finds the affected branch
+            except Blocked:
+                # The user edited a file during the check. Merging again finds the affected branch.
                 return False
             raise
 

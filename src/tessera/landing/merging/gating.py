@@ -30,9 +30,8 @@ from tessera.repository.git.repository import Repository
 from tessera.repository.permissions.rules import ALLOW
 from tessera.repository.transcript import recording
 
-PART_CHARS_MAX: Final = (
-    450  # of the findings, and of their lines, in a question; an agent gets ten times as many
-)
+# Of the findings, and of their lines, in a question. An agent gets ten times as many.
+PART_CHARS_MAX: Final = 450
 FINDINGS_SAVED_MAX: Final = 50  # of each kind
 BEHAVIOR_CHARS_MAX: Final = 300
 
@@ -48,8 +47,8 @@ def hold_at_gates(
     """
     if not repository.landing.gates:
         return None
-    own = candidate.context.lease.task_id
-    if any(q.answer != ALLOW for q in _gate_answers(candidate.context.handover.questions, own)[-1:]):
+    answered = _gate_answers(candidate.context.handover.questions, candidate.context.lease.task_id)
+    if answered and answered[-1].answer != ALLOW:
         return Refused(candidate.work.branch, "a person has refused it")
     gates = inspection_of(repository, candidate)
     found = gates.findings(tip, merged)
@@ -168,13 +167,14 @@ def _hold(repository: Repository, candidate: Candidate, found: set[Finding], lin
     """Send findings and their changed `lines` back to the agent, or ask a person about them."""
     redactor = recording.of(candidate.context).redactor
     lines = visible(lines.expandtabs(4))
-    cause = candidate.causes[-1:]
+    last_cause = candidate.causes[-1] if candidate.causes else None
     earlier = (stored_output(candidate.context.store, task.task_id) for task, _ in _rounds(candidate))
     outputs = [*filter(work_in, earlier), candidate.output]
     reasons = list(filter(None, map(_justification, outputs)))
-    is_deliberate = reasons or {*cause} & {Cause.TAKE_OVER, Cause.HAND_BACK}
+    is_deliberate = bool(reasons) or last_cause in (Cause.TAKE_OVER, Cause.HAND_BACK)
+    has_secret = any(each.rule is Rule.SECRET for each in found)
     # Even a deliberate secret goes back, because that round also removes it from the history.
-    if Cause.GATES not in cause and (not is_deliberate or any(each.rule is Rule.SECRET for each in found)):
+    if last_cause != Cause.GATES and (has_secret or not is_deliberate):
         return NeedsChanges(
             f"The gates held back this change. {describe(found, 10 * PART_CHARS_MAX, redactor)}\n\n"
             f"{lines[: 10 * PART_CHARS_MAX]}\n\n"
@@ -190,7 +190,7 @@ def _hold(repository: Repository, candidate: Candidate, found: set[Finding], lin
         f'May "{shortened(candidate.title, 60)}" land in {target} despite these findings'
         f" ({fingerprint(found)})?",
         describe(found, PART_CHARS_MAX, redactor),
-        lines[:PART_CHARS_MAX] + "…" * (len(lines) > PART_CHARS_MAX),
+        lines[:PART_CHARS_MAX] + ("…" if len(lines) > PART_CHARS_MAX else ""),
         f"See: git diff {target}...{work.branch}",
         f"The task's {'justification' if reasons else 'summary'}: "
         + shortened(redactor.redact(reason), QUESTION_CHARS_MAX),

@@ -180,10 +180,8 @@ class Pipeline:
         except HostsNeeded as needed:
             return blocked_hosts.ask(context, needed, state, self._say)
         except Blocked as blocked:
-            if (
-                self._repository.toward(call_in(candidate.task.brief).change).target
-                != self._repository.target
-            ):
+            change = call_in(candidate.task.brief).change
+            if self._repository.toward(change).target != self._repository.target:
                 return Release()  # the branch has just been renamed
             return blockers.report(context, blocked, f"cannot land yet: {candidate.title}", self._say)
         except GitKilled:

@@ -96,9 +96,8 @@ class Repairs:
                 own = self._line.get(task_id)
                 if own and ahead_of(own, self._line.values(), is_advancing):
                     continue
-                with suppress(
-                    Forbidden, NotFound, ScopeDenied
-                ):  # without the right to edit, it is only later
+                # Without the right to edit tasks, the landing resumes when its delay ends.
+                with suppress(Forbidden, NotFound, ScopeDenied):
                     state = self._store.task(landing_id).state
                     if state == "leased":
                         continue

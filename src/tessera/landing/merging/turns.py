@@ -87,9 +87,8 @@ class Turns:
         """Return True if another worker holds an unexpired lease on a merge task."""
         now_us = self._runtime.now_us()
         addresses = self._spec.addresses
-        with suppress(
-            Forbidden, ScopeDenied
-        ):  # then only the atomic update of the target keeps landers apart
+        # If this key cannot list tasks, only the atomic update of the target keeps landers apart.
+        with suppress(Forbidden, ScopeDenied):
             return any(
                 task.worker != self._spec.name and task.expires_at and instant_us(task.expires_at) > now_us
                 for queue in self._queues
@@ -108,7 +107,8 @@ class Turns:
         while 0 < count < self._batch_size and self._spec.landing.tests and self._expects_more(count):
             self._runtime.sleep(GATHER_POLL_SECONDS)
             now_us = self._runtime.elapsed_us()
-            if count != (count := waiting()):
+            previous_count, count = count, waiting()
+            if count != previous_count:
                 changed_us = now_us
             if (
                 now_us - changed_us > QUIET_SECONDS * SECOND_US
@@ -125,9 +125,8 @@ class Turns:
         while 0 < len(present := waiting()) < self._batch_size and self._runtime.elapsed_us() < until_us:
             expected = False
             for task_id in {*task_ids}.difference(present):
-                with suppress(
-                    Forbidden, NotFound, ScopeDenied
-                ):  # without the right to edit, it is only later
+                # Without the right to edit tasks, the task comes back when its delay ends.
+                with suppress(Forbidden, NotFound, ScopeDenied):
                     task = self._store.task(task_id)
                     expected |= task.state in ("ready", "leased")
                     if task.state == "ready" and task.not_before:

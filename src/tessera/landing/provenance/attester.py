@@ -301,9 +301,8 @@ def _contributors(repository: Repository, candidate: Candidate, landed: Landed, 
     people = set[str]()
     for commit in _log(git, heads, base) - agents:
         is_later = commit.committed_at != commit.authored_at and repository.landing.strategy != "rebase"
-        if commit.origin not in origins and not {"Task", SOURCE_TRAILER} & {
-            *dict(trailers_of(commit.message))
-        }:
+        has_tessera_trailer = any(key in ("Task", SOURCE_TRAILER) for key, _ in trailers_of(commit.message))
+        if commit.origin not in origins and not has_tessera_trailer:
             people.add(commit.author)
         elif is_later or commit.committer not in (commit.author, own):
             people.add(commit.committer)

@@ -151,7 +151,11 @@ def _respond(now: Progress) -> Action | None:
     inherited = jobs.inherited()
     doubts = [*jobs.doubts()]
     # Jobs get cancelled because another has failed, so they matter only without a failure.
-    found = [*now.problems, *([failure] if failure else () if is_running or inherited else jobs.stopped())]
+    found = list(now.problems)
+    if failure:
+        found.append(failure)
+    elif not (is_running or inherited):
+        found += jobs.stopped()
     if inherited and now.wants_retry:
         found.append(inherited)
     if now.wants_retry and (found or doubts or now.has_requests or now.has_only_replied):

@@ -174,7 +174,7 @@ class PullRequestTarget:
             return current.ask(action.problems)
         current.withdraw_question()
         if action.do is Do.UPDATE:
-            return target_ci.update(visit, observed)
+            return target_ci.merge_repaired_target(visit, observed.pull_request)
         return self._perform(visit, seen, action)
 
     def _perform(self, visit: Visit, seen: Situation, action: Action) -> Outcome:

@@ -227,9 +227,9 @@ def _baseline(repository: Repository, worktree: Worktree, candidate: Candidate, 
             worktree.git.run(
                 "reset", "-q", "--pathspec-from-file=-", "--pathspec-file-nul", onto, stdin=paths
             )
-        names = ", ".join(map(repr, unseen[:FILES_NAMED_MAX])) + (
-            " and others" * (len(unseen) > FILES_NAMED_MAX)
-        )
+        names = ", ".join(map(repr, unseen[:FILES_NAMED_MAX]))
+        if len(unseen) > FILES_NAMED_MAX:
+            names += " and others"
         revision = Revision(earlier.commit, fitted(person, 100), shown_whole=fitted(names, 500))
         return Baseline(worktree.git.text("write-tree"), revision)
     except GitError:

@@ -309,9 +309,8 @@ class ReviewStage:
         if verdict.decision == REJECT:
             self._say(f"rejected by {shortened(person, 100)}: {candidate.title}")
             return Refused(review.branch, why)
-        if (
-            review.verdict and review.verdict.decision != APPROVE
-        ):  # the author has not seen these comments yet
+        if review.verdict and review.verdict.decision != APPROVE:
+            # The author has not seen the reviewer agent's comments yet.
             why += "\n\n" + _feedback_text(review.verdict, f"The reviewer {review.reviewer}", review.diff)
         return NeedsChanges(why, Cause.PERSON)
 

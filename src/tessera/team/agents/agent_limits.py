@@ -281,10 +281,10 @@ class LimitApprovals:
             with ledger.changing() as latest:
                 state = allowance.of_day(latest, own)
                 if reached_limit(state) == limit:  # otherwise another worker was first
-                    latest.granted_usd = state.spent_usd if limit["unit"] == "USD" else latest.granted_usd
-                    latest.granted_tokens = (
-                        state.spent_tokens if limit["unit"] != "USD" else latest.granted_tokens
-                    )
+                    if limit["unit"] == "USD":
+                        latest.granted_usd = state.spent_usd
+                    else:
+                        latest.granted_tokens = state.spent_tokens
             return self._is_within_day(allowance, queue, own, has_work)
         return False
 

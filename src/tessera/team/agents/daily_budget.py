@@ -236,8 +236,10 @@ class Share:
                 return False
             with allowance.ledger.changing() as day:
                 more = usd - self.charged[0]
-                day.included_usd = max(0, day.included_usd + (more if allowance.is_included else 0))
-                day.usd = max(0, day.usd + (0 if allowance.is_included else more))
+                if allowance.is_included:
+                    day.included_usd = max(0, day.included_usd + more)
+                else:
+                    day.usd = max(0, day.usd + more)
                 day.tokens = max(0, day.tokens + tokens - self.charged[1])
                 if self._is_reserved:
                     self._reserve(day, max(0, (self.usd or 0) - usd))

@@ -131,22 +131,23 @@ class Gate:
         ):
             competing_attempts.drop(self._store, lease.task_id)
             return Release()
-        is_paid = _is_paid(context)
-        for child in lease.children if self._pull_requests and not is_paid else ():
+        has_agent_finished = _has_agent_finished(context)
+        for child in lease.children if self._pull_requests and not has_agent_finished else ():
             subtask = resolution.resolve(self._store, child.task_id)
             if subtask and self._must_wait_for(subtask):
                 return self._postpone(lease, subtask)
-        if lease.children or is_paid:
+        if lease.children or has_agent_finished:
             return None
         dependencies = resolution.of_lease(self._store, lease)
         failed = next((each for each in dependencies if each.state is State.FAILED), None)
         if failed and not (call.runs_after_failures or blocked.may_run_anyway(context.handover.questions)):
             return self._block(context, failed)
-        # A list, so that a person gets all questions together.
-        lands = self._lands and lease.kind != CALL_KIND and not call.has_lead
-        for held in [self._require_acceptance(context, each) for each in dependencies if lands]:
-            if held is not None:
-                return held
+        if self._lands and lease.kind != CALL_KIND and not call.has_lead:
+            # All dependencies are examined first, so that a person gets all questions together.
+            outcomes = [self._require_acceptance(context, each) for each in dependencies]
+            for held in outcomes:
+                if held is not None:
+                    return held
         for dependency in dependencies:
             if self._must_wait_for(dependency):
                 return self._postpone(lease, dependency)
@@ -246,7 +247,7 @@ class Gate:
         return is_admin(self._store)
 
 
-def _is_paid(context: Context) -> bool:
+def _has_agent_finished(context: Context) -> bool:
     """Return True if the task's agent has finished, so that only its result remains to be submitted."""
     saved = agent_checkpoint.read(context.handover.checkpoint)
     return bool(saved and saved.failures == context.lease.failures and (saved.finished or saved.answer))

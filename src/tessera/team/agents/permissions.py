@@ -159,10 +159,8 @@ class Asker:
         task_id = self._context.lease.task_id
         for question in store.questions(task_id, open=True, limit=PAGE_MAX).questions:
             # If the description is incomplete, the same subject may stand for a different action.
-            if request.is_complete and (question.purpose, question.subject) == (
-                request.purpose,
-                request.subject,
-            ):
+            is_same = question.purpose == request.purpose and question.subject == request.subject
+            if is_same and request.is_complete:
                 return question
         recording.of(self._context).flush()  # so that the question follows what has led to it
         question = self._context.ask(

@@ -195,7 +195,7 @@ def first(
         section("Results of the tasks that this one depends on", map(_result, lease.dependencies)),
         *_earlier_rounds(context),
         "" if call.is_read_only else _other_tasks(context),
-        *_related_work(store, lease, tasks.leased_title(context)),
+        *related_work(store, lease, tasks.leased_title(context)),
         f"# How you work\n\n{how}",
     ]
     return "\n\n".join(filter(None, parts))
@@ -457,7 +457,7 @@ def _shares_target(context: Context, task_id: str) -> bool:
     return bool(other and (other.target, team_of(other.lander)) == (change.target, team_of(change.lander)))
 
 
-def _related_work(store: Tessera, lease: Lease, title: str) -> list[str]:
+def related_work(store: Tessera, lease: Lease, title: str) -> list[str]:
     """Return the sections on related tasks that failed and on lessons from similar work. Each may be "".
 
     They are optional, so an error of the store, such as a key without the `store` scope, only omits them.

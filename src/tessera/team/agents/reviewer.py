@@ -290,7 +290,7 @@ async def _converse(agent: Agent, review_id: str, request: str) -> Verdict:
             return verdict_in(review_id, recording.current().redact(agent.answer))
         except ValueError as error:
             problem = str(error)
-            request = _correction_prompt(review_id, problem)
+            request = correction_prompt(review_id, problem)
     raise GaveUp(f"The reviewer gave no readable verdict in {ANSWERS_MAX} answers: {problem}.")
 
 
@@ -352,7 +352,7 @@ def _reason_for(returned: Returned) -> str:
     return f"The change went back to its author, because {REASONS[returned.cause]}: {headline}"
 
 
-def _correction_prompt(review_id: str, problem: str) -> str:
+def correction_prompt(review_id: str, problem: str) -> str:
     """Return the prompt that tells the reviewer agent to resend a verdict that could not be parsed."""
     return f"Your verdict could not be read: {problem}.\n\n{_FORMAT.format(review_id=review_id)}"
 

@@ -78,7 +78,9 @@ class Ending:
         """Record a call of the `report` tool. A report that could end the task now survives a crash."""
         self._saved.justification = fitted(self._redact(report.justification or ""), MESSAGE_BYTES_MAX // 2)
         self.report = report = Report(report.outcome, self._redact(report.message), self._changes())
-        is_final = report.is_success and not (self._unseen() or self._running(0) or self._doubt(report))
+        is_final = report.is_success and not (
+            self._unseen() or self._running(0) or self._contradiction(report)
+        )
         fits = fitted(report.message, SAVED_BYTES_MAX) == report.message
         self._saved.report = report if fits and (is_final or report.outcome == "gave_up") else None
         self._saved.save(self._context)
@@ -160,15 +162,19 @@ class Ending:
         elif report is None:
             problem = _MISSING
             self._before_reminder = self._before_reminder or message
-        elif not (problem := _STALE if report.changes != self._changes() else self._doubt(report)):
-            return Report(report.outcome, (report.changes and (report.message or message)) or everything)
+        elif report.changes != self._changes():
+            problem = _STALE
+        elif not (problem := self._contradiction(report)):
+            # With changes, the text becomes a commit message. Without, the agent's words are the result.
+            summary = (report.message or message) if report.changes else ""
+            return Report(report.outcome, summary or everything)
         details = f"{problem}\n{fitted(self._redact(bullets(running)), MESSAGE_BYTES_MAX // 2)}"
         if problem in self._reminded or problem == _GIVEN_UP:
             return self._leave_to_person(details.strip(), everything)
         self._reminded.add(problem)
         return f"{details}\n{prompts.REMINDER}"
 
-    def _doubt(self, report: Report) -> str:
+    def _contradiction(self, report: Report) -> str:
         """Return why the worktree contradicts a report of success, or an empty string."""
         if report.changes in self._saved.given_up:
             return _GIVEN_UP
@@ -224,7 +230,7 @@ def _marked_in(message: str, *, success: bool) -> Report | None:
 
 
 class Background:
-    """Tells an agent's commands from its own processes. Create it before the agent gets its prompt.
+    """Separates an agent's commands from its own processes. Create it before the agent gets its prompt.
 
     Agent programs start each command in a new Unix session, and a shell's `&` redirects stdin from /dev/null.
     Neither applies to helpers such as MCP servers and language servers.

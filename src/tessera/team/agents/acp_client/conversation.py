@@ -51,9 +51,8 @@ _OPTION_KINDS: Final[Mapping[str | None, tuple[str, ...]]] = {  # in order of pr
 }
 _DECISIONS: Final = {ALLOW: "allowed", REFUSE: "refused", None: "not decided, so the turn was cancelled"}
 
-Decide = Callable[
-    [Request], Awaitable[str | None]
-]  # returns ALLOW, REFUSE, or None if there is no answer yet
+# It returns ALLOW, REFUSE, or None if there is no answer yet.
+Decide = Callable[[Request], Awaitable[str | None]]
 Progress = Callable[[str | None, float | None], None]
 
 

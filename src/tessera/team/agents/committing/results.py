@@ -58,9 +58,8 @@ from tessera.worker import Context, Failed
 
 WARNINGS_MAX: Final = 4
 WARNING_BYTES_MAX: Final = 1_000
-CHECKPOINT_RESERVE_BYTES: Final = (
-    1_000 + WARNINGS_MAX * WARNING_BYTES_MAX
-)  # for the fields that finishing adds
+# Room in the checkpoint for the fields that finishing adds.
+CHECKPOINT_RESERVE_BYTES: Final = 1_000 + WARNINGS_MAX * WARNING_BYTES_MAX
 MEGABYTE: Final = 1_000_000
 FILES_SHOWN_MAX: Final = 20
 SUBJECTS_TRIED_MAX: Final = 10

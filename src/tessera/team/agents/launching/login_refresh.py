@@ -47,7 +47,8 @@ def shared(program: AgentProgram, root: Path, environ: Mapping[str, str], runtim
         for relative, file in files.items():
             with copying, suppress(OSError):  # the next poll tries again
                 if not ended.is_set() and (login := read_file(file)):
-                    content = json.dumps(_access_only(login) if program.refresh else login, indent=2).encode()
+                    shared_login = _without_refresh_tokens(login) if program.refresh else login
+                    content = json.dumps(shared_login, indent=2).encode()
                     if content != untrusted_files.read(root, relative, BYTES_MAX):
                         untrusted_files.write(root, relative, content)
 
@@ -76,9 +77,8 @@ def refresh(
     for file in _files(program, environ).values():
         for _ in _due(program, file, early, runtime):
             with suppress(OSError), locked(file.with_name(LOCK), mode=0o600) as lock:
-                if due := next(
-                    _due(program, file, early, runtime), None
-                ):  # another worker may have come first
+                # Another worker may have refreshed it during the wait for the lock.
+                if due := next(_due(program, file, early, runtime), None):
                     try:
                         _run(program.name, due, file, environ, lock, runtime)
                     finally:
@@ -104,11 +104,12 @@ def _due(program: AgentProgram, file: Path, early: bool, runtime: Runtime) -> It
         tries = file.with_name(LOCK).read_text()
         tried_at = file.with_name(LOCK).stat().st_mtime
     for each in program.refresh(read_file(file)) if program.refresh else ():
-        left = (
-            _expiry(each.tokens) - now
-        )  # a valid token always waits, because a short-lived one is always due
-        backoff = RETRY_SECONDS[: tries.count(_mark(each)) + (left > 0) + 1][-1]
-        if left < (each.ahead_seconds if early else 0) and abs(now - tried_at) >= backoff:
+        seconds_left = _expiry(each.tokens) - now
+        step = tries.count(_mark(each))
+        if seconds_left > 0:  # a valid token always waits, because a short-lived one is always due
+            step += 1
+        backoff = RETRY_SECONDS[min(step, len(RETRY_SECONDS) - 1)]
+        if seconds_left < (each.ahead_seconds if early else 0) and abs(now - tried_at) >= backoff:
             yield each
 
 
@@ -162,15 +163,14 @@ def _expiry(tokens: Settings) -> float:
     return math.inf
 
 
-def _access_only(login: Settings) -> Settings:
-    """Return a login with blank refresh tokens."""
+def _without_refresh_tokens(login: Settings) -> Settings:
+    """Return a copy of a login in which the refresh tokens are blank."""
     if login.get("expires") == 0:  # opencode keeps GitHub Copilot's permanent token under `refresh`
         return login
-    return {
-        key: _access_only(value)
-        if isinstance(value, dict)
-        else ""
-        if _REFRESH_TOKEN.fullmatch(key)
-        else value
-        for key, value in login.items()
-    }
+    copy = dict(login)
+    for key, value in login.items():
+        if isinstance(value, dict):
+            copy[key] = _without_refresh_tokens(value)
+        elif _REFRESH_TOKEN.fullmatch(key):
+            copy[key] = ""
+    return copy

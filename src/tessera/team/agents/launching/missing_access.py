@@ -1,4 +1,9 @@
-"""Warn about what the sandbox hides from agent programs."""
+"""Warn, before a team starts, about what the sandbox hides from its agent programs.
+
+An agent may need credentials to reach its model, and files or hosts to run the user's MCP servers. Tessera
+does not grant these automatically, because the agent's commands would get them too. Each warning shows the
+lines to add to `swarm.toml` instead.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +19,7 @@ from tessera.agent_programs import PROGRAMS, claude, opencode
 from tessera.agent_programs.claude import CLAUDE
 from tessera.agent_programs.record import AgentProgram, Settings, table
 from tessera.core.text.safe_text import visible
-from tessera.repository.config import FILE, TeamConfig
+from tessera.repository.config import FILE, Agents, TeamConfig
 from tessera.repository.git.checkout import Checkout
 from tessera.repository.git.state_directory import homes
 from tessera.repository.permissions import hosts
@@ -23,15 +28,20 @@ from tessera.repository.processes import environment, program_settings
 from tessera.repository.sandbox import allowed_hosts, package_settings, toolchains
 from tessera.team.agents.launching import logins
 
-_PROXIES: Final = ("HTTPS_PROXY", "HTTP_PROXY", "https_proxy", "http_proxy")  # hidden if they have a password
-_AWS: Final = (
+# The sandbox hides these if they contain a password.
+_PROXY_VARIABLES: Final = ("HTTPS_PROXY", "HTTP_PROXY", "https_proxy", "http_proxy")
+_AWS_VARIABLES: Final = (
     *("AWS_PROFILE", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_ROLE_ARN"),
     *("AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE", "AWS_WEB_IDENTITY_TOKEN_FILE"),
 )
-_OWN_SERVER: Final = "tessera"  # started agents get Tessera's tools in another way
-_IN_PROJECT: Final = {"codex": (".codex/config.toml",), "opencode": ("opencode.json", "opencode.jsonc")}
-# These download the server when it starts.
-_RUNNERS: Final = {
+_TESSERA_SERVER: Final = "tessera"  # started agents get Tessera's tools in another way
+_PROJECT_SETTINGS_FILES: Final = {
+    "codex": (".codex/config.toml",),
+    "opencode": ("opencode.json", "opencode.jsonc"),
+}
+_SERVER_TABLES: Final = (("mcpServers",), ("mcp_servers",), ("mcp",), ("mcp", "servers"))  # in settings
+# These commands download an MCP server when they start it.
+_DOWNLOAD_HOSTS: Final = {
     **dict.fromkeys(("npx", "pnpx", "bunx"), ("registry.npmjs.org:443",)),
     **dict.fromkeys(("uvx", "pipx"), ("pypi.org:443", "files.pythonhosted.org:443")),
 }
@@ -39,103 +49,141 @@ _RUNNERS: Final = {
 
 def all_warnings(team_config: TeamConfig, checkout: Checkout, environ: Mapping[str, str]) -> list[str]:
     """Return the warnings about the agents' models and about their MCP servers."""
-    return [*warnings(team_config, environ), *of_mcp_servers(team_config, checkout, environ)]
+    return [*model_warnings(team_config, environ), *mcp_server_warnings(team_config, checkout, environ)]
 
 
-def warnings(team_config: TeamConfig, environ: Mapping[str, str]) -> Iterator[str]:
-    """Yield a warning if the sandbox hides a login, cloud credentials or a proxy that agents seem to need.
-
-    They are not passed in automatically, because they give access to more than the model.
-    """
+def model_warnings(team_config: TeamConfig, environ: Mapping[str, str]) -> Iterator[str]:
+    """Yield a warning for each login, credential or proxy that agents seem to need, but the sandbox hides."""
     sandbox = team_config.sandbox
     if not sandbox.enabled:
         return
-    if sys.platform == "darwin" and _needs_keychain(team_config, {**environ, **team_config.workspace.env}):
+    agents_environ = {**environ, **team_config.workspace.env}
+    programs = _program_names(team_config)
+
+    if sys.platform == "darwin" and CLAUDE.name in programs and _claude_needs_keychain(agents_environ):
         yield claude.KEYCHAIN_ADVICE
-    logins = opencode.stored_logins(environ) if opencode.OPENCODE.name in _executables(team_config) else {}
-    if hidden := ", ".join(name for name, login in logins.items() if login["type"] != "key"):
+
+    opencode_logins = opencode.stored_logins(environ) if opencode.OPENCODE.name in programs else {}
+    providers = [name for name, login in opencode_logins.items() if login["type"] != "key"]
+    if providers:
         yield (
-            f"in the sandbox, opencode 2 cannot use your login to {hidden}. Give it an API key with"
-            f" `opencode auth login`, or set `enabled = false` under [sandbox] in {FILE}"
+            f"in the sandbox, opencode 2 cannot use your login to {', '.join(providers)}. Give it an API key"
+            f" with `opencode auth login`, or set `enabled = false` under [sandbox] in {FILE}"
         )
-    names, paths = _cloud_credentials(team_config, {**environ, **team_config.workspace.env})
-    names += _PROXIES if sandbox.network == "open" else ()  # otherwise Tessera's own proxy connects
-    passed = {*toolchains.passed_variables(environ, sandbox.env), *team_config.workspace.env}
-    names = [name for name in dict.fromkeys(names) if name in environ and name not in passed]
-    readable = [Path(path).expanduser() for path in (*sandbox.read, *sandbox.write)]
-    paths = [
-        path
-        for path in dict.fromkeys(paths)
-        if os.path.exists(full := os.path.expanduser(path))
-        and not any(each.is_relative_to(full) or Path(full).is_relative_to(each) for each in readable)
-    ]
-    if lines := _line("env", sandbox.env, names) + _line("read", sandbox.read, paths):
+
+    needed_variables, needed_paths = _cloud_credentials(team_config, agents_environ)
+    if sandbox.network == "open":  # otherwise Tessera's own proxy makes the connections
+        needed_variables += _PROXY_VARIABLES
+    passed_variables = {*toolchains.passed_variables(environ, sandbox.env), *team_config.workspace.env}
+    hidden_variables = [name for name in needed_variables if name in environ and name not in passed_variables]
+    shared_paths = [Path(path).expanduser() for path in (*sandbox.read, *sandbox.write)]
+    hidden_paths = [path for path in needed_paths if _is_hidden(path, shared_paths)]
+    settings = _setting_line("env", sandbox.env, hidden_variables)
+    settings += _setting_line("read", sandbox.read, hidden_paths)
+    if settings:
         yield (
             "the sandbox hides credentials or certificates that the agents may need to reach their model. To"
-            f" share them with the agents and their commands, set under [sandbox] in {FILE}:{lines}"
+            f" share them with the agents and their commands, set under [sandbox] in {FILE}:{settings}"
         )
 
 
-def of_mcp_servers(team_config: TeamConfig, checkout: Checkout, environ: Mapping[str, str]) -> Iterator[str]:
+def mcp_server_warnings(
+    team_config: TeamConfig, checkout: Checkout, environ: Mapping[str, str]
+) -> Iterator[str]:
     """Yield a warning if the sandbox hides the files or blocks the hosts of the user's MCP servers."""
     sandbox = team_config.sandbox
     if not sandbox.enabled:
         return
-    detected = allowed_hosts.preview(checkout, team_config.workspace) if sandbox.network == "packages" else ()
-    allowed = None if sandbox.network == "open" else AllowList.of([*detected, *sandbox.listed_hosts])
-    granted = [checkout.root / os.path.expanduser(path) for path in (*sandbox.read, *sandbox.write)]
-    if needs := list(unmet(_executables(team_config), checkout, environ, granted, allowed)):
-        names = ", ".join(dict.fromkeys(visible(each.server) for each in needs))
-        lines = _line("read", sandbox.read, [path for each in needs for path in each.paths])
-        lines += _line("hosts", sandbox.hosts, [host for each in needs for host in each.hosts])
+    allow_list = None
+    if sandbox.network == "packages":
+        package_hosts = allowed_hosts.preview(checkout, team_config.workspace)
+        allow_list = AllowList.of([*package_hosts, *sandbox.listed_hosts])
+    elif sandbox.network != "open":
+        allow_list = AllowList.of(list(sandbox.listed_hosts))
+    shared_paths = [checkout.root / os.path.expanduser(path) for path in (*sandbox.read, *sandbox.write)]
+
+    needs = list(_unmet_needs(_program_names(team_config), checkout, environ, shared_paths, allow_list))
+    if needs:
+        servers = ", ".join(dict.fromkeys(visible(each.server) for each in needs))
+        settings = _setting_line("read", sandbox.read, [path for each in needs for path in each.paths])
+        settings += _setting_line("hosts", sandbox.hosts, [host for each in needs for host in each.hosts])
         yield (
-            f"these MCP servers will not work in the sandbox: {names}. To let the agents and their commands"
-            f" use them, set under [sandbox] in {FILE}:{lines}"
+            f"these MCP servers will not work in the sandbox: {servers}. To let the agents and their commands"
+            f" use them, set under [sandbox] in {FILE}:{settings}"
         )
 
 
-def _line(setting: str, old: Sequence[str], new: Sequence[str]) -> str:
-    return f"\n  {setting} = {json.dumps([*dict.fromkeys([*old, *new])], ensure_ascii=False)}" if new else ""
+def _setting_line(name: str, current: Sequence[str], additions: Sequence[str]) -> str:
+    """Return a new line of TOML that extends the list setting `name`, or "" without `additions`."""
+    if not additions:
+        return ""
+    values = list(dict.fromkeys([*current, *additions]))
+    return f"\n  {name} = {json.dumps(values, ensure_ascii=False)}"
 
 
-def _executables(team_config: TeamConfig) -> set[str]:
-    blocks = list(filter(None, (*team_config.agents, team_config.review.agent)))
-    commands = [block.runs for block in blocks] + [one.program for block in blocks for one in block.fallback]
+def _agent_settings(team_config: TeamConfig) -> list[Agents]:
+    """Return the settings of every agent that the team may start, including the reviewer."""
+    reviewer = team_config.review.agent
+    return [*team_config.agents, reviewer] if reviewer else list(team_config.agents)
+
+
+def _program_names(team_config: TeamConfig) -> set[str]:
+    """Return the names of the executables that the team's agents and their fallbacks run."""
+    commands: list[str | None] = []
+    for agent in _agent_settings(team_config):
+        commands += [agent.runs, *(fallback.program for fallback in agent.fallback)]
     return {Path(command.split()[0]).name for command in commands if command}
 
 
-def _needs_keychain(team_config: TeamConfig, environ: Mapping[str, str]) -> bool:
-    """Return True if the team may run Claude Code, which has no login that a sandbox can get."""
-    if claude.CLAUDE.name not in _executables(team_config):
-        return False
-    settings = program_settings.read(claude.CLAUDE, environ)
-    return claude.needs_keychain(settings, program_settings.variables(claude.CLAUDE, settings, environ))
+# Access to the model
+
+
+def _claude_needs_keychain(environ: Mapping[str, str]) -> bool:
+    """Return True if Claude Code's only login is in the macOS Keychain, which a sandbox cannot read."""
+    settings = program_settings.read(CLAUDE, environ)
+    return claude.needs_keychain(settings, program_settings.variables(CLAUDE, settings, environ))
 
 
 def _cloud_credentials(team_config: TeamConfig, environ: Mapping[str, str]) -> tuple[list[str], list[str]]:
-    """Return the variables and paths with the agents' cloud credentials and client certificates."""
+    """Return the variables and the paths that hold the agents' cloud credentials and client certificates."""
     names: list[str] = []
     paths: list[str] = []
-    for block in filter(None, (*team_config.agents, team_config.review.agent)):
-        if program := PROGRAMS.get(block.executable):
-            settings = program_settings.read(program, environ)
-            seen = program_settings.variables(program, settings, environ)
-            urls = " ".join(
-                url for each in program.providers(settings, seen, block.model) for url in each.urls
-            )
-            if "//bedrock" in urls and not seen.get("AWS_BEARER_TOKEN_BEDROCK"):
-                names += _AWS
-                paths += ["~/.aws", *(seen.get(name, "") for name in _AWS if name.endswith("_FILE"))]
-            if program is claude.CLAUDE:
-                names += package_settings.CLIENT_CERTIFICATE_VARIABLES
-                paths += [seen.get(name, "") for name in package_settings.CLIENT_CERTIFICATE_VARIABLES]
-            if "aiplatform" in urls:
-                names.append("GOOGLE_APPLICATION_CREDENTIALS")
-                paths.append(seen.get("GOOGLE_APPLICATION_CREDENTIALS", "~/.config/gcloud"))
+    for agent in _agent_settings(team_config):
+        program = PROGRAMS.get(agent.executable)
+        if program is None:
+            continue
+        settings = program_settings.read(program, environ)
+        variables = program_settings.variables(program, settings, environ)
+        providers = program.providers(settings, variables, agent.model)
+        urls = [url for provider in providers for url in provider.urls]
+        uses_bedrock = any("//bedrock" in url for url in urls)
+        uses_vertex = any("aiplatform" in url for url in urls)
+
+        if uses_bedrock and not variables.get("AWS_BEARER_TOKEN_BEDROCK"):
+            names += _AWS_VARIABLES
+            paths.append("~/.aws")
+            paths += [variables.get(name, "") for name in _AWS_VARIABLES if name.endswith("_FILE")]
+        if program is CLAUDE:
+            names += package_settings.CLIENT_CERTIFICATE_VARIABLES
+            paths += [variables.get(name, "") for name in package_settings.CLIENT_CERTIFICATE_VARIABLES]
+        if uses_vertex:
+            names.append("GOOGLE_APPLICATION_CREDENTIALS")
+            paths.append(variables.get("GOOGLE_APPLICATION_CREDENTIALS", "~/.config/gcloud"))
     return names, paths
 
 
-class Needs(NamedTuple):
+def _is_hidden(path: str, shared_paths: Collection[Path]) -> bool:
+    """Return True if `path` exists, and the sandbox gets neither it nor any part of it."""
+    expanded = os.path.expanduser(path)
+    return os.path.exists(expanded) and not any(
+        shared.is_relative_to(expanded) or Path(expanded).is_relative_to(shared) for shared in shared_paths
+    )
+
+
+# Access for MCP servers
+
+
+class _ServerNeeds(NamedTuple):
     """The paths and allow list entries without which an MCP server does not work in the sandbox."""
 
     server: str
@@ -143,74 +191,98 @@ class Needs(NamedTuple):
     hosts: list[str]
 
 
-def unmet(
-    programs: Collection[str],
+def _unmet_needs(
+    program_names: Collection[str],
     checkout: Checkout,
     environ: Mapping[str, str],
-    granted: Collection[Path],
-    allowed: AllowList | None,
-) -> Iterator[Needs]:
-    """Yield what the servers of `programs` lack.
+    shared_paths: Collection[Path],
+    allow_list: AllowList | None,
+) -> Iterator[_ServerNeeds]:
+    """Yield what each MCP server of these agent programs lacks in the sandbox.
 
-    `granted` has the paths that `[sandbox]` adds. `allowed` is None if the network is open.
+    `shared_paths` are those that `[sandbox]` lists. `allow_list` is None if the network is open.
     """
-    tools = [*granted, *toolchains.find(environ, Path.home(), *homes())]
-    for program in (PROGRAMS[name] for name in sorted(programs) if name in PROGRAMS):
-        readable = [*tools, *_linked(program, environ)]
-        for name, server in _servers(program, checkout, environ).items():
-            if name == _OWN_SERVER or server.get("enabled") is False or server.get("disabled"):
+    toolchain_paths = toolchains.find(environ, Path.home(), *homes())
+    for program in (PROGRAMS[name] for name in sorted(program_names) if name in PROGRAMS):
+        readable = [*shared_paths, *toolchain_paths, *_linked_settings(program, environ)]
+        for name, server in _configured_servers(program, checkout, environ).items():
+            if name == _TESSERA_SERVER or server.get("enabled") is False or server.get("disabled"):
                 continue
-            words = [environment.expand(word, environ) for word in _words(server)]
-            files = (file for word in words if (file := _hidden_file(word, checkout)))
-            paths = [_shown(file) for file in files if not any(map(file.is_relative_to, readable))]
-            entries = [each for each in _entries(words) if allowed and not _allows(allowed, each)]
-            if paths or entries:
-                yield Needs(name, paths, entries)
+            arguments = [environment.expand(each, environ) for each in _command_and_urls(server)]
+            paths = filter(None, (_path_needed_for(argument, checkout) for argument in arguments))
+            hidden_paths = [
+                _with_tilde(path) for path in paths if not any(map(path.is_relative_to, readable))
+            ]
+            blocked_hosts = [host for host in _hosts_needed_for(arguments) if _is_blocked(host, allow_list)]
+            if hidden_paths or blocked_hosts:
+                yield _ServerNeeds(name, hidden_paths, blocked_hosts)
 
 
-def _servers(program: AgentProgram, checkout: Checkout, environ: Mapping[str, str]) -> dict[str, Settings]:
+def _configured_servers(
+    program: AgentProgram, checkout: Checkout, environ: Mapping[str, str]
+) -> dict[str, Settings]:
+    """Return the settings of a program's MCP servers by name. The project's settings override the user's."""
     if program is CLAUDE:
-        state = logins.claude_state(environ)
-        projects = (
-            table(state, "projects", str(each)) for each in (checkout.common_dir.parent, checkout.root)
-        )
-        layers = [state, program_settings.read_file(checkout.root / ".mcp.json"), *projects]
+        user_state = logins.claude_state(environ)
+        documents = [user_state, program_settings.read_file(checkout.root / ".mcp.json")]
+        for project in (checkout.common_dir.parent, checkout.root):
+            documents.append(table(user_state, "projects", str(project)))
     else:
-        own = (program_settings.read_file(checkout.root / name) for name in _IN_PROJECT.get(program.name, ()))
-        layers = [program_settings.read(program, environ), *own]
-    places = (("mcpServers",), ("mcp_servers",), ("mcp",), ("mcp", "servers"))
-    found = (table(layer, *keys) for layer in layers for keys in places)
-    return {name: table(server) for servers in found for name, server in servers.items()}
+        documents = [program_settings.read(program, environ)]
+        for name in _PROJECT_SETTINGS_FILES.get(program.name, ()):
+            documents.append(program_settings.read_file(checkout.root / name))
+
+    servers: dict[str, Settings] = {}
+    for document in documents:
+        for keys in _SERVER_TABLES:
+            servers |= {name: table(server) for name, server in table(document, *keys).items()}
+    return servers
 
 
-def _words(server: Settings) -> Iterator[str]:
+def _command_and_urls(server: Settings) -> Iterator[str]:
+    """Yield the strings of a server's settings that may name a file or a host, starting with its command."""
     for key in ("command", "args", "url", "httpUrl", "cwd"):
         value = server.get(key)
-        yield from (each for each in (value if isinstance(value, list) else [value]) if isinstance(each, str))
+        items = value if isinstance(value, list) else [value]
+        yield from (item for item in items if isinstance(item, str))
 
 
-def _hidden_file(word: str, checkout: Checkout) -> Path | None:
-    """Return the absolute path that an argument names, unless it is the whole home directory or checkout."""
-    path = Path(os.path.expanduser(re.sub(r"^--?[\w-]+=", "", word)))
-    if not path.is_absolute() or not os.path.exists(path) or Path.home().is_relative_to(path):
+def _path_needed_for(argument: str, checkout: Checkout) -> Path | None:
+    """Return the file or installation directory that an argument names by an absolute path, if any.
+
+    The whole home directory and the whole checkout are never suggested.
+    """
+    without_option = re.sub(r"^--?[\w-]+=", "", argument)
+    path = Path(os.path.expanduser(without_option))
+    if not path.is_absolute() or not os.path.exists(path):
         return None
-    return None if path == checkout.root else toolchains.of_program(path, Path.home())[-1]
+    if Path.home().is_relative_to(path) or path == checkout.root:
+        return None
+    return toolchains.of_program(path, Path.home())[-1]
 
 
-def _linked(program: AgentProgram, environ: Mapping[str, str]) -> Iterator[Path]:
-    for part in program.directories:
-        yield from (path for pattern in part.linked for path in part.path(environ).absolute().glob(pattern))
+def _linked_settings(program: AgentProgram, environ: Mapping[str, str]) -> Iterator[Path]:
+    """Yield the program's own files, such as plugins, that Tessera links into every sandbox."""
+    for directory in program.directories:
+        for pattern in directory.linked:
+            yield from directory.path(environ).absolute().glob(pattern)
 
 
-def _entries(words: list[str]) -> Iterator[str]:
-    yield from _RUNNERS.get(Path(words[0]).name, ()) if words else ()
-    yield from filter(None, (hosts.entry_for_url(word) for word in words if "://" in word))
+def _hosts_needed_for(arguments: list[str]) -> Iterator[str]:
+    """Yield the hosts from which a server is downloaded, and those of its URLs, as allow list entries."""
+    if arguments:
+        yield from _DOWNLOAD_HOSTS.get(Path(arguments[0]).name, ())
+    for argument in arguments:
+        if "://" in argument and (entry := hosts.entry_for_url(argument)):
+            yield entry
 
 
-def _allows(allowed: AllowList, entry: str) -> bool:
-    target = hosts.endpoint(entry)
-    return target is None or allowed.allows(target)
+def _is_blocked(entry: str, allow_list: AllowList | None) -> bool:
+    if not allow_list:
+        return False
+    endpoint = hosts.endpoint(entry)
+    return endpoint is not None and not allow_list.allows(endpoint)
 
 
-def _shown(path: Path) -> str:
+def _with_tilde(path: Path) -> str:
     return f"~/{path.relative_to(Path.home())}" if path.is_relative_to(Path.home()) else str(path)

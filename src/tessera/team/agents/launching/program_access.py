@@ -84,7 +84,7 @@ def program_access(
         yield Granted(NO_ACCESS, blanked, program.config_directory(environ) if program else None)
         return
     root = private_directory(workspaces.repository, conversation or worktree.name, name)
-    readable = _seed_or_recreate(root, program, environ, worktree.path)
+    readable = seed(root, program, environ, worktree.path)
     readable += [worktree.area / file for file in program.inherited_files]
     readable += [Path(environ[key]) for key in program.path_variables if os.path.isabs(environ.get(key, ""))]
     for path in filter(None, map(shutil.which, (name, *executables))):
@@ -160,9 +160,7 @@ def private_directory(repository: Repository, worktree_name: str, program: str) 
     return repository.clone.state / _CONVERSATIONS / name_of(worktree_name) / name_of(program)
 
 
-def _seed_or_recreate(
-    root: Path, program: AgentProgram, environ: Mapping[str, str], worktree: Path
-) -> list[Path]:
+def seed(root: Path, program: AgentProgram, environ: Mapping[str, str], worktree: Path) -> list[Path]:
     """Copy and link the user's settings for an agent program into its private directory `root`.
 
     Return the paths that the links point to. The caller must give the sandbox read access to them.
