@@ -30,7 +30,7 @@ def test_an_agent_keeps_its_address(be):
         be(name)
         team = sessions._team(Agent())
         team.mail.close()
-        assert team.stem.startswith("home.")
+        assert team.name_prefix.startswith("home.")
 
 
 def test_a_team_knows_its_own_workers(be):

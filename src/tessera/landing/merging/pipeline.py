@@ -13,6 +13,7 @@ import msgspec
 from tessera.changes.calls import CALL_KIND, call_in
 from tessera.changes.competing_attempts import Attempts
 from tessera.changes.names import RETURNED, Cause, derived_id
+from tessera.changes.problems import Kind
 from tessera.changes.stored import Accepted, Excerpt, Landed, Refused, SentBack
 from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX
@@ -45,7 +46,7 @@ from tessera.landing.merging.candidate import Candidate, with_reply
 from tessera.landing.merging.destinations import Destination
 from tessera.queue.models import Lease
 from tessera.repository import blockers
-from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.blockers import Blocked
 from tessera.repository.git import provenance
 from tessera.repository.git.command import GitError, GitKilled
 from tessera.repository.git.repository import Repository
