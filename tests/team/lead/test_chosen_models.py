@@ -4,7 +4,8 @@ import pytest
 
 from tessera.changes.names import TEAM_QUEUE
 from tessera.core.errors import InvalidRequest
-from tessera.team.started.records import Offer, Startable, select
+from tessera.team.started.records import Offer, Startable
+from tessera.team.started.starter import select_model
 from tests.support.team.project import AGENT
 from tests.support.team.started_team import SCRIPTED
 
@@ -25,19 +26,19 @@ def models_in(log):
 
 @pytest.mark.parametrize("wanted", ["haiku", "Haiku", " Claude Haiku", "haiku 5.5", "claude-haiku-5-5"])
 def test_a_model_is_found_by_its_id_or_its_name(wanted):
-    assert select([CLAUDE], wanted, lambda _: OFFER).model == "haiku"
+    assert select_model([CLAUDE], wanted, lambda _: OFFER).model == "haiku"
 
 
 @pytest.mark.parametrize("wanted", ["hai", "claude-haiku-4-5", "haiku-9", "big", "claude", "-"])
 def test_a_similar_or_ambiguous_name_selects_nothing(wanted):
     with pytest.raises(InvalidRequest, match="is not available"):
-        select([CLAUDE], wanted, lambda _: OFFER)
+        select_model([CLAUDE], wanted, lambda _: OFFER)
 
 
 def test_a_long_list_begins_with_the_similar_models():
     offer = Offer(models={f"p/m{number}": "" for number in range(10_000)} | {"p/haiku-4": ""})
     with pytest.raises(InvalidRequest, match=r"claude: p/haiku-4, p/m0, .* and 9,971 more"):
-        select([CLAUDE], "haiku", lambda _: offer)
+        select_model([CLAUDE], "haiku", lambda _: offer)
 
 
 @pytest.mark.costly
@@ -125,4 +126,4 @@ def test_a_refusal_has_the_programs_descriptions():
     offer = Offer(models={"luna": "Luna"}, descriptions={"luna": "Fast and affordable"})
 
     with pytest.raises(InvalidRequest, match=r"\ncodex: luna \(Fast and affordable\)"):
-        select([Startable("codex-2", "codex")], "mini", lambda _: offer)
+        select_model([Startable("codex-2", "codex")], "mini", lambda _: offer)

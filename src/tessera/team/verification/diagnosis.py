@@ -1,6 +1,7 @@
 """Explain why the check fails in a worktree, by comparing that with the user's own checkout and shell.
 
-These are suggestions, and decide nothing. They name variables, but never show a value.
+The likely causes are suggestions, and decide nothing. They name variables, but never show a value.
+At the user's request, the check also runs in their checkout, so that its tests can be compared.
 """
 
 from __future__ import annotations
