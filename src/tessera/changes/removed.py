@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from tessera.changes.stored import remains_of
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
@@ -24,20 +25,6 @@ class Removed(NamedTuple):
     queue: str = ""
     kind: str = ""
     last_error: str | None = None
-
-
-def remains_of(outcome: stored.Outcome | None) -> dict[str, Any]:
-    """Return the part of a landing's outcome that outlives it. It has no text of a person or an agent."""
-    match outcome:
-        case stored.Landed():
-            return {"landed": outcome.landed, "into": outcome.into, "pushed_to": outcome.pushed_to}
-        case stored.SentBack():
-            return {"sent_back_as": outcome.sent_back_as, "why": ""}
-        case stored.Refused():
-            return {"why": ""}
-        case stored.Accepted():
-            return {"accepted_by": None}
-    return {}
 
 
 class LookupsWithRemoved:

@@ -17,7 +17,7 @@ from typing import Final
 
 from tessera.changes import stored
 from tessera.changes.names import LANDING_QUEUE_SUFFIX, PLAN_ID_PREFIX, round_of
-from tessera.changes.removed import remains_of
+from tessera.changes.stored import remains_of
 from tessera.core.canonical_json import json_text
 from tessera.core.documents import lenient
 from tessera.core.names import TOMBSTONES
