@@ -345,4 +345,6 @@ def test_every_move_is_tested() -> None:
         if callable(one) and one.__module__ == transitions.__name__
     }
     tested = {name.removeprefix("test_") for name in globals() if name.startswith("test_")}
+    # These compute times, and are tested in `test_lease_deadlines.py` and `test_retry_delay.py`.
+    public -= {"lease_deadlines", "expiry_after_heartbeat", "backoff_seconds", "backoff_us"}
     assert {name for name in public if not name.startswith("_") and name != "NewTask"} <= tested | {"failed"}

@@ -249,7 +249,7 @@ def stop_words(language: str) -> frozenset[str]:
 
 
 def _language_of_text(text_words: Set[str]) -> str:
-    """Return the language that has the most stop words among the normalized `text_words`. Default: English."""
+    """Return the language with the most stop words among the normalized `text_words`. Default: English."""
     counts = {
         name: len(text_words & stop_words(name)) for name in STOP_WORDS if name not in _BY_SCRIPT.values()
     }
