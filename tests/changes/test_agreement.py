@@ -13,7 +13,7 @@ from rich.console import Console
 from tessera import Tessera
 from tessera.changes import cards, details
 from tessera.changes.chains import Status
-from tessera.changes.related_tasks import chain_of, facts_of
+from tessera.changes.lookups import chain_of, facts_of
 from tessera.changes.sent_rounds import sent_state
 from tessera.changes.state import FINAL_STAGES, Stage, State, state_of
 from tessera.changes.stored import Accepted, Awaited, Refused
@@ -125,7 +125,7 @@ def test_all_views_agree(store: Tessera, events: str, stage: str, status: str, s
         EVENTS[event](workers)
 
     board = read(store, cards.board, cards.AskBoard(1))
-    tasks = reported.of_queue(store, QUEUE)
+    tasks = reported.tasks_of(store, QUEUE)
     assert {name: count for name, count in board.counts.items() if count} == {stage: 1}
     assert report_lines(store, QUEUE)[-1].startswith(f"{QUEUE}: 1 {status}")
     dashboard = read_dashboard(store)
@@ -162,7 +162,7 @@ def test_a_rejection_fails_only_the_run_in_which_it_happens(store: Tessera) -> N
     workers = SampleTeam(store, QUEUE)
     workers.submit(workers.finish(workers.start(workers.add("Fix it"))), Refused("branch", "Not needed."))
 
-    assert is_success(reported.of_queue(store, QUEUE), [TASK], since="9999")
+    assert is_success(reported.tasks_of(store, QUEUE), [TASK], since="9999")
     assert figures(store) == "0 running, 0 queued, 0 failed"
     assert "Rejected (1)" in report_lines(store, QUEUE)
 
@@ -176,7 +176,7 @@ def test_a_follow_up_that_changes_nothing_keeps_the_commit_and_the_diff(store: T
 
     found = read(store, details.details, TaskRef(TASK))
     after = Delegation(store, [QUEUE], is_running=True).progress(TASK)
-    (task,) = reported.of_queue(store, QUEUE)
+    (task,) = reported.tasks_of(store, QUEUE)
     assert found.work.diff.file_count == 2
     assert found.work.answer == after.answer == "Nothing needs to change."
     assert found.card.landed.landed == task.landed.landed == after.commit == before.commit

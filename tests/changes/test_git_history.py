@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from tessera.changes.git_history import renames
+from tessera.changes.git_history import reflog
 from tessera.changes.git_history.reader import Reader, reader_near
 from tests.support.git_repositories import new_repository
 
@@ -34,10 +34,10 @@ def test_only_a_rename_of_the_same_branch_is_followed(tmp_path, case):
 
     run("init -q; commit -q --allow-empty -m Start; branch wip; branch -m wip earlier; branch wip")
     git = Reader(tmp_path / ".git")
-    since = renames.last_time(git, "wip")
+    since = reflog.last_rename_time(git, "wip")
     run(commands)
 
-    assert renames.current_name(git, "wip", since) == expected
+    assert reflog.current_name(git, "wip", since) == expected
 
 
 def test_a_store_inside_a_repository_leads_to_it_from_any_directory(tmp_path, monkeypatch):

@@ -10,7 +10,7 @@ def test_a_task_lists_the_parts_that_it_waits_for(cli, store):
     store.define_queue("q", heartbeat_seconds=600)
     store.enqueue("q", "task", {}, task_id="whole", title="Ship it")
     held = store.claim("q", "pc.api-claude-1")
-    fields = new_tasks.fields(store, "Check tax.py\n\nAll of it.", held.worker, origin_of("whole"), held)
+    fields = new_tasks.task_fields(store, "Check tax.py\n\nAll of it.", held.worker, origin_of("whole"), held)
     store.enqueue(task_id="part", recipient="codex", **fields)
 
     for command in (["logs"], ["tasks", "waits"]):

@@ -165,11 +165,11 @@ def test_a_running_sender_is_reported_unless_it_awaits_running_tasks(store, here
     here.join(LEAD)
     finish(store, "Two bugs.")
     later = replace(store.health(), time="2100-01-01T00:00:00.000000Z")
-    (unread,) = team_report.read(store, here.roster().agents(), later, ()).unread
+    (unread,) = team_report.read_team(store, here.roster().agents(), later, ()).unread
     assert unread.summary == f"{LEAD} has not read 1 result"
     store.enqueue("q", "Another", sender=LEAD)
     store.claim("q", CODEX)
-    assert not team_report.read(store, here.roster().agents(), later, ()).unread
+    assert not team_report.read_team(store, here.roster().agents(), later, ()).unread
 
 
 def test_results_beyond_the_first_page_are_not_hidden(cli, store, monkeypatch):

@@ -9,15 +9,15 @@ from tessera.core.names import DELEGATED_PREFIX
 
 ATTEMPTS_MAX: Final = 5
 DROPPED: Final = "Dropped, because the user has picked another attempt"  # the reason for a cancellation
-_ID: Final = re.compile(rf"({DELEGATED_PREFIX}[0-9a-f]{{12}})-\d")
+_ATTEMPT_ID: Final = re.compile(rf"({DELEGATED_PREFIX}[0-9a-f]{{12}})-\d")
 
 
-def ids_for(group: str, count: int) -> list[str]:
+def attempt_ids(group: str, count: int) -> list[str]:
     """Return the ids of the first tasks of `count` attempts."""
     return [f"{group}-{number}" for number in range(1, count + 1)]
 
 
-def group_of(first_id: str) -> str:
+def attempt_group(first_id: str) -> str:
     """Return what the ids of competing attempts share, given that of a first task, or else ""."""
-    found = _ID.fullmatch(first_id)
+    found = _ATTEMPT_ID.fullmatch(first_id)
     return found[1] if found else ""

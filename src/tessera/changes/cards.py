@@ -13,7 +13,7 @@ from tessera.changes import stored
 from tessera.changes.chains import Chain
 from tessera.changes.loading import CardTask, Loader, by_serial
 from tessera.changes.names import RETURNED, Cause, round_of, short_title
-from tessera.changes.stages import Position, Stages
+from tessera.changes.stages import Position, Positions
 from tessera.changes.state import FINAL_STAGES, Stage
 from tessera.core.agent_names import agent_name
 from tessera.core.documents import lenient
@@ -140,7 +140,7 @@ def board(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBoard) 
         raise NotFound(f"no team uses the queue {request.queue}; check the queue's name")
     queues = [request.queue] if request.queue else loader.queues
     is_complete = not queues or loader.add_queues(queues)
-    stages = Stages(loader)
+    stages = Positions(loader)
     columns: dict[Stage, list[tuple[Chain[CardTask], Position]]] = {stage: [] for stage in Stage}
     chains = [chain for chain in stages.chains if chain.tasks[0].queue in queues]
     for chain in chains:
@@ -178,7 +178,7 @@ def board(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBoard) 
 class CardMaker:
     """Builds the task cards of the team's kanban board, reading each task's title, agent and cost."""
 
-    def __init__(self, loader: Loader, stages: Stages, chains: Sequence[Chain[CardTask]]) -> None:
+    def __init__(self, loader: Loader, stages: Positions, chains: Sequence[Chain[CardTask]]) -> None:
         self._loader = loader
         self._stages = stages
         steps = (step for chain in chains for step in (*chain.tasks, *chain.landings) if step.row.attempts)

@@ -12,7 +12,7 @@ from tessera.changes.attempts import DROPPED
 from tessera.changes.calls import call_in
 from tessera.changes.cancelling import Canceller
 from tessera.changes.chains import Chain, Status
-from tessera.changes.related_tasks import chain_of
+from tessera.changes.lookups import chain_of
 from tessera.core.errors import InvalidState, NotFound
 from tessera.models import Lease, TaskView
 

@@ -13,7 +13,7 @@ from tessera.changes.cards import Card, CardMaker
 from tessera.changes.chains import Chain
 from tessera.changes.loading import CardTask, Loader, by_serial
 from tessera.changes.reviews.verdicts import Review
-from tessera.changes.stages import Position, Stages
+from tessera.changes.stages import Position, Positions
 from tessera.changes.work import Work, work_in
 from tessera.core.documents import lenient
 from tessera.core.errors import NotFound
@@ -56,7 +56,7 @@ def details(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef)
     loader = Loader(tx, caller)
     row = tasks.readable_task(tx, caller, request.task_id)
     loader.add([row])
-    stages = Stages(loader)
+    stages = Positions(loader)
     step = loader.steps.get(row.serial)
     ids = {step.task_id, step.requeued_as} if step else set()
     chain = next(
@@ -94,7 +94,7 @@ def positions(
     """
     loader = Loader(tx, caller)
     loader.add(tasks.tasks_by_id(tx, list(request)).values())
-    stages = Stages(loader)
+    stages = Positions(loader)
     return {
         task.task_id: (chain, stages.position(chain))
         for chain in stages.chains

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from tessera.access.grants import Caller
-from tessera.changes import related_tasks
+from tessera.changes import lookups
 from tessera.core.limits import PAGE_MAX
 from tessera.core.runtime import Runtime
 from tessera.queue import queries
@@ -39,7 +39,7 @@ def recent(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef) 
 
     found = []
     room = SHOWN_BYTES_MAX
-    for role, task in reversed(related_tasks.steps_of(lookup, request.task_id)):
+    for role, task in reversed(lookups.steps_of(lookup, request.task_id)):
         serial = tasks.get_task(tx, caller, task.task_id).serial
         sizes = tx.all("last_transcript_sizes", serial=serial, limit=PAGE_MAX + 1)
         after = 0

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from tessera.changes.chains import Chain, Status
+from tessera.changes.lookups import chain_of
 from tessera.changes.names import TEAM_QUEUE, with_landings
-from tessera.changes.related_tasks import chain_of
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import RECIPIENT, recipient_of

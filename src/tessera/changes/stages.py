@@ -60,7 +60,7 @@ class Position(Struct, frozen=True):
         return self.state.stage
 
 
-class Stages:
+class Positions:
     """Gives each loaded change its `Position`.
 
     The constructor reads the open questions, progress and dependencies that this requires.

@@ -103,7 +103,7 @@ def read(
     """
     now_us = instant_us(health.time)
     queues = {name: each.as_shown() for name, each in health.queues.items()}
-    team = team_report.read(store, agents.listed, health, paused)
+    team = team_report.read_team(store, agents.listed, health, paused)
     reasons = {
         name: agents.why_waiting(name, has_workers=bool(queue.leased))
         for name, queue in queues.items()

@@ -61,7 +61,7 @@ class TeamReport(NamedTuple):
         return [each for each in self.waiting if each.absence]
 
 
-def read(store: Tessera, agents: AgentList, health: models.Health, paused: Container[str]) -> TeamReport:
+def read_team(store: Tessera, agents: AgentList, health: models.Health, paused: Container[str]) -> TeamReport:
     """Examine a store. The report is empty for a key that may not list delegated tasks."""
     report = TeamReport([], [])
     try:

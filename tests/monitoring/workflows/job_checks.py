@@ -18,7 +18,7 @@ HELPER = "pc.api-codex-1"
 def delegate(harness: StoreHarness, text: str, held: Any = None, conversation: str = "c", **more: Any) -> str:
     """Add the task that the tool `delegate` would, with its text as its id."""
     origin = origin_of(held.task_id if held else conversation)
-    fields = new_tasks.fields(harness.store, text, held.worker if held else LEAD, origin, held)
+    fields = new_tasks.task_fields(harness.store, text, held.worker if held else LEAD, origin, held)
     return harness.store.enqueue(task_id=text, **{"queue": "q", **fields, **more})
 
 

@@ -29,7 +29,7 @@ def test_keys_that_version_0_6_could_store_mean_nothing(team):
 @on_every_engine
 def test_a_task_with_eight_labels_can_be_delegated(team, tmp_path):
     store = team.store
-    fields = new_tasks.fields(store, "Review it", "lead", "o", team.leased(labels=EIGHT))
+    fields = new_tasks.task_fields(store, "Review it", "lead", "o", team.leased(labels=EIGHT))
     task = store.task(store.enqueue(**fields, recipient="codex"))
     assert task.labels.keys() == {*EIGHT, *KEYS, text_tasks.LABEL}
     assert store.count_tasks(labels=task.labels) == 1

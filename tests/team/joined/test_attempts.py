@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from tessera.changes.attempts import ids_for
+from tessera.changes.attempts import attempt_ids
 from tessera.changes.calls import CALL, Call, Change
 from tessera.changes.competing_attempts import Attempts
 from tessera.changes.names import TEAM_LANDINGS, TEAM_QUEUE, TEAM_QUEUES
@@ -21,7 +21,7 @@ from tests.team.joined.joined_agents import ignores, machine, store  # noqa: F40
 
 pytestmark = pytest.mark.costly
 
-IDS = ids_for("delegated-0123456789ab", 3)
+IDS = attempt_ids("delegated-0123456789ab", 3)
 ADDRESS = reserved_address("claude", "team")
 TEXT = "Export the invoices as a spreadsheet"
 

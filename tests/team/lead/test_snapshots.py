@@ -97,7 +97,7 @@ class Checkout:
             call = uncommitted.take_snapshot(repository, self.path, Redactor([]), "")
         output = self.project.path.with_name("sessions") / "output"
         self.workers.scripts("look", f"({script}) > {output}; echo Seen.")
-        brief = started_tasks.fields({}, call)["brief"]
+        brief = started_tasks.started_fields({}, call)["brief"]
         self.project.store.enqueue(queue="fixes", kind="task", brief=brief, task_id="look")
         messages = self.workers.work({"into": "main", **self.landing})
         assert self.project.store.task("look").state == "done", (messages, self.workers.errors("look"))

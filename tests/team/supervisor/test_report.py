@@ -66,7 +66,7 @@ class Night(Scenario):
         self.run = self.reporter.begin(Run(("work",), self.store.counts().as_of))
 
     def end(self) -> str:
-        self.reporter.end(self.run, reported.of_queue(self.store, "work"))
+        self.reporter.end(self.run, reported.tasks_of(self.store, "work"))
         return "\n".join([*self.output, ""])
 
     def claim(self, task_id: str) -> tuple[str, int]:

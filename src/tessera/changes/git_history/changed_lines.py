@@ -7,21 +7,21 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from tessera.changes.git_history.reader import OBJECT_ID, Reader
 
-Line = int  # a hash of a file's name and a line's text, which is negated if the line was removed
+_Line = int  # a hash of a file's name and a line's text, which is negated if the line was removed
 
 
-def of_commits(git: Reader, parents: Mapping[str, Sequence[str]]) -> dict[str, set[Line]]:
+def _changed_lines(git: Reader, parents: Mapping[str, Sequence[str]]) -> dict[str, set[_Line]]:
     """Compare each commit in `parents` with its first parent, using one git process."""
     pairs = "".join(" ".join([commit, *others[:1]]) + "\n" for commit, others in parents.items())
     options = ("--stdin", "--root", "--patch", "--unified=0", "--no-renames", "--full-index")
-    changes: dict[str, set[Line]] = {commit: set() for commit in parents}
-    for commit, file, line in _parse(git.run("diff-tree", *options, stdin=pairs.encode())):
+    changes: dict[str, set[_Line]] = {commit: set() for commit in parents}
+    for commit, file, line in _parse_patches(git.run("diff-tree", *options, stdin=pairs.encode())):
         value = abs(hash((file, line[1:])))
         changes[commit].add(value if line.startswith("+") else -value)
     return changes
 
 
-def _parse(patches: bytes) -> Iterator[tuple[str, str, str]]:
+def _parse_patches(patches: bytes) -> Iterator[tuple[str, str, str]]:
     """Yield the commit, the file and each changed line. A mode or a binary content counts as a line."""
     commit = file = blobs = ""
     is_header = False

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from tessera.changes.chains import Status
-from tessera.changes.git_history import presence, renames
+from tessera.changes.git_history import presence, reflog
 from tessera.changes.git_history.presence import Finding, Presence, Wanted
 from tessera.changes.git_history.reader import HEADS, Reader, Unreadable
 from tessera.changes.stored import Landed
@@ -173,7 +173,7 @@ class _Search:
             own = {ids: landings[ids] for ids in group}
             results |= {ids: (name, found) for ids, found in self.in_branch(name, own).items()}
             rest = {ids: own[ids] for ids in group if ids not in results or not results[ids][1].commit}
-            for rename in renames.of_name(self.git, name)[-1:] if rest else ():
+            for rename in reflog.renames_of(self.git, name)[-1:] if rest else ():
                 for ids, found in self.in_branch(rename.branch, rest).items():
                     if found.commit or ids not in results:
                         results[ids] = rename.branch, found

@@ -140,10 +140,10 @@ class _Search:
         commits = self._history | self._outside
         parents = {name: commits[name].parents for name in (*lost, *candidates)}
         try:
-            changes = changed_lines.of_commits(self._git, parents)
+            changes = changed_lines._changed_lines(self._git, parents)
         except Unreadable:  # a partial clone lacks the contents of old files
             return dict.fromkeys(lost, Finding(Presence.UNCLEAR))
-        changed_at: dict[changed_lines.Line, list[int]] = defaultdict(
+        changed_at: dict[changed_lines._Line, list[int]] = defaultdict(
             list
         )  # the ages of the commits with each line
         for name in candidates:

@@ -47,7 +47,7 @@ def read(
     For the other arguments, see `read_dashboard`.
     """
     blockages = (monitor or Monitor(store)).read() if has_blocked_tasks else []
-    teams = {name: reported.of_queue(store, name) for name in with_landings(queues)}
+    teams = {name: reported.tasks_of(store, name) for name in with_landings(queues)}
     tasks = [task for own in teams.values() for task in own]
     own_ids = reported.own_ids(tasks)
     advice = Advice(own_ids=own_ids if for_people else {})

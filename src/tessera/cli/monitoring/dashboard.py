@@ -143,7 +143,7 @@ def read_dashboard(
     totals = {name: structs.replace(each.as_shown(), dead=unresolved[name]) for name, each in health.items()}
     suspended = {name: each.suspended for name, each in health.items() if each.suspended}
     agents = Agents(url, lambda: store) if url else AgentReasons(AgentList([]))
-    joined = list(team_rows.joined(agents.listed, workers.workers))
+    joined = list(team_rows._joined_agents(agents.listed, workers.workers))
 
     needs = attention.read(
         store,
@@ -179,7 +179,7 @@ def read_dashboard(
     blocked_count = settings.blocked_tasks + sum(
         count for kind, count in kinds.items() if kind not in (None, Kind.DEPENDENCY, Kind.IDLE)
     )
-    findings = [*findings, *settings.findings, *(team_rows.unread_mail() if url else ())]
+    findings = [*findings, *settings.findings, *(team_rows._unread_mail() if url else ())]
     findings.sort(key=lambda each: _ORDER.index("question" if each.type == "review" else each.type))
     findings = [*stalls, *findings]
     problems = [_problem_row(each, now_us) for each in findings]
@@ -214,7 +214,7 @@ def read_dashboard(
                 "No tasks are running.",
             ),
             *map(job_rows.section, current_jobs),
-            *team_rows.sections(joined, needs.team),
+            *team_rows._agent_sections(joined, needs.team),
             *settings.sections,
             Section(
                 "Queues",

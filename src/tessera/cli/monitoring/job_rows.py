@@ -52,7 +52,7 @@ def hint_at_change(store: Tessera, task: TaskView) -> None:
     if task.state != "done" or options.wants_json() or not coding_queues(store, task.queue):
         return
     from tessera.changes.chains import STOPPED
-    from tessera.changes.related_tasks import chain_of
+    from tessera.changes.lookups import chain_of
 
     with suppress(TesseraError):  # the hint only adds to a command's output
         if (status := chain_of(store, task.task_id).status) in STOPPED:

@@ -32,7 +32,7 @@ class JoinedAgent(Struct, frozen=True):
     is_local: bool
 
 
-def joined(agents: AgentList, workers: Sequence[models.WorkerView]) -> Iterator[JoinedAgent]:
+def _joined_agents(agents: AgentList, workers: Sequence[models.WorkerView]) -> Iterator[JoinedAgent]:
     """Describe the running agents."""
     titles = {each.worker: "; ".join(task.title or task.kind for task in each.tasks) for each in workers}
     for agent in agents.running:
@@ -48,7 +48,7 @@ def joined(agents: AgentList, workers: Sequence[models.WorkerView]) -> Iterator[
         )
 
 
-def unread_mail() -> Iterator[Finding]:
+def _unread_mail() -> Iterator[Finding]:
     """Yield the user's unread mail as one problem, if there is any."""
     if not os.path.exists(default_catalog()):
         return
@@ -61,7 +61,7 @@ def unread_mail() -> Iterator[Finding]:
         yield advice("mail", text + more, "tessera mail unread", count=len(messages))
 
 
-def sections(agents: list[JoinedAgent], report: TeamReport) -> Iterator[Section]:
+def _agent_sections(agents: list[JoinedAgent], report: TeamReport) -> Iterator[Section]:
     """Yield the agents and the tasks that are queued for them, if there are any."""
     if agents:
         columns = ("name", "state", "queues", "directory", "what", "note")

@@ -12,7 +12,7 @@ from typing import Final
 from msgspec import Struct
 
 from tessera.changes import acceptance
-from tessera.changes.related_tasks import steps_of
+from tessera.changes.lookups import steps_of
 from tessera.changes.reviews import questions
 from tessera.changes.reviews.verdicts import Review, Verdict, review_in
 from tessera.cli.common.user_decisions import require_right_to_answer

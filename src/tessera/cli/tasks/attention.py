@@ -63,8 +63,8 @@ def _unread_tasks(store: Tessera, sender: str | None) -> Iterator[SentTask]:
 
 def _newest(store: Tessera, task: SentTask) -> TaskView:
     """Return the task that has the outcome. For a started agent's change, that is its last landing."""
+    from tessera.changes.lookups import chain_of
     from tessera.changes.names import TEAM_QUEUES
-    from tessera.changes.related_tasks import chain_of
 
     return chain_of(store, task.task_id).last if task.queue in TEAM_QUEUES else store.task(task.task_id)
 

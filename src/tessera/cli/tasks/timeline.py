@@ -16,8 +16,8 @@ from typing import Final
 from msgspec import Struct, structs
 
 from tessera import models
-from tessera.changes import related_tasks
-from tessera.changes.related_tasks import REQUEUES_MAX
+from tessera.changes import lookups
+from tessera.changes.lookups import REQUEUES_MAX
 from tessera.cli.common import answer_text, text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, moment, view
 from tessera.cli.handover.views import progress_text
@@ -278,7 +278,7 @@ class TimelineReader:
             self.dead = history.task_id if history.state == "dead" else None
             return Timeline(**structs.asdict(history), related=[], transcript=[])
         store = self._store
-        steps = related_tasks.steps_of(lambda name, follow: store.task(name, follow=follow), self._task_id)
+        steps = lookups.steps_of(lambda name, follow: store.task(name, follow=follow), self._task_id)
         roles = {task.task_id: role for role, task in steps}
         history, others = self._history.read([task for _, task in steps])
         related = [structs.replace(entry, type=f"{roles[entry.task_id]} {entry.type}") for entry in others]

@@ -329,7 +329,7 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
         target = checkout.commit_of(team_config.landing.into or "HEAD")
         if checkout.task_branches():
             with options.opened(url, key, makes=False, retries=1) as store:
-                tasks = [task for queue in team_config.queues for task in reported.of_queue(store, queue)]
+                tasks = [task for queue in team_config.queues for task in reported.tasks_of(store, queue)]
     if not undo:
         for line in cleanup.report_leftovers(checkout, target, tasks):
             click.echo(line)

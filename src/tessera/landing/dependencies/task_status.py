@@ -15,8 +15,8 @@ from functools import cached_property
 from tessera.changes import state as change_state
 from tessera.changes import stored
 from tessera.changes.chains import UNFINISHED, Chain, Status
+from tessera.changes.lookups import chains_in
 from tessera.changes.names import LANDING_QUEUE_SUFFIX, original_id
-from tessera.changes.related_tasks import chains_in
 from tessera.changes.state import Facts, State, state_of
 from tessera.core.grouping import group_by
 from tessera.core.limits import PAGE_MAX

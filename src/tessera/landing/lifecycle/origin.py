@@ -13,8 +13,8 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from tessera.changes.lookups import steps_of
 from tessera.changes.names import original_id
-from tessera.changes.related_tasks import steps_of
 from tessera.core.documents import lenient
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX

@@ -15,8 +15,8 @@ import msgspec
 
 from tessera.changes import chains, competing_attempts, names
 from tessera.changes.calls import call_in
+from tessera.changes.lookups import Lookups, output_of
 from tessera.changes.names import RETURNED, Cause, derived_id
-from tessera.changes.related_tasks import Lookups, output_of
 from tessera.changes.reviews.verdicts import review_in
 from tessera.changes.rounds import addressing
 from tessera.changes.stored import Refused

@@ -20,7 +20,7 @@ CANDIDATES_MAX: Final = 1_000  # from each source
 SEARCHES_MAX: Final = 5  # for the tasks that parts belong to, on each level
 
 
-def linked_rows(tx: Transaction, serials: list[int], limit: int) -> list[MemberRow]:
+def _linked_rows(tx: Transaction, serials: list[int], limit: int) -> list[MemberRow]:
     """Return about `limit` tasks at most that any kind of link connects with `serials`, nearest first."""
     found: dict[int, MemberRow] = {}
     followed: set[str] = set()

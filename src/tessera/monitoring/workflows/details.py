@@ -88,7 +88,7 @@ def details(tx: Transaction, runtime: Runtime, caller: Caller, request: AskDetai
     return Details(
         titles=handover.titles_of(tx, serials) if caller.workspace_id is None else {},
         remarks={row.serial: row.text for row in remarks if row.text},
-        phases=_phases(tx, request.timed) if request.timed else {},
+        phases=_read_timelines(tx, request.timed) if request.timed else {},
     )
 
 
@@ -101,14 +101,14 @@ def history(tx: Transaction, runtime: Runtime, caller: Caller, request: AskHisto
     state = state_of(task)
     member = Member(task.serial, task.task_id, task.kind, state, task.created_at, task.updated_at, 0)
     return History(
-        phases=_phases(tx, [member])[task.serial],
+        phases=_read_timelines(tx, [member])[task.serial],
         steps=steps[:STEPS_MAX],
         has_more_steps=len(steps) > STEPS_MAX,
         costs={row.fencing_token: row for row in tx.all("lease_costs", serial=task.serial)},
     )
 
 
-def _phases(tx: Transaction, members: Sequence[Member]) -> dict[int, list[Phase]]:
+def _read_timelines(tx: Transaction, members: Sequence[Member]) -> dict[int, list[Phase]]:
     last = tx.one("last_seq").value or 0
     rows = tx.all(
         "transitions_of",

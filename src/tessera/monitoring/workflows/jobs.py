@@ -20,7 +20,7 @@ from tessera.changes.cards import Card, CardMaker
 from tessera.changes.chains import Chain
 from tessera.changes.loading import CardTask, Loader, coding_queues
 from tessera.changes.names import STARTED_WORKER, with_landings
-from tessera.changes.stages import Stages
+from tessera.changes.stages import Positions
 from tessera.changes.state import Stage
 from tessera.core.agent_names import agent_name
 from tessera.core.credentials.redaction import redact
@@ -48,7 +48,7 @@ class Job:
         self._flow = flow
         self.loader = Loader(tx, caller, {member.queue for member in flow.members})
         self.loader.add(tasks.numbered(tx, {member.serial for member in flow.members}).values())
-        stages = Stages(self.loader)
+        stages = Positions(self.loader)
         chain_of = {step.task_id: chain for chain in stages.chains for step in chain.tasks}
         firsts = {id(chain_of.get(member.task_id)): member for member in reversed(flow.members)}
         self.chains = {each: chain_of[each.task_id] for each in firsts.values() if each.task_id in chain_of}
@@ -137,7 +137,7 @@ class Job:
 
     def _with_attempt(self, node: TeamTask, chain: Chain[CardTask]) -> TeamTask:
         """Add what the user compares, if a task is a competing attempt. Only its newest round counts."""
-        group = attempts.group_of(chain.tasks[0].task_id)
+        group = attempts.attempt_group(chain.tasks[0].task_id)
         review = self.maker.checkpoints.get(chain.last.row.serial, stored.Checkpoint()).review
         if not (group and review):
             return replace(node, attempt_of=group)

@@ -18,7 +18,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.runtime import Runtime
 from tessera.core.states import INPUT, READY, STATES, WAITING
 from tessera.core.task_addresses import ORIGIN, origin_of
-from tessera.monitoring.workflows.delegations import linked_rows
+from tessera.monitoring.workflows.delegations import _linked_rows
 from tessera.monitoring.workflows.rows import MemberRow
 from tessera.queue.lineage.rows import Link
 from tessera.queue.models import TaskRef
@@ -115,7 +115,7 @@ def workflow(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef
     """Return the workflow that a task belongs to."""
     task = tasks.readable_task(tx, caller, request.task_id)
     starts = [task.serial, *_delegated_original(tx, task)]
-    found = linked_rows(tx, starts, MEMBERS_MAX + 1)
+    found = _linked_rows(tx, starts, MEMBERS_MAX + 1)
     seen = {row.queue for row in tasks.visible_queues(tx, caller) if grants.sees_queue(caller, row.name)}
     hidden = {row.queue for row in found} - seen - {task.queue}
     rows = sorted((row for row in found[:MEMBERS_MAX] if row.queue not in hidden), key=lambda row: row.serial)

@@ -11,7 +11,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from tessera.changes.calls import Change
-from tessera.changes.git_history import renames
+from tessera.changes.git_history import reflog
 from tessera.changes.git_history.reader import Reader
 from tessera.changes.problems import Kind
 from tessera.changes.stored import UNCOMMITTED
@@ -86,7 +86,7 @@ class Repository:
         """
         if change is None:
             return self
-        target = renames.current_name(Reader(self.checkout.git_dir), change.target, change.last_rename)
+        target = reflog.current_name(Reader(self.checkout.git_dir), change.target, change.last_rename)
         local = copy.copy(self)
         local.landing = replace(self.landing, into=target, push=None, force=False, tick=False)
         local.remote = None

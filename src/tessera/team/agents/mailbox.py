@@ -13,7 +13,7 @@ from functools import cached_property
 from typing import Final
 
 from tessera.changes.calls import call_in
-from tessera.changes.related_tasks import steps_of
+from tessera.changes.lookups import steps_of
 from tessera.core.errors import RateLimited, Unavailable
 from tessera.landing.lifecycle import issue_messages
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint

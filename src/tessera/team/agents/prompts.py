@@ -13,9 +13,9 @@ from tessera.api.briefing import failures, lessons
 from tessera.api.briefing.sections import as_text, bullets, indented, section
 from tessera.changes.calls import Change, Snapshot, call_in
 from tessera.changes.competing_attempts import rivals_of
+from tessera.changes.lookups import output_of
 from tessera.changes.names import REASONS, Cause, round_of
 from tessera.changes.problems import kind_of
-from tessera.changes.related_tasks import output_of
 from tessera.changes.rounds import Round
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied, TesseraError

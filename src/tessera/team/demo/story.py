@@ -18,7 +18,7 @@ from threading import Event
 from typing import Any, Final, TextIO
 
 import tessera
-from tessera.changes.related_tasks import chain_of
+from tessera.changes.lookups import chain_of
 from tessera.changes.reviews.verdicts import review_in
 from tessera.changes.usage import Used, used_by
 from tessera.core.errors import TesseraError

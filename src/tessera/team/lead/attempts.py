@@ -62,7 +62,7 @@ def tasks_for(
     assert call.change is not None
     change = replace(call.change, attempts=tuple(task_ids))
     for task_id, (recipient, model) in zip(task_ids, agents, strict=True):
-        own = started_tasks.fields(fields["brief"], replace(call, change=change, model=model))
+        own = started_tasks.started_fields(fields["brief"], replace(call, change=change, model=model))
         yield fields | own | {"task_id": task_id, "recipient": recipient}
 
 

@@ -25,7 +25,7 @@ def by_waiter(sent: Sequence[SentTask], held: Collection[str]) -> dict[str | Non
     return group_by(sent, lambda task: waiters.get(task.labels.get(ORIGIN, "")))
 
 
-def reasons(
+def wake_reasons(
     sent: Sequence[SentTask],
     held: Collection[str],
     stranded: Container[str],
@@ -38,23 +38,23 @@ def reasons(
     """
     batches = group_by(sent, lambda task: task.task_id in changes).values()
     groups = (group for batch in batches for group in by_waiter(batch, held).items())
-    found = {stall_of(task.task_id): _stall(task) for task in sent if task.task_id in stranded}
+    found = {stall_of(task.task_id): _stall_reason(task) for task in sent if task.task_id in stranded}
     return found | dict(
-        each for waiter, group in groups for each in _reasons(group, waiter, stranded, now_us)
+        each for waiter, group in groups for each in _group_reasons(group, waiter, stranded, now_us)
     )
 
 
-def is_late(task: SentTask, now_us: int) -> bool:
+def _is_late(task: SentTask, now_us: int) -> bool:
     """Return True if a task has been queued for so long that a missing recipient is worth a wake."""
     return task.state == "ready" and now_us - instant_us(task.since) >= RESTART_SECONDS * SECOND_US
 
 
 def stall_of(task_id: str) -> str:
-    """Return the key under which `reasons` reports that a task makes no progress."""
+    """Return the key under which `wake_reasons` reports that a task makes no progress."""
     return f"stalled {task_id}"
 
 
-def _stall(task: SentTask) -> str:
+def _stall_reason(task: SentTask) -> str:
     is_held = task.state != "ready" and task.queue not in TEAM_QUEUES
     return "an agent has stopped working on one" if is_held else "no agent takes one"
 
@@ -66,11 +66,11 @@ def _is_stuck(task: SentTask, stranded: Container[str]) -> bool:
     return task.state != "ready" and task.task_id in stranded
 
 
-def _reasons(
+def _group_reasons(
     group: list[SentTask], waiter: str | None, stranded: Container[str], now_us: int
 ) -> Iterator[tuple[str, str]]:
     is_complete = all(task.state in ENDED_STATES or _is_stuck(task, stranded) for task in group)
-    is_stalled = _is_stalled(group, now_us)
+    is_stalled = _is_group_stalled(group, now_us)
     for task in group:
         if is_rejected(task):
             yield task.task_id, "one was rejected"
@@ -85,7 +85,7 @@ def _reasons(
             yield stall_of(task.task_id), NOT_STARTED
 
 
-def _is_stalled(group: list[SentTask], now_us: int) -> bool:
+def _is_group_stalled(group: list[SentTask], now_us: int) -> bool:
     if any(task.state == "leased" or task.wait_reason == "children" for task in group):
         return False
     return now_us - max(instant_us(task.since) for task in group) >= STALLED_SECONDS * SECOND_US

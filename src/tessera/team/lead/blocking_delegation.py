@@ -15,7 +15,7 @@ from tessera.changes import acceptance, calls, chains, steering, stored
 from tessera.changes.cancelling import Canceller
 from tessera.changes.git_history import landed
 from tessera.changes.git_history.reader import Reader
-from tessera.changes.related_tasks import chain_of, checkpoint_of, facts_of, output_of
+from tessera.changes.lookups import chain_of, checkpoint_of, facts_of, output_of
 from tessera.changes.state import state_of
 from tessera.core.errors import InvalidRequest, InvalidState, NotFound
 from tessera.core.names import DELEGATED_PREFIX

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tessera.changes.calls import Change
 from tessera.changes.chains import Chain
-from tessera.changes.git_history import landed, renames
+from tessera.changes.git_history import landed, reflog
 from tessera.changes.git_history.reader import HEADS, Unreadable, reader_of
 from tessera.changes.stored import Landed
 from tessera.models import TaskView
@@ -23,7 +23,7 @@ class Branches:
         """Return the current name of the branch in which a change lands."""
         if change is None or self.git is None:
             return change.target if change else None
-        return renames.current_name(self.git, change.target, change.last_rename)
+        return reflog.current_name(self.git, change.target, change.last_rename)
 
     def is_gone(self, change: Change) -> bool:
         """Return True if a change's branch is deleted, or if no worktree has the files that it continues."""

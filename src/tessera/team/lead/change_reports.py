@@ -10,7 +10,7 @@ from tessera.api.briefing.untrusted import quote
 from tessera.changes.calls import call_in
 from tessera.changes.chains import Chain, LandedRound
 from tessera.changes.git_history.landed import Verdict
-from tessera.changes.related_tasks import checkpoint_of, output_of
+from tessera.changes.lookups import checkpoint_of, output_of
 from tessera.changes.reviews.diffs import Diff
 from tessera.changes.reviews.display import revealed
 from tessera.changes.reviews.verdicts import COMMIT_CHARS_SHOWN

@@ -55,12 +55,12 @@ def send(
         is_gone = change is not None and branches.is_gone(change)
         moves = recipient or (request.branch and request.branch != branches.target_of(change))
         if moves or current.task.state not in UNFINISHED or (is_gone and current.task.state == "ready"):
-            place = places.of_follow_up(branches, current, request.branch)
+            place = places.place_of_follow_up(branches, current, request.branch)
             call = replace(_options(session, current, text, place), model=model)
             await_task()
             if _begin_round(current, text, message, call, recipient):
                 sent = _MOVED + dropped if to else "Sent. The conversation continues."
-                return [sent, *started_tasks.remarks(call)]
+                return [sent, *started_tasks.remarks_on_files(call)]
         else:
             _require_approval_if_planning(session, change)
             with suppress(InvalidState):  # its agent has just finished

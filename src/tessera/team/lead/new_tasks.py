@@ -55,7 +55,7 @@ def may_wait(store: Tessera, parent: Lease, after: list[str]) -> bool:
     return all(each.state in ENDED_STATES or (each.labels or {}).get(ORIGIN) == origin for each in earlier)
 
 
-def fields(store: Tessera, text: str, sender: str, origin: str, parent: Lease | None) -> dict[str, Any]:
+def task_fields(store: Tessera, text: str, sender: str, origin: str, parent: Lease | None) -> dict[str, Any]:
     """Return a delegated task's fields. Raise `Forbidden` if it would be too far from the user's request."""
     if not text.strip():
         raise InvalidRequest("text: the text is empty; describe what the agent should do")

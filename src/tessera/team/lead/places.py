@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from tessera.changes.calls import Change, call_in
-from tessera.changes.related_tasks import chain_of
+from tessera.changes.lookups import chain_of
 from tessera.changes.rounds import Round
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.team.joined.joined_session import JoinedSession
@@ -16,14 +16,14 @@ from tessera.team.lead.delegation_tools import Delegate
 from tessera.team.started.records import Place
 
 
-def unknown_task() -> InvalidRequest:
+def _unknown_task() -> InvalidRequest:
     """Return the error for an id in `needs` or `after` that the store lacks."""
     return InvalidRequest(
         "an earlier task does not exist, or retention has removed it", next="Use ids that delegate returned."
     )
 
 
-def of_request(session: JoinedSession, request: Delegate) -> Place:
+def _place_of_request(session: JoinedSession, request: Delegate) -> Place:
     """Return the place of a new change. Raise `InvalidRequest` if it would lack the work that it needs."""
     place = Place(request.branch or "", request.uncommitted, request=repr(replace(request, text="")))
     if place.branch and place.uncommitted:
@@ -32,7 +32,7 @@ def of_request(session: JoinedSession, request: Delegate) -> Place:
             next="Omit one of the two. For a branch, the user's edits must be committed first.",
         )
     branches = Branches(session.member.directory)
-    earlier = list(_earlier(session, request))
+    earlier = list(_earlier_changes(session, request))
     if place.uncommitted:
         return place
     applied = [each for each in earlier if each.is_uncommitted]
@@ -55,7 +55,7 @@ def of_request(session: JoinedSession, request: Delegate) -> Place:
     return replace(place, base=own[0] if own else "")
 
 
-def of_follow_up(branches: Branches, current: Round, branch: str | None) -> Place | None:
+def place_of_follow_up(branches: Branches, current: Round, branch: str | None) -> Place | None:
     """Return the place of a change's next round: `branch`, its own, or a new one if that is deleted.
 
     Return None for a reading task. Raise `InvalidRequest` if the task cannot move.
@@ -82,12 +82,12 @@ def _same_place(branches: Branches, change: Change) -> Place:
     return Place(branches.target_of(change) or "", uncommitted=change.is_uncommitted, is_follow_up=True)
 
 
-def _earlier(session: JoinedSession, request: Delegate) -> Iterator[Change]:
+def _earlier_changes(session: JoinedSession, request: Delegate) -> Iterator[Change]:
     """Yield the changes that come first. An unknown id is refused here, before a branch is created."""
     for task_id in request.earlier():
         try:
             chain = chain_of(session.store(), task_id)
         except NotFound:
-            raise unknown_task() from None
+            raise _unknown_task() from None
         if change := call_in(chain.tasks[-1].brief).change:
             yield change

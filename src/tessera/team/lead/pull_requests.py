@@ -14,28 +14,28 @@ from tessera.changes.git_history.reader import HEADS, Reader, Unreadable
 from tessera.core.text.safe_text import shortened
 
 DESCRIPTION_CHARS_MAX: Final = 2_500
-_FIELDS: Final = "--format=%s%x00%b%x00%(trailers)"
+_LOG_FORMAT: Final = "--format=%s%x00%b%x00%(trailers)"
 
 
-def draft(git: Reader | None, branch: str) -> Iterator[str]:
+def pull_request_draft(git: Reader | None, branch: str) -> Iterator[str]:
     """Yield a title and a description that cover all commits of `branch`, if Tessera has created it."""
     with suppress(Unreadable):
         if git and (origin := own_branches.origin_of(git, branch)):
-            log = ("log", "-z", "--first-parent", "--reverse", "--ignore-missing", _FIELDS)
+            log = ("log", "-z", "--first-parent", "--reverse", "--ignore-missing", _LOG_FORMAT)
             fields = git.fields(*log, HEADS + branch, f"^{origin.commit}", f"^{HEADS}{origin.base}", "--")
-            commits = [_message(*fields[start : start + 3]) for start in range(0, len(fields), 3)]
+            commits = [_commit_message(*fields[start : start + 3]) for start in range(0, len(fields), 3)]
             if commits:
-                yield from _lines(branch, origin.base, commits)
+                yield from _draft_lines(branch, origin.base, commits)
 
 
-def _message(subject: str, body: str, trailers: str) -> tuple[str, str]:
+def _commit_message(subject: str, body: str, trailers: str) -> tuple[str, str]:
     body = body.rstrip().removesuffix(trailers.rstrip()).strip()
     if re.match(r"Merge tessera\S+$", subject):  # the task's own message follows
         subject, _, body = body.partition("\n")
     return subject, body.strip()
 
 
-def _lines(branch: str, base: str, commits: list[tuple[str, str]]) -> Iterator[str]:
+def _draft_lines(branch: str, base: str, commits: list[tuple[str, str]]) -> Iterator[str]:
     (title, first), *others = commits
     description = "\n\n".join([first, *(f"**{subject}**\n\n{body}".strip() for subject, body in others)])
     text = f"Title: {title}\n\n{shortened(description.strip(), DESCRIPTION_CHARS_MAX)}"

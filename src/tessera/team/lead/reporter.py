@@ -195,7 +195,7 @@ class Reporter:
         return Notice(key, text, BETWEEN_TURNS, REMINDERS_MAX)
 
     def _reasons(self, held: Held) -> dict[str, str]:
-        found = attention.reasons(
+        found = attention.wake_reasons(
             list(self._list.tasks.values()),
             held,
             self._stalls.task_ids,

@@ -7,9 +7,9 @@ from typing import Final
 from tessera.api.briefing.untrusted import quote
 from tessera.changes.calls import call_in
 from tessera.changes.chains import Chain, Status
+from tessera.changes.lookups import chain_of
 from tessera.changes.names import LANDING_QUEUE_SUFFIX, REASONS, RETURNED
 from tessera.changes.problems import takes_answer
-from tessera.changes.related_tasks import chain_of
 from tessera.changes.reviews.verdicts import review_in
 from tessera.changes.sent_rounds import is_rejected, reason_of, sent_state
 from tessera.changes.usage import used_by
@@ -243,7 +243,9 @@ class Reports:
                 heading = f"is still landed. Its follow-up ended without a change. {author} wrote:"
             verdict = self._branches.verdicts(chain)[newest.outcome]
             landing = change_reports.of_landing(store, newest, verdict)
-            draft = pull_requests.draft(self._branches.git, verdict.moved_to or newest.outcome.into)
+            draft = pull_requests.pull_request_draft(
+                self._branches.git, verdict.moved_to or newest.outcome.into
+            )
             return "\n".join([heading, summaries, *landing, *warnings, *draft])
         output = result.output
         if isinstance(output, dict) and is_started(task):

@@ -11,9 +11,9 @@ from msgspec.structs import replace
 
 from tessera.api.briefing.untrusted import attributed, quote_note
 from tessera.changes import steering
-from tessera.changes.attempts import ids_for
+from tessera.changes.attempts import attempt_ids
 from tessera.changes.cancelling import Canceller
-from tessera.changes.related_tasks import chain_of
+from tessera.changes.lookups import chain_of
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
@@ -105,7 +105,7 @@ class Sender:
             "recipient": recipient,
             "depends_on": after,
         }
-        fields |= new_tasks.fields(session.store(), request.text, session.name, origin, parent)
+        fields |= new_tasks.task_fields(session.store(), request.text, session.name, origin, parent)
         identity = [
             origin if waiter else session.name,
             fields["queue"],
@@ -113,13 +113,13 @@ class Sender:
             recipient,
             after,
         ]
-        call = started_tasks.options(session, request, model)
+        call = started_tasks.call_for(session, request, model)
         started_tasks.require_order(session, after, call)
         remarks = []
         if call:
-            fields |= started_tasks.fields(fields["brief"], call)
-            identity.append(started_tasks.identity(call))
-            remarks = [*started_tasks.remarks(call), *filter(None, [session.starter.notice])]
+            fields |= started_tasks.started_fields(fields["brief"], call)
+            identity.append(started_tasks.identity_of(call))
+            remarks = [*started_tasks.remarks_on_files(call), *filter(None, [session.starter.notice])]
         elif request.needs:
             fields["needs"] = fields.pop("depends_on")
             identity.append("needs")
@@ -182,7 +182,7 @@ class Sender:
         """
         for repetition in count():
             base = blocking_delegation.task_id_of([*identity, repetition])
-            task_ids = ids_for(base, size) if size > 1 else [base]
+            task_ids = attempt_ids(base, size) if size > 1 else [base]
             used = list(filter(None, map(self._newest_id, task_ids)))
             if not used or not self._list.tasks.keys().isdisjoint(used):
                 break

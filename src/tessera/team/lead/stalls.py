@@ -175,7 +175,7 @@ class Stalls:
             return not any(
                 each.name == task.worker and each.state == "busy" for each in self._agents().running
             )
-        is_late = attention.is_late(task, self._now_us)
+        is_late = attention._is_late(task, self._now_us)
         if _is_landing(task):
             return is_late and not (task.question_id or self._session.store().backlog(task.queue).leased)
         if task.state not in ("ready", "leased"):

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from tessera.api.briefing.untrusted import quote
 from tessera.changes import acceptance
 from tessera.changes.calls import CALL, Call, Change, call_in
+from tessera.changes.lookups import chain_of
 from tessera.changes.names import TEAM_QUEUE, TEAM_QUEUES
-from tessera.changes.related_tasks import chain_of
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.task_addresses import is_reserved, recipient_of
 from tessera.models import SentTask, TaskView
@@ -27,7 +27,7 @@ def is_started(task: SentTask | TaskView) -> bool:
     return task.queue in TEAM_QUEUES and is_reserved(recipient_of(task.labels) or "")
 
 
-def options(session: JoinedSession, request: Delegate, model: str) -> Call | None:
+def call_for(session: JoinedSession, request: Delegate, model: str) -> Call | None:
     """Return the options of a new task on the lead's checkout, or None if it starts no agent."""
     if request.worktree != "change" and (request.review or request.ask_user or request.branch):
         raise InvalidRequest(
@@ -39,7 +39,7 @@ def options(session: JoinedSession, request: Delegate, model: str) -> Call | Non
             raise InvalidRequest("uncommitted applies only to a change", next='Set worktree to "change".')
         return None
     lander = session.starter.lander(request.review)
-    place = places.of_request(session, request) if request.worktree == "change" else None
+    place = places._place_of_request(session, request) if request.worktree == "change" else None
     call = session.starter.prepare(request.worktree, request.text, place)
     change = call.change
     if change:
@@ -54,13 +54,13 @@ def options(session: JoinedSession, request: Delegate, model: str) -> Call | Non
     )
 
 
-def fields(brief: dict[str, Any], call: Call) -> dict[str, Any]:
+def started_fields(brief: dict[str, Any], call: Call) -> dict[str, Any]:
     """Return the fields that turn a delegated task into one with the options `call`."""
     report = {} if call.change else {acceptance.REPORT: True}
     return {"queue": TEAM_QUEUE, "brief": {**brief, **report, CALL: msgspec.to_builtins(call)}}
 
 
-def identity(call: Call) -> list[Any]:
+def identity_of(call: Call) -> list[Any]:
     """Return what makes the same words another task, such as other files or another branch."""
     change = call.change and (call.change.target, call.change.lander, call.change.needs_approval)
     others = (call.model, call.change and call.change.is_uncommitted)
@@ -78,7 +78,7 @@ def require_order(session: JoinedSession, earlier: Iterable[str], call: Call | N
         except NotFound:
             if call is None:  # the store decides, and may accept a task that this key cannot read
                 continue
-            raise places.unknown_task() from None
+            raise places._unknown_task() from None
         first = call_in(chain.tasks[-1].brief)
         if chain.has_ended or first.snapshot:
             continue
@@ -91,10 +91,10 @@ def require_order(session: JoinedSession, earlier: Iterable[str], call: Call | N
             )
 
 
-def remarks(call: Call) -> list[str]:
+def remarks_on_files(call: Call) -> list[str]:
     """Return what the lead should know about the files that an agent gets."""
     if call.change:
-        return _remarks_on(call.change)
+        return _remarks_on_change(call.change)
     assert call.snapshot is not None
     changes = "with your uncommitted changes" if call.snapshot.changed else "which has no uncommitted changes"
     lines = [f"The agent gets a copy of your checkout, {changes}."]
@@ -103,7 +103,7 @@ def remarks(call: Call) -> list[str]:
     return lines
 
 
-def _remarks_on(change: Change) -> list[str]:
+def _remarks_on_change(change: Change) -> list[str]:
     approved = ", once the user has approved its diff" if change.needs_approval else ""
     if change.is_uncommitted:
         lines = [

@@ -12,7 +12,7 @@ from typing import Final
 
 from tessera.api.briefing.untrusted import quote
 from tessera.changes.calls import Change
-from tessera.changes.git_history import own_branches, renames
+from tessera.changes.git_history import own_branches, reflog
 from tessera.changes.git_history.reader import Reader
 from tessera.core.errors import InvalidRequest
 from tessera.landing import uncommitted
@@ -53,7 +53,7 @@ def describe(
         target,
         subdirectory=uncommitted.printable(os.path.relpath(directory, checkout.root)),
         missing=uncommitted.abridged(edited) if lacks_edits else (),
-        last_rename=renames.last_time(Reader(checkout.git_dir), target),
+        last_rename=reflog.last_rename_time(Reader(checkout.git_dir), target),
         ignored=uncommitted.abridged(list(ignored)),
         base=base,
         is_uncommitted=bool(place.uncommitted),

@@ -118,7 +118,7 @@ def read(
     """Build the report of `run`. Pass all `tasks` of its queues if they have already been read."""
     advice = advice or Advice()
     if tasks is None:
-        tasks = [task for queue in run.queues for task in reported.of_queue(store, queue)]
+        tasks = [task for queue in run.queues for task in reported.tasks_of(store, queue)]
     own = {task.task_ids[0] for task in tasks if run.includes(task)}
     chosen = [task for task in tasks if task.task_ids[0] in own or task.task_ids[0] in run.missing]
     rows = list(run.unstored)

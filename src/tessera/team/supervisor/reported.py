@@ -20,7 +20,7 @@ from tessera.landing.lifecycle.pull_request_state import link_of
 from tessera.library import Tessera
 
 
-def of_queue(store: Tessera, queue: str) -> list[UserTask]:
+def tasks_of(store: Tessera, queue: str) -> list[UserTask]:
     """Return the status of the tasks in `queue`, each with its open pull request, if any.
 
     A failed or cancelled task whose issue no longer needs work is reported as `CANCELLED`. If that issue has
@@ -28,7 +28,7 @@ def of_queue(store: Tessera, queue: str) -> list[UserTask]:
     """
     tasks = task_status.of_queue(store, queue)
     newest = dict(sorted(filter(None, (generation_of(task.task_ids[0]) for task in tasks))))
-    return [_detailed(store, task, newest) for task in tasks]
+    return [_with_forge_details(store, task, newest) for task in tasks]
 
 
 def own_ids(tasks: Iterable[UserTask]) -> dict[str, str]:
@@ -36,7 +36,7 @@ def own_ids(tasks: Iterable[UserTask]) -> dict[str, str]:
     return {task.last.task_id: task.own_id for task in tasks}
 
 
-def _detailed(store: Tessera, task: UserTask, newest: dict[str, int]) -> UserTask:
+def _with_forge_details(store: Tessera, task: UserTask, newest: dict[str, int]) -> UserTask:
     with suppress(NotFound):  # retention has just removed it
         issue = generation_of(task.task_ids[0])
         if issue and task.status in STOPPED and is_withdrawn(store, task):

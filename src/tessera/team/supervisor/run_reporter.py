@@ -74,7 +74,7 @@ class RunReporter:
 
     def interim(self, run: Run, questions: Iterable[Question]) -> None:
         """Print the report of a run that waits for people, with the `questions` that belong to no task."""
-        tasks = [task for queue in run.queues for task in reported.of_queue(self._store, queue)]
+        tasks = [task for queue in run.queues for task in reported.tasks_of(self._store, queue)]
         found = self._read(run, tasks, questions)
         for row in found.tasks:
             row.commands.pop(RESTART, None)

@@ -281,7 +281,7 @@ class ForegroundSupervisor(Supervisor):
         """Delete obsolete branches and print the summary. Return True if the run was a success."""
         repository = self._repository
         store = self._store
-        tasks = [task for queue in run.queues for task in reported.of_queue(store, queue)]
+        tasks = [task for queue in run.queues for task in reported.tasks_of(store, queue)]
         try:
             target = repository.local_target()
             cleanup.delete_merged(repository, target)

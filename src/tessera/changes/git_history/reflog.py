@@ -18,7 +18,7 @@ class Rename(NamedTuple):
     branch: str
 
 
-def of_name(git: Reader, name: str) -> list[Rename]:
+def renames_of(git: Reader, name: str) -> list[Rename]:
     """Return the renames of the existing branches that were once called `name`, oldest first."""
     if not git.may_have_logged(f"renamed {HEADS}{name} to "):
         return []
@@ -34,14 +34,14 @@ def of_name(git: Reader, name: str) -> list[Rename]:
     return sorted(found)
 
 
-def last_time(git: Reader, name: str) -> int:
+def last_rename_time(git: Reader, name: str) -> int:
     """Return when an earlier branch lost the name `name`, or 0 if none has."""
-    return max((rename.at for rename in of_name(git, name)), default=0)
+    return max((rename.at for rename in renames_of(git, name)), default=0)
 
 
 def current_name(git: Reader, name: str, since: int | None) -> str:
-    """Return today's name of the branch that was called `name` when `last_time` returned `since`."""
+    """Return today's name of the branch that was called `name` when `last_rename_time` returned `since`."""
     if since is not None:
         with suppress(Unreadable):  # the caller's next git command reports that
-            return next((rename.branch for rename in of_name(git, name) if rename.at > since), name)
+            return next((rename.branch for rename in renames_of(git, name) if rename.at > since), name)
     return name
