@@ -11,7 +11,7 @@ import pytest
 from rich.console import Console
 
 from tessera import Tessera
-from tessera.changes import cards, details
+from tessera.changes import cards
 from tessera.changes.chains import Status
 from tessera.changes.lookups import chain_of, facts_of
 from tessera.changes.sent_rounds import sent_state
@@ -26,7 +26,7 @@ from tessera.landing.merging import branch_check
 from tessera.models import TaskRef
 from tessera.repository import blockers
 from tessera.team.lead.blocking_delegation import Delegation
-from tessera.team.supervisor import reported
+from tessera.team.supervisor import report
 from tests.changes.board_queries import read
 from tests.support.team.reports import report_lines
 from tests.support.team_store import SampleTeam, fill
@@ -125,7 +125,7 @@ def test_all_views_agree(store: Tessera, events: str, stage: str, status: str, s
         EVENTS[event](workers)
 
     board = read(store, cards.board, cards.AskBoard(1))
-    tasks = reported.tasks_of(store, QUEUE)
+    tasks = report.tasks_of(store, QUEUE)
     assert {name: count for name, count in board.counts.items() if count} == {stage: 1}
     assert report_lines(store, QUEUE)[-1].startswith(f"{QUEUE}: 1 {status}")
     dashboard = read_dashboard(store)
@@ -162,7 +162,7 @@ def test_a_rejection_fails_only_the_run_in_which_it_happens(store: Tessera) -> N
     workers = SampleTeam(store, QUEUE)
     workers.submit(workers.finish(workers.start(workers.add("Fix it"))), Refused("branch", "Not needed."))
 
-    assert is_success(reported.tasks_of(store, QUEUE), [TASK], since="9999")
+    assert is_success(report.tasks_of(store, QUEUE), [TASK], since="9999")
     assert figures(store) == "0 running, 0 queued, 0 failed"
     assert "Rejected (1)" in report_lines(store, QUEUE)
 
@@ -174,9 +174,9 @@ def test_a_follow_up_that_changes_nothing_keeps_the_commit_and_the_diff(store: T
     EVENTS["redo"](workers)
     EVENTS["rework-nothing"](workers)
 
-    found = read(store, details.details, TaskRef(TASK))
+    found = read(store, cards.details, TaskRef(TASK))
     after = Delegation(store, [QUEUE], is_running=True).progress(TASK)
-    (task,) = reported.tasks_of(store, QUEUE)
+    (task,) = report.tasks_of(store, QUEUE)
     assert found.work.diff.file_count == 2
     assert found.work.answer == after.answer == "Nothing needs to change."
     assert found.card.landed.landed == task.landed.landed == after.commit == before.commit

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tessera.changes import cards, details, loading
+from tessera.changes import cards, loading
 from tessera.changes.names import JOIN_KIND
 from tessera.landing.dependencies import task_status
 from tessera.library import Tessera
@@ -35,7 +35,7 @@ def test_the_board_agrees_with_the_summary_and_keeps_teams_apart(store: Tessera)
     assert (board.counts["landed"], board.total, board.queues) == (8, 24, ["docs", "tasks"])
     assert stages(store, "docs") == {"unchanged": ["Look around"]}
     assert read(store, cards.board, cards.AskBoard(0)).total == 25
-    found = read(store, details.details, TaskRef(task_id="again1:tasks-18"))
+    found = read(store, cards.details, TaskRef(task_id="again1:tasks-18"))
     assert (found.card.task_id, found.card.sent_back) == ("tasks-18", 1)
 
 
@@ -48,7 +48,7 @@ def test_a_dependent_is_blocked_until_the_work_has_landed(store: Tessera) -> Non
     joined = workers.add("Joined", [join])
     landing = workers.finish(first)
     assert stages(store) == {"blocked": ["Direct", "Joined"], "checking": ["First"]}
-    assert [each.title for each in read(store, details.details, TaskRef(task_id=joined)).card.waits_for] == [
+    assert [each.title for each in read(store, cards.details, TaskRef(task_id=joined)).card.waits_for] == [
         "First"
     ]
     workers.submit(landing, {"landed": "5d1c0e7", "into": "main", "branch": "first"})

@@ -16,7 +16,7 @@ from tessera.cli.monitoring.dashboard import read_dashboard
 from tessera.core.errors import NotFound
 from tessera.core.locations.default_catalog import default_catalog
 from tessera.messages import Mail
-from tessera.monitoring import team_report
+from tessera.monitoring import attention as team_report
 from tessera.team.joined.mailbox import Mailbox, ReadMail, SendMail
 from tessera.wake.reporting.presence import Problem, Process
 from tessera.wake.system import processes

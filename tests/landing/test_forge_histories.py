@@ -12,7 +12,7 @@ import pytest
 from tessera.repository.checks.checker import Checker
 from tessera.repository.forges.model import ForgeUnavailable
 from tessera.team.agents.committing import results
-from tessera.team.supervisor import reported
+from tessera.team.supervisor import report
 from tests.repository.forges.fixtures import *  # noqa: F403
 from tests.repository.forges.proxy import LossyProxy
 from tests.support.long_runs import cases
@@ -89,7 +89,7 @@ class History(ForgeWorkers):
 
     def status_of(self, number):
         """Return the status of an issue's latest task, or None."""
-        tasks = reported.tasks_of(self.store, QUEUE)
+        tasks = report.tasks_of(self.store, QUEUE)
         own = [task for task in tasks if re.search(rf"-issue-{number}\b", task.task_ids[0])]
         return own[-1].status if own else None
 
@@ -233,7 +233,7 @@ class History(ForgeWorkers):
     def verify(self):
         """Assert that the store agrees with the forge, and that Tessera merged only what was checked."""
         team = self.team
-        tasks = reported.tasks_of(self.store, QUEUE)
+        tasks = report.tasks_of(self.store, QUEUE)
         statuses = {task.task_ids[0]: task.status for task in tasks}
         team.fetch()
         for pull in (each for each in team.pulls() if each["number"] not in self.foreign):

@@ -21,7 +21,7 @@ from tessera.landing.pull_requests.branch import Branches
 from tessera.repository import config
 from tessera.repository.git.command import GitKilled
 from tessera.repository.git.repository import Repository
-from tessera.team.supervisor import cleanup, reported
+from tessera.team.supervisor import cleanup, report
 from tessera.team.supervisor.idle import Drain
 from tests.landing.pull_request_actions import accept, head, merge_with_own_message, workers  # noqa: F401
 from tests.repository.forges.fixtures import *  # noqa: F403
@@ -68,7 +68,7 @@ def test_a_pull_request_whose_changes_are_undone_needs_acceptance(
     assert not workers.prompts("b")
     cli.run("accept", "a")
     workers.run_until(lambda: workers.team.pull(pull["number"])["state"] == "closed")
-    assert reported.tasks_of(project.store, QUEUE)[0].status == "finished without changes"
+    assert report.tasks_of(project.store, QUEUE)[0].status == "finished without changes"
 
 
 def test_a_pull_request_that_loses_its_code_needs_acceptance(
@@ -135,7 +135,7 @@ def test_feedback_reaches_the_agent_once_and_the_pull_request_is_merged(
     team.push(branch, {"meanwhile": "text"})
     workers.reach("a", "CI", rounds=3)
     checkout = Repository(project.path, real_runtime()).checkout
-    tasks = reported.tasks_of(store, QUEUE)
+    tasks = report.tasks_of(store, QUEUE)
     assert [line for line in cleanup.report_leftovers(checkout, "main", tasks) if "not merged" in line] == [
         f"not merged: the pull request {pull['html_url']}"
     ]

@@ -8,11 +8,11 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from tessera.changes.attempts import DROPPED
 from tessera.changes.calls import call_in
 from tessera.changes.cancelling import Canceller
 from tessera.changes.chains import Chain, Status
 from tessera.changes.lookups import chain_of
+from tessera.changes.names import DROPPED
 from tessera.core.errors import InvalidState, NotFound
 from tessera.models import Lease, TaskView
 

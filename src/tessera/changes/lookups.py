@@ -1,4 +1,4 @@
-"""Find the follow-up tasks that a team creates for one task added by the user.
+"""Read changes through the API of a local or remote store.
 
 Follow-ups are requeues, and tasks whose ids derive from an earlier task's id:
 
@@ -9,13 +9,14 @@ Follow-ups are requeues, and tasks whose ids derive from an earlier task's id:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 
 from tessera.changes import chains, stored
+from tessera.changes.chains import Member
 from tessera.changes.names import LANDING_QUEUE_SUFFIX, LEFT_PLAN, derived_id, original_id, round_of
 from tessera.changes.state import Facts
 from tessera.core.documents import lenient
@@ -23,7 +24,8 @@ from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX
 from tessera.core.operations.paging import all_items
 from tessera.queue.models import TaskView
-from tessera.queue.state.removed_tasks import was_removed
+from tessera.queue.state import removed_tasks
+from tessera.queue.state.removed_tasks import Ending, was_removed
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -165,3 +167,54 @@ def steps_of(lookup: Lookup, task_id: str) -> list[RelatedTask]:
         ]
     known = {step.task.task_id for step in steps}
     return steps + [RelatedTask("task", task) for task in own if task.task_id not in known]
+
+
+class Removed(NamedTuple):
+    """A removed member of a chain. Unless `is_final`, it may have been retried without a record of that."""
+
+    task_id: str
+    state: str
+    is_final: bool = False
+    queue: str = ""
+    kind: str = ""
+    last_error: str | None = None
+
+
+class LookupsWithRemoved:
+    """The `Records` of one chain, in which `Removed` stands in for each task that is no longer stored."""
+
+    def __init__(self, lookup: Lookup, output_of: Callable[[str], object]) -> None:
+        self._lookup = lookup
+        self._stored = Lookups(self._read, output_of)
+        self._endings: dict[str, Ending] = {}
+
+    def lineage(self, task_id: str) -> Sequence[Member]:
+        found = self._stored.lineage(task_id)
+        if found or (ending := self._endings.get(task_id)) is None:
+            return found
+        earlier = [] if ending.task_id == task_id else [Removed(task_id, "dead")]
+        if ending.state is None:
+            return [*earlier, *self._stored.lineage(ending.task_id)]
+        self._endings[ending.task_id] = ending
+        is_final = bool(earlier) or ending.outcome is not None
+        return [*earlier, Removed(ending.task_id, ending.state, is_final)]
+
+    def outcome(self, landing_id: str) -> stored.Outcome | None:
+        ending = self._endings.get(landing_id)
+        return stored.outcome_in(ending.outcome) if ending else self._stored.outcome(landing_id)
+
+    def was_removed(self, task_id: str) -> bool:
+        return False
+
+    def is_dismissed(self, task_id: str) -> bool:
+        return False
+
+    def _read(self, task_id: str, follow: bool) -> TaskView:
+        try:
+            return self._lookup(task_id, follow)
+        except NotFound as error:
+            if was_removed(error) and (
+                ending := lenient.convert(error.extra.get(removed_tasks.ENDING_FIELD), Ending)
+            ):
+                self._endings[task_id] = ending
+            raise

@@ -1,4 +1,4 @@
-"""Naming conventions for a team's tasks and queues, such as the "land:" prefix of merge tasks."""
+"""Naming conventions for a team's tasks and queues, such as the `land:` prefix of merge tasks."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from enum import StrEnum
 from typing import Any, Final
 
 from tessera.core.agent_names import STARTED_WORKER as STARTED_WORKER
+from tessera.core.names import DELEGATED_PREFIX
 from tessera.core.names import LANDING_KIND as LANDING_KIND
 from tessera.core.names import TEAM_QUEUE as TEAM_QUEUE
 
@@ -30,6 +31,9 @@ WITHDRAWN: Final = "The issue was closed or lost its label."  # why an issue's t
 TASK_ID_CHARS_MAX: Final = 128
 _REWORK: Final = re.compile(r"again(\d{1,9}):(.+)")
 _PREFIXES: Final = re.compile(r"^(land:|tick:)?(again\d+:)?")
+ATTEMPTS_MAX: Final = 5
+DROPPED: Final = "Dropped, because the user has picked another attempt"  # the reason for a cancellation
+_ATTEMPT_ID: Final = re.compile(rf"({DELEGATED_PREFIX}[0-9a-f]{{12}})-\d")
 
 
 def derived_id(prefix: str, task_id: str) -> str:
@@ -135,3 +139,14 @@ def short_title(title: str, brief: Any) -> str:
             if is_derived and title.startswith(first_line):
                 return first_line
     return title
+
+
+def attempt_ids(group: str, count: int) -> list[str]:
+    """Return the ids of the first tasks of `count` attempts."""
+    return [f"{group}-{number}" for number in range(1, count + 1)]
+
+
+def attempt_group(first_id: str) -> str:
+    """Return what the ids of competing attempts share, given that of a first task, or else ""."""
+    found = _ATTEMPT_ID.fullmatch(first_id)
+    return found[1] if found else ""

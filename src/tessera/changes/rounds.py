@@ -10,10 +10,17 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
-from tessera.changes.attempts import DROPPED
 from tessera.changes.calls import CALL_KIND, call_in
 from tessera.changes.lookups import output_of, steps_of
-from tessera.changes.names import CONTINUED, LANDING_QUEUE_SUFFIX, RETURNED, WORK_FIELDS, Cause, derived_id
+from tessera.changes.names import (
+    CONTINUED,
+    DROPPED,
+    LANDING_QUEUE_SUFFIX,
+    RETURNED,
+    WORK_FIELDS,
+    Cause,
+    derived_id,
+)
 from tessera.core.errors import InvalidState
 from tessera.core.task_addresses import recipient_of
 from tessera.queue.models import TaskView

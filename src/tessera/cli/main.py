@@ -43,7 +43,7 @@ COMMANDS: Final[Headings] = {
     },
     "Monitoring": {
         "status": ("monitoring.status", "Show what needs attention or is running."),
-        "top": ("monitoring.top", "Live `status`: watch workers, queues and failures."),
+        "top": ("monitoring.status", "Live `status`: watch workers, queues and failures."),
         "logs": ("tasks.logs", "Show a task's attempts, errors and result."),
         "steps": ("tasks.steps", "Show the inputs, outputs and costs of a Python task's steps."),
         "stream": ("tasks.steps", "Print what a Python task's steps emit, as it arrives."),

@@ -9,7 +9,7 @@ import pytest
 import tessera
 from tessera.access.grants import Caller
 from tessera.core.task_addresses import ORIGIN, origin_of
-from tessera.monitoring.workflows import delegations
+from tessera.monitoring.workflows import members
 from tessera.testing import World
 from tests.monitoring.workflows.job_checks import (
     HELPER,
@@ -107,7 +107,7 @@ def test_a_recorded_zero_is_a_cost(harness):
 def test_a_held_task_is_found_behind_a_backlog(
     harness: StoreHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(delegations, "CANDIDATES_MAX", 2)
+    monkeypatch.setattr(members, "CANDIDATES_MAX", 2)
     held = harness.leased(task_id="whole", title="whole", priority=1)
     for _ in range(5):
         harness.enqueue()

@@ -5,10 +5,9 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from tessera.changes.attempts import attempt_ids
 from tessera.changes.calls import CALL, Call, Change
 from tessera.changes.competing_attempts import Attempts
-from tessera.changes.names import TEAM_LANDINGS, TEAM_QUEUE, TEAM_QUEUES
+from tessera.changes.names import TEAM_LANDINGS, TEAM_QUEUE, TEAM_QUEUES, attempt_ids
 from tessera.changes.reviews import diffs, questions
 from tessera.changes.reviews.verdicts import Review
 from tessera.core.task_addresses import reserved_address

@@ -6,11 +6,10 @@ from unittest import mock
 import msgspec
 import pytest
 
-from tessera.changes.attempts import DROPPED
 from tessera.changes.calls import CALL, Call, Change
 from tessera.changes.competing_attempts import Attempts
 from tessera.changes.lookups import chain_of
-from tessera.changes.names import TEAM_LANDINGS
+from tessera.changes.names import DROPPED, TEAM_LANDINGS
 from tessera.changes.problems import Kind
 from tessera.landing.merging import advances
 from tessera.landing.merging.destinations import Destination

@@ -13,7 +13,7 @@ from tessera.core.runtime import real_runtime
 from tessera.landing import uncommitted
 from tessera.repository.config import Landing
 from tessera.repository.git.repository import Repository
-from tessera.team.lead import started_tasks
+from tessera.team.lead import new_tasks
 from tests.support.team import git_crypt
 from tests.support.team.started_team import users_files
 
@@ -97,7 +97,7 @@ class Checkout:
             call = uncommitted.take_snapshot(repository, self.path, Redactor([]), "")
         output = self.project.path.with_name("sessions") / "output"
         self.workers.scripts("look", f"({script}) > {output}; echo Seen.")
-        brief = started_tasks.started_fields({}, call)["brief"]
+        brief = new_tasks.started_fields({}, call)["brief"]
         self.project.store.enqueue(queue="fixes", kind="task", brief=brief, task_id="look")
         messages = self.workers.work({"into": "main", **self.landing})
         assert self.project.store.task("look").state == "done", (messages, self.workers.errors("look"))

@@ -8,7 +8,7 @@ import pytest
 
 from tessera.core.runtime import real_runtime
 from tessera.repository.git.repository import Repository
-from tessera.team.supervisor import last_run, report, reported, summary
+from tessera.team.supervisor import last_run, report, summary
 from tessera.team.supervisor.advice import Advice
 from tessera.team.supervisor.report import Run
 from tessera.team.supervisor.run_reporter import RunReporter
@@ -66,7 +66,7 @@ class Night(Scenario):
         self.run = self.reporter.begin(Run(("work",), self.store.counts().as_of))
 
     def end(self) -> str:
-        self.reporter.end(self.run, reported.tasks_of(self.store, "work"))
+        self.reporter.end(self.run, report.tasks_of(self.store, "work"))
         return "\n".join([*self.output, ""])
 
     def claim(self, task_id: str) -> tuple[str, int]:

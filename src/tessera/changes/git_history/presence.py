@@ -7,14 +7,14 @@ Why: docs/decisions/coding-agents.md#landed-is-checked-against-git
 
 from __future__ import annotations
 
+import io
 import re
 from collections import defaultdict
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from enum import Enum, auto
 from itertools import islice
 from typing import Final, NamedTuple
 
-from tessera.changes.git_history import changed_lines
 from tessera.changes.git_history.reader import OBJECT_ID, Reader, Unreadable
 from tessera.core.limits import DAY_SECONDS
 
@@ -24,6 +24,7 @@ COMPARED_COMMITS_MAX: Final = 2_000  # of the branch, whose changed lines are re
 _TASK: Final = re.compile(r"^ *Task: (\S+)", re.MULTILINE)
 _SOURCE: Final = re.compile(rf"^ *{SOURCE_TRAILER}: ([0-9a-f]+)", re.MULTILINE)
 _REVERT: Final = re.compile(r"^This reverts commit ([0-9a-f]{7,})", re.MULTILINE)
+_Line = int  # a hash of a file's name and a line's text, which is negated if the line was removed
 
 
 class Presence(Enum):
@@ -140,12 +141,10 @@ class _Search:
         commits = self._history | self._outside
         parents = {name: commits[name].parents for name in (*lost, *candidates)}
         try:
-            changes = changed_lines._changed_lines(self._git, parents)
+            changes = _changed_lines(self._git, parents)
         except Unreadable:  # a partial clone lacks the contents of old files
             return dict.fromkeys(lost, Finding(Presence.UNCLEAR))
-        changed_at: dict[changed_lines._Line, list[int]] = defaultdict(
-            list
-        )  # the ages of the commits with each line
+        changed_at: dict[_Line, list[int]] = defaultdict(list)  # the ages of the commits with each line
         for name in candidates:
             for line in changes[name]:
                 changed_at[line].append(ages[name])
@@ -178,3 +177,40 @@ def _log(git: Reader, revisions: Iterable[str], *options: str) -> dict[str, _Com
         times = int(committed_at or 0), int(authored_at or 0)
         commits[name] = _Commit(list(filter(None, parents)), *times, message.strip())
     return commits
+
+
+def _changed_lines(git: Reader, parents: Mapping[str, Sequence[str]]) -> dict[str, set[_Line]]:
+    """Compare each commit in `parents` with its first parent, using one git process."""
+    pairs = "".join(" ".join([commit, *others[:1]]) + "\n" for commit, others in parents.items())
+    options = ("--stdin", "--root", "--patch", "--unified=0", "--no-renames", "--full-index")
+    changes: dict[str, set[_Line]] = {commit: set() for commit in parents}
+    for commit, file, line in _parse_patches(git.run("diff-tree", *options, stdin=pairs.encode())):
+        value = abs(hash((file, line[1:])))
+        changes[commit].add(value if line.startswith("+") else -value)
+    return changes
+
+
+def _parse_patches(patches: bytes) -> Iterator[tuple[str, str, str]]:
+    """Yield the commit, the file and each changed line. A mode or a binary content counts as a line."""
+    commit = file = blobs = ""
+    is_header = False
+    for raw in io.BytesIO(patches):
+        line = raw.decode("latin-1").rstrip("\n")
+        if line.startswith(("+", "-")):
+            if not is_header:
+                yield commit, file, line
+        elif line.startswith("diff "):
+            file = line
+            is_header = True
+        elif line.startswith("@@"):
+            is_header = False
+        elif line.startswith("index "):
+            blobs = line.split()[1]
+        elif line.startswith("Binary "):
+            for sign, blob in zip("-+", blobs.split(".."), strict=True):
+                yield commit, file, sign + blob
+        elif line.startswith(("new ", "old ", "deleted ")):
+            sign = "+" if line.startswith("new ") else "-"
+            yield commit, file, f"{sign}mode {line.split()[-1]}"
+        elif OBJECT_ID.fullmatch(line):
+            commit = line

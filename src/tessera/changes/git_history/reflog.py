@@ -1,4 +1,7 @@
-"""Follow a branch through `git branch --move`, which git records in the branch's reflog."""
+"""Read from a branch's reflog how it was renamed, and whether Tessera has created it.
+
+Git keeps that entry through a rename, and deletes it with the branch.
+"""
 
 from __future__ import annotations
 
@@ -9,6 +12,7 @@ from typing import Final, NamedTuple
 from tessera.changes.git_history.reader import HEADS, Reader, Unreadable
 
 _ENTRY: Final = re.compile(rf"(?:{HEADS})?(\S+)@\{{(\d+)\}} Branch: (renamed|copied) {HEADS}(\S+) to ")
+CREATED_FROM: Final = "tessera: created from "
 
 
 class Rename(NamedTuple):
@@ -45,3 +49,21 @@ def current_name(git: Reader, name: str, since: int | None) -> str:
         with suppress(Unreadable):  # the caller's next git command reports that
             return next((rename.branch for rename in renames_of(git, name) if rename.at > since), name)
     return name
+
+
+class Origin(NamedTuple):
+    """Where a branch was created."""
+
+    base: str  # a branch, or a commit if none was checked out
+    commit: str
+
+
+def origin_of(git: Reader, branch: str) -> Origin | None:
+    """Return where Tessera has created a branch. Return None if it has not, or the branch is gone."""
+    if not git.may_have_logged(CREATED_FROM, branch):
+        return None
+    log = ("log", "-z", "--walk-reflogs", "--ignore-missing", "--format=%H %gs")
+    for entry in git.fields(*log, f"--grep-reflog=^{CREATED_FROM}", HEADS + branch, "--"):
+        commit, _, message = entry.partition(" ")
+        return Origin(message.removeprefix(CREATED_FROM), commit)
+    return None

@@ -14,8 +14,7 @@ from msgspec import structs
 from tessera.changes.names import LIMITS_QUEUE, with_landings
 from tessera.changes.stored import waiting_text
 from tessera.cli.common.text_layout import Text, moment
-from tessera.cli.monitoring.rows import PULL_REQUESTS, ROWS_MAX, Row, Section
-from tessera.cli.monitoring.team_state import TeamState
+from tessera.cli.monitoring.rows import PULL_REQUESTS, ROWS_MAX, Row, Section, TeamState
 from tessera.core.times.timestamps import rfc3339
 from tessera.landing.dependencies import task_status
 from tessera.landing.dependencies.blocked import Blockage, Monitor, summarize
@@ -24,7 +23,7 @@ from tessera.landing.lifecycle.tasks import read_title
 from tessera.library import Tessera
 from tessera.monitoring.attention import Finding, Problem, age, short
 from tessera.team.agents.live import listing
-from tessera.team.supervisor import last_run, locks, report, reported, summary
+from tessera.team.supervisor import last_run, locks, report, summary
 from tessera.team.supervisor.advice import Advice
 from tessera.team.supervisor.report import Report, Run
 
@@ -47,9 +46,9 @@ def read(
     For the other arguments, see `read_dashboard`.
     """
     blockages = (monitor or Monitor(store)).read() if has_blocked_tasks else []
-    teams = {name: reported.tasks_of(store, name) for name in with_landings(queues)}
+    teams = {name: report.tasks_of(store, name) for name in with_landings(queues)}
     tasks = [task for own in teams.values() for task in own]
-    own_ids = reported.own_ids(tasks)
+    own_ids = report.own_ids(tasks)
     advice = Advice(own_ids=own_ids if for_people else {})
     found = _report(store, root, teams, advice) if with_report and teams else None
     tallied = [name for name, own in teams.items() if own and not (found and name in found.totals)]

@@ -1,7 +1,8 @@
-"""The data behind `tessera top` and `tessera status`: problems, running tasks and queues."""
+"""The data behind `tessera top` and `tessera status`: problems, running tasks, agents and queues."""
 
 from __future__ import annotations
 
+import os
 import re
 from collections import Counter
 from collections.abc import Container, Iterator, Sequence
@@ -22,22 +23,15 @@ from tessera.changes.names import (
 from tessera.changes.problems import Kind, kind_of
 from tessera.cli.common import started_agents, text_layout
 from tessera.cli.common.table_fitting import wrapped
-from tessera.cli.common.text_layout import (
-    NATURAL_WIDTH,
-    STYLES,
-    Group,
-    Renderable,
-    Text,
-    view,
-)
-from tessera.cli.monitoring import job_rows, team_rows
+from tessera.cli.common.text_layout import NATURAL_WIDTH, STYLES, Group, Renderable, Text, view
+from tessera.cli.monitoring import job_rows
 from tessera.cli.monitoring.agents import Agents
-from tessera.cli.monitoring.own_names import OwnNames
-from tessera.cli.monitoring.rows import PULL_REQUESTS, ROWS_MAX, Row, Section
-from tessera.cli.monitoring.team_state import TeamState
+from tessera.cli.monitoring.rows import PULL_REQUESTS, ROWS_MAX, OwnNames, Row, Section, TeamState
 from tessera.cli.queues.views import ADD_A_TASK
 from tessera.core.agent_names import agent_name
+from tessera.core.credentials.redaction import redact
 from tessera.core.limits import PAGE_MAX, SECOND_US
+from tessera.core.locations.default_catalog import default_catalog
 from tessera.core.operations.paging import all_items
 from tessera.core.states import STATES, state_word
 from tessera.core.system.host_name import host_name
@@ -47,11 +41,12 @@ from tessera.core.times.timestamps import instant_us, rfc3339
 from tessera.library import Tessera
 from tessera.monitoring import attention
 from tessera.monitoring.agent_reasons import AgentReasons
-from tessera.monitoring.attention import Finding, Problem, age, short
+from tessera.monitoring.attention import Finding, Problem, advice, age, short
 from tessera.monitoring.triage.agent_list import AgentList
 
 if TYPE_CHECKING:
     from tessera.landing.dependencies.blocked import Monitor
+    from tessera.monitoring.attention import TeamReport
     from tessera.team.supervisor.report import Report
 
 STATUS_ROWS_MAX: Final = 10  # per section of `tessera status`
@@ -78,7 +73,7 @@ class Status(Struct, frozen=True):
     cost_usd_24h: float
     unpriced_calls_24h: int
     suspended: dict[str, int]  # by queue, the `ready` tasks that the text shows as waiting
-    agents: list[team_rows.JoinedAgent]
+    agents: list[JoinedAgent]
     report: Report | None = None  # of the latest `tessera up` in this repository
     # These are separate, because scripts raise alerts when `attention` is not empty.
     doubts: list[Problem] = []
@@ -143,7 +138,7 @@ def read_dashboard(
     totals = {name: structs.replace(each.as_shown(), dead=unresolved[name]) for name, each in health.items()}
     suspended = {name: each.suspended for name, each in health.items() if each.suspended}
     agents = Agents(url, lambda: store) if url else AgentReasons(AgentList([]))
-    joined = list(team_rows._joined_agents(agents.listed, workers.workers))
+    joined = list(_joined_agents(agents.listed, workers.workers))
 
     needs = attention.read(
         store,
@@ -179,7 +174,7 @@ def read_dashboard(
     blocked_count = settings.blocked_tasks + sum(
         count for kind, count in kinds.items() if kind not in (None, Kind.DEPENDENCY, Kind.IDLE)
     )
-    findings = [*findings, *settings.findings, *(team_rows._unread_mail() if url else ())]
+    findings = [*findings, *settings.findings, *(_unread_mail() if url else ())]
     findings.sort(key=lambda each: _ORDER.index("question" if each.type == "review" else each.type))
     findings = [*stalls, *findings]
     problems = [_problem_row(each, now_us) for each in findings]
@@ -214,7 +209,7 @@ def read_dashboard(
                 "No tasks are running.",
             ),
             *map(job_rows.section, current_jobs),
-            *team_rows._agent_sections(joined, needs.team),
+            *_agent_sections(joined, needs.team),
             *settings.sections,
             Section(
                 "Queues",
@@ -397,3 +392,72 @@ def _status(dashboard: Dashboard) -> Renderable:
     if max(0, *seen.values(), *lengths) > STATUS_ROWS_MAX:
         parts += [Text(), Text(f"Only the first {STATUS_ROWS_MAX} of each are shown. See more: tessera top")]
     return Group(*parts)
+
+
+class JoinedAgent(Struct, frozen=True):
+    """An agent that has joined queues. `state` is busy, idle, blocked, detached or unknown."""
+
+    name: str
+    program: str
+    state: str
+    queues: list[str]
+    directory: str
+    task: str | None  # the title
+    reason: str | None  # why it cannot be woken, or takes no tasks
+    is_local: bool
+
+
+def _joined_agents(agents: AgentList, workers: Sequence[models.WorkerView]) -> Iterator[JoinedAgent]:
+    """Describe the running agents."""
+    titles = {each.worker: "; ".join(task.title or task.kind for task in each.tasks) for each in workers}
+    for agent in agents.running:
+        yield JoinedAgent(
+            name=agent.name,
+            program=agent.program,
+            state=agent.state,
+            queues=agent.queues,
+            directory=agent.directory,
+            task=titles.get(agent.name) or None,
+            reason=agents.remark(agent) or None,
+            is_local=agents.is_local(agent),
+        )
+
+
+def _unread_mail() -> Iterator[Finding]:
+    """Yield the user's unread mail as one problem, if there is any."""
+    if not os.path.exists(default_catalog()):
+        return
+    from tessera.team.joined import user_address
+
+    if messages := user_address.unread_or_nothing():
+        *earlier, latest = messages
+        text = short(redact(f"{latest.from_}: {latest.subject or latest.body}"))
+        more = f" (and {len(earlier):,} more)" if earlier else ""
+        yield advice("mail", text + more, "tessera mail unread", count=len(messages))
+
+
+def _agent_sections(agents: list[JoinedAgent], report: TeamReport) -> Iterator[Section]:
+    """Yield the agents and the tasks that are queued for them, if there are any."""
+    if agents:
+        columns = ("name", "state", "queues", "directory", "what", "note")
+        yield Section("Agents", columns, list(map(_agent_row, agents[:ROWS_MAX])), "")
+    rows = [
+        Row(f"for {each.queue} {each.recipient}", (each.recipient, str(each.tasks), each.queue), each.queue)
+        for each in report.waiting
+        if each.absence is None  # the others need attention
+    ]
+    if rows:
+        yield Section("Queued for an agent", ("for", "tasks", "queue"), rows[:ROWS_MAX], "")
+
+
+def _agent_row(agent: JoinedAgent) -> Row:
+    place = agent.directory if agent.is_local else "another machine"
+    cells = (
+        agent.name,
+        agent.state,
+        ", ".join(agent.queues),
+        place,
+        short(agent.task or ""),
+        agent.reason or "",
+    )
+    return Row(f"agent {agent.name} {place}", cells)

@@ -1,13 +1,20 @@
-"""The rows and sections of which the dashboard consists."""
+"""The parts of which the dashboard consists: rows, sections, and what it shows about coding agents."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Final
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Final
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
+from tessera.changes.names import LIMITS_QUEUE, helper_queues
 from tessera.cli.common.text_layout import Group, Renderable, Table, Text
+from tessera.monitoring.attention import Problem
+
+if TYPE_CHECKING:
+    from tessera.monitoring.attention import Finding
+    from tessera.team.supervisor.report import Report
 
 ROWS_MAX: Final = 50  # per section
 PULL_REQUESTS: Final = "Pull requests"  # the title of their section
@@ -48,3 +55,58 @@ class Section(Struct, frozen=True):
         columns = [name + _MARKS.get(name, "") for name in self.columns]
         table = Table([*columns, "task" if any(row.task_id for row in self.rows) else ""], rows)
         return Group(Text(), Text(self.title, "bold"), table if rows else Text(self.empty))
+
+
+class OwnNames:
+    """Translates internal names.
+
+    Attributes:
+        ids: The user's task for each round or landing.
+        queues: The user's queue for each internal one, or "" if it serves all of them.
+    """
+
+    def __init__(self, teams: Iterable[str], ids: Mapping[str, str]) -> None:
+        self.ids = ids
+        self.queues = {helper: name for name in teams for helper in helper_queues([name])}
+        self.queues[LIMITS_QUEUE] = ""
+
+    def task(self, task_id: str) -> str:
+        """Return the id by which the user knows a task."""
+        return self.ids.get(task_id, task_id)
+
+    def row(self, row: Row) -> Row:
+        """Translate a row whose last cell is its queue. Keys still act on the stored task."""
+        *cells, queue = row.cells
+        shown_id = row.shown_id or self.task(row.task_id)
+        return structs.replace(row, cells=(*cells, self.queues.get(queue, queue)), shown_id=shown_id)
+
+    def problem(self, problem: Problem) -> Problem:
+        """Translate a problem's queue and command."""
+        queue = problem.queue or ""
+        command = " ".join(map(self.task, problem.command.split(" ")))
+        if problem.type == "stalled" and queue in self.queues:
+            command = "tessera up"
+        return structs.replace(problem, command=command, queue=self.queues.get(queue, queue))
+
+
+class TeamState(Struct, frozen=True):
+    """The state of a store's teams. The defaults describe a store that has none.
+
+    Attributes:
+        states: For each team's queue, the number of the user's tasks by the nearest state of a plain task.
+        own_ids: The user's task for each round or landing.
+        blocked_tasks: The number of tasks that a failed dependency blocks.
+        idle: Live sessions without a task, and paused accounts.
+        tallies: Further lines of the headline, for the teams that `report` does not cover.
+        reviews: Pull requests that wait for a person.
+    """
+
+    states: dict[str, Counter[str]] = {}
+    own_ids: dict[str, str] = {}
+    blocked_tasks: int = 0
+    findings: list[Finding] = []
+    idle: list[Row] = []
+    tallies: str = ""
+    sections: list[Section] = []
+    reviews: list[Problem] = []
+    report: Report | None = None

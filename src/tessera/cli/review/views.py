@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
-from tessera.changes.reviews import display, highlighting
+from tessera.changes.reviews import display
 from tessera.changes.reviews.diffs import Diff, File
 from tessera.changes.reviews.verdicts import APPROVE, REJECT, REQUEST_CHANGES, Comment, Review
 from tessera.cli.common import text_layout
@@ -127,7 +127,7 @@ def _file(file: File, comments: Sequence[tuple[str, Comment]], *, is_whole: bool
     yield Row(())
     heading = display.one_line(f"=== {file.path}  +{file.added} -{file.removed}{remarks}")
     yield Row(((heading, "bold"),), file.path, starts_file=True)
-    for line, spans in highlighting.highlighted(file, syntax=False):
+    for line, spans in display.highlighted(file, syntax=False):
         old, number = (line.old, line.number) if is_whole else (None, line.new)
         numbers = f"{old or '':>{_NUMBER_WIDTH}} {line.new or '':>{_NUMBER_WIDTH}} "
         style = _STYLES[line.kind]

@@ -17,7 +17,7 @@ from tessera.core.text.safe_text import one_line
 from tessera.landing.dependencies.task_status import UserTask
 from tessera.library import Tessera
 from tessera.repository.roots import root_of
-from tessera.team.supervisor import last_run, report, reported, summary
+from tessera.team.supervisor import last_run, report, summary
 from tessera.team.supervisor.advice import Advice
 from tessera.team.supervisor.target_check import COMMIT_CHARS
 
@@ -35,7 +35,7 @@ def table(store: Tessera, teams: Sequence[str], task_ids: Container[str]) -> tex
     run, target = last_run.find(root_of(Path.cwd()))
     cells = []
     for queue in teams:
-        tasks = [task for task in reported.tasks_of(store, queue) if task.task_ids[0] in task_ids]
+        tasks = [task for task in report.tasks_of(store, queue) if task.task_ids[0] in task_ids]
         rows = report.rows_of(store, tasks, target if run is None or queue in run.queues else None, Advice())
         cells += [
             (
@@ -63,7 +63,7 @@ def show_costs(store: Tessera, teams: Sequence[str], costs: models.Costs, *, by_
 
 def _cost_table(store: Tessera, teams: Sequence[str]) -> text_layout.Renderable:
     """Return a table of the most expensive tasks in `teams`, each with all its rounds and reviews."""
-    tasks = [task for queue in teams for task in reported.tasks_of(store, queue)]
+    tasks = [task for queue in teams for task in report.tasks_of(store, queue)]
     titles = report.titles_of(store, tasks)
     costs = report.costs_of(store, tasks)
     totals = {task_id: sum(filter(None, runs)) for task_id, runs in costs.items() if runs}

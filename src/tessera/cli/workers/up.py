@@ -308,7 +308,7 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
     from tessera.landing.dependencies import task_status
     from tessera.repository import config
     from tessera.repository.git.checkout import Checkout
-    from tessera.team.supervisor import cleanup, locks, reported, services, supervisor
+    from tessera.team.supervisor import cleanup, locks, report, services, supervisor
     from tessera.worker.command_handler import store_environment
 
     runtime = real_runtime()
@@ -329,7 +329,7 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
         target = checkout.commit_of(team_config.landing.into or "HEAD")
         if checkout.task_branches():
             with options.opened(url, key, makes=False, retries=1) as store:
-                tasks = [task for queue in team_config.queues for task in reported.tasks_of(store, queue)]
+                tasks = [task for queue in team_config.queues for task in report.tasks_of(store, queue)]
     if not undo:
         for line in cleanup.report_leftovers(checkout, target, tasks):
             click.echo(line)

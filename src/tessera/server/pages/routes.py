@@ -58,8 +58,7 @@ from tessera.server.pages.questions.parked_work import Work
 from tessera.server.pages.questions.reviews import ReviewPage
 from tessera.server.pages.task_pages.adding import AddTask
 from tessera.server.pages.task_pages.changes import Changes
-from tessera.server.pages.task_pages.steps import StepPages
-from tessera.server.pages.task_pages.task_page import TaskPage
+from tessera.server.pages.task_pages.task_page import StepPages, TaskPage
 from tessera.server.pages.task_pages.tasks import Tasks
 from tessera.server.pages.task_pages.team_board import TeamPages
 from tessera.server.pages.task_pages.transcripts import Transcripts

@@ -13,7 +13,7 @@ import msgspec
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from markupsafe import Markup, escape
 
-from tessera.changes.reviews import display, highlighting
+from tessera.changes.reviews import display
 from tessera.changes.work import work_in
 from tessera.core.credentials.redaction import redact
 from tessera.core.failures.causes import error_summary
@@ -99,7 +99,7 @@ def _environment() -> Environment:
         sparkline=sparkline,
         error_summary=error_summary,
         work_in=work_in,
-        highlighted_lines=highlighting.highlighted,
+        highlighted_lines=display.highlighted,
         state_name=state_name,
         yes_or_no=yes_or_no,
         readable_title=readable_title,

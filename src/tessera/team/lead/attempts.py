@@ -8,17 +8,16 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from tessera.changes.attempts import ATTEMPTS_MAX, DROPPED
 from tessera.changes.calls import Call, call_in
 from tessera.changes.competing_attempts import Attempts
-from tessera.changes.names import TEAM_LANDINGS
+from tessera.changes.names import ATTEMPTS_MAX, DROPPED, TEAM_LANDINGS
 from tessera.changes.reviews import questions
 from tessera.core.errors import InvalidRequest, InvalidState, NotFound
 from tessera.core.grouping import group_by
 from tessera.core.states import ENDED_STATES
 from tessera.library import Tessera
 from tessera.models import SentTask, TaskView
-from tessera.team.lead import started_tasks
+from tessera.team.lead import new_tasks
 from tessera.team.lead.delegation_tools import Delegate
 
 PICKING: Final = (
@@ -62,7 +61,7 @@ def tasks_for(
     assert call.change is not None
     change = replace(call.change, attempts=tuple(task_ids))
     for task_id, (recipient, model) in zip(task_ids, agents, strict=True):
-        own = started_tasks.started_fields(fields["brief"], replace(call, change=change, model=model))
+        own = new_tasks.started_fields(fields["brief"], replace(call, change=change, model=model))
         yield fields | own | {"task_id": task_id, "recipient": recipient}
 
 
@@ -98,7 +97,7 @@ class Contests:
         self._groups = {
             task.task_id: known[task.task_id] if task.task_id in known else self._read(task)
             for task in tasks
-            if started_tasks.is_started(task)
+            if new_tasks.is_started(task)
         }
 
     def without_news(self, tasks: Collection[SentTask]) -> set[str]:

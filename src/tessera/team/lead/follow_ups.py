@@ -17,7 +17,7 @@ from tessera.changes.rounds import UNFINISHED, Round
 from tessera.core.errors import Forbidden, IdempotencyConflict, InvalidRequest, InvalidState
 from tessera.core.runtime import Runtime
 from tessera.team.joined.joined_session import JoinedSession
-from tessera.team.lead import places, started_tasks
+from tessera.team.lead import new_tasks
 from tessera.team.lead.blocking_delegation import title_of
 from tessera.team.lead.branches import Branches
 from tessera.team.lead.delegation_tools import Tell
@@ -55,12 +55,12 @@ def send(
         is_gone = change is not None and branches.is_gone(change)
         moves = recipient or (request.branch and request.branch != branches.target_of(change))
         if moves or current.task.state not in UNFINISHED or (is_gone and current.task.state == "ready"):
-            place = places.place_of_follow_up(branches, current, request.branch)
+            place = new_tasks.place_of_follow_up(branches, current, request.branch)
             call = replace(_options(session, current, text, place), model=model)
             await_task()
             if _begin_round(current, text, message, call, recipient):
                 sent = _MOVED + dropped if to else "Sent. The conversation continues."
-                return [sent, *started_tasks.remarks_on_files(call)]
+                return [sent, *new_tasks.remarks_on_files(call)]
         else:
             _require_approval_if_planning(session, change)
             with suppress(InvalidState):  # its agent has just finished

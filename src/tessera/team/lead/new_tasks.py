@@ -1,23 +1,36 @@
-"""Decide what a delegated task inherits, and keep delegation finite.
+"""Turn the arguments of `delegate` into a task: what it inherits, which files it gets and where it lands.
 
 A task's *origin* is what waits for it: the task that its sender holds, or else the sender's conversation.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
-from tessera.api.briefing.untrusted import attributed
+import msgspec
+from msgspec.structs import replace
+
+from tessera.api.briefing.untrusted import attributed, quote
+from tessera.changes import acceptance
+from tessera.changes.calls import CALL, Call, Change, call_in
+from tessera.changes.lookups import chain_of
+from tessera.changes.names import TEAM_QUEUE, TEAM_QUEUES
+from tessera.changes.rounds import Round
 from tessera.core import text_tasks
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound
 from tessera.core.operations.paging import all_pages
 from tessera.core.states import ENDED_STATES
-from tessera.core.task_addresses import DEPTH, ORIGIN, origin_of
+from tessera.core.task_addresses import DEPTH, ORIGIN, is_reserved, origin_of, recipient_of
 from tessera.core.text import label_text
 from tessera.library import Tessera
+from tessera.models import SentTask, TaskView
 from tessera.queue.models import Lease
+from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.lead import blocking_delegation
+from tessera.team.lead.branches import Branches
+from tessera.team.lead.delegation_tools import Delegate
+from tessera.team.started.records import Place
 
 DEPTH_MAX: Final = 3
 PER_TASK_MAX: Final = 20
@@ -82,3 +95,195 @@ def require_room(store: Tessera, origin: str, *, is_task: bool) -> None:
             f"this conversation has delegated {count} tasks",
             next="Tell the user, who can start a new conversation or use `tessera enqueue --file`.",
         )
+
+
+def is_started(task: SentTask | TaskView) -> bool:
+    """Return True for a started agent's task or its landing. A user's own queue may have the same name."""
+    return task.queue in TEAM_QUEUES and is_reserved(recipient_of(task.labels) or "")
+
+
+def call_for(session: JoinedSession, request: Delegate, model: str) -> Call | None:
+    """Return the options of a new task on the lead's checkout, or None if it starts no agent."""
+    if request.worktree != "change" and (request.review or request.ask_user or request.branch):
+        raise InvalidRequest(
+            "review, ask_user and branch apply only to a change",
+            next='Set worktree to "change", or omit them.',
+        )
+    if request.worktree is None:
+        if request.uncommitted:
+            raise InvalidRequest("uncommitted applies only to a change", next='Set worktree to "change".')
+        return None
+    lander = session.starter.lander(request.review)
+    place = _place_of_request(session, request) if request.worktree == "change" else None
+    call = session.starter.prepare(request.worktree, request.text, place)
+    change = call.change
+    if change:
+        change = replace(
+            change,
+            lander=lander,
+            needs_approval=request.ask_user or bool(request.attempts) or session.is_read_only(),
+            has_default_review=not request.review,
+        )
+    return replace(
+        call, change=change, model=model, runs_after_failures=bool(request.after and not request.needs)
+    )
+
+
+def started_fields(brief: dict[str, Any], call: Call) -> dict[str, Any]:
+    """Return the fields that turn a delegated task into one with the options `call`."""
+    report = {} if call.change else {acceptance.REPORT: True}
+    return {"queue": TEAM_QUEUE, "brief": {**brief, **report, CALL: msgspec.to_builtins(call)}}
+
+
+def identity_of(call: Call) -> list[Any]:
+    """Return what makes the same words another task, such as other files or another branch."""
+    change = call.change and (call.change.target, call.change.lander, call.change.needs_approval)
+    others = (call.model, call.change and call.change.is_uncommitted)
+    return [call.after, change, call.runs_after_failures, *filter(None, others)]
+
+
+def require_order(session: JoinedSession, earlier: Iterable[str], call: Call | None) -> None:
+    """Raise `InvalidRequest` if a new task would lack the files of an unfinished one that comes first.
+
+    Only a change can wait for a change. A snapshot is taken now, and other tasks do not wait for landings.
+    """
+    for task_id in earlier:
+        try:
+            chain = chain_of(session.store(), task_id)
+        except NotFound:
+            if call is None:  # the store decides, and may accept a task that this key cannot read
+                continue
+            raise _unknown_task() from None
+        first = call_in(chain.tasks[-1].brief)
+        if chain.has_ended or first.snapshot:
+            continue
+        target = Branches(session.member.directory).target_of(first.change)
+        if (first.change and not _follows(call, first.change, target)) or (call and call.snapshot):
+            advice = " To choose who reviews a change, set its review." if first.change else ""
+            raise InvalidRequest(
+                f"the agent would get your files as they are now, without the changes of {task_id}",
+                next=f"Delegate this task once that one has ended.{advice}",
+            )
+
+
+def remarks_on_files(call: Call) -> list[str]:
+    """Return what the lead should know about the files that an agent gets."""
+    if call.change:
+        return _remarks_on_change(call.change)
+    assert call.snapshot is not None
+    changes = "with your uncommitted changes" if call.snapshot.changed else "which has no uncommitted changes"
+    lines = [f"The agent gets a copy of your checkout, {changes}."]
+    if omitted := "\n".join(call.snapshot.omitted):
+        lines.append(f"It does not get the uncommitted content of:\n{quote(omitted)}")
+    return lines
+
+
+def _remarks_on_change(change: Change) -> list[str]:
+    approved = ", once the user has approved its diff" if change.needs_approval else ""
+    if change.is_uncommitted:
+        lines = [
+            f"The agent continues the files on {change.target}, and its change stays uncommitted{approved}."
+        ]
+    elif change.base:
+        lines = [
+            f"Tessera commits the change to its own branch {change.target}{approved}.",
+            "Do not check that out, and push it only after you have the result.",
+        ]
+    else:
+        lines = [f"Tessera commits the change to the branch {change.target}{approved}."]
+    if missing := "\n".join(change.missing):
+        lines.append(f"The agent lacks your uncommitted changes to:\n{quote(missing)}")
+    if missing and not (change.base or change.is_uncommitted):
+        lines.append("If it edits one of these files, its change waits until yours is committed or stashed.")
+    if ignored := "\n".join(change.ignored):
+        lines.append(f"The agent lacks these named files, because git ignores them:\n{quote(ignored)}")
+        lines.append(
+            "If it needs one without secrets, send the content with tell. To give it to every agent, the"
+            " user can add it to `copy` under [workspace] in swarm.toml, and run `tessera team`."
+        )
+    return lines
+
+
+def _follows(call: Call | None, first: Change, target: str | None) -> bool:
+    """Return True if a new task starts from the change `first`, which lands in the branch `target`."""
+    change = call.change if call else None
+    if change is None or (first.is_uncommitted and not change.is_uncommitted):
+        return False
+    return target in (change.target, change.base)
+
+
+def _unknown_task() -> InvalidRequest:
+    """Return the error for an id in `needs` or `after` that the store lacks."""
+    return InvalidRequest(
+        "an earlier task does not exist, or retention has removed it", next="Use ids that delegate returned."
+    )
+
+
+def _place_of_request(session: JoinedSession, request: Delegate) -> Place:
+    """Return the place of a new change. Raise `InvalidRequest` if it would lack the work that it needs."""
+    place = Place(request.branch or "", request.uncommitted, request=repr(replace(request, text="")))
+    if place.branch and place.uncommitted:
+        raise InvalidRequest(
+            "uncommitted: that change goes into the user's files, and so cannot have a branch",
+            next="Omit one of the two. For a branch, the user's edits must be committed first.",
+        )
+    branches = Branches(session.member.directory)
+    earlier = list(_earlier_changes(session, request))
+    if place.uncommitted:
+        return place
+    applied = [each for each in earlier if each.is_uncommitted]
+    if place.uncommitted is None and applied:
+        if place.branch:
+            raise InvalidRequest(
+                "branch: it would lack an earlier change, which goes into the user's uncommitted files",
+                next="Omit branch. Or, once the user has committed that change, set uncommitted to false.",
+            )
+        return _same_place(branches, applied[0])
+    present = (each for each in earlier if each.base and not branches.is_gone(each))
+    own = sorted({branches.target_of(each) or "" for each in present} - {place.branch})
+    if len(own) > 1:
+        raise InvalidRequest(
+            f"the earlier changes are on different branches ({', '.join(own)}), so this one would lack some",
+            next="Give changes that belong together the same branch.",
+        )
+    if own and not place.branch:
+        return replace(place, branch=own[0])
+    return replace(place, base=own[0] if own else "")
+
+
+def place_of_follow_up(branches: Branches, current: Round, branch: str | None) -> Place | None:
+    """Return the place of a change's next round: `branch`, its own, or a new one if that is deleted.
+
+    Return None for a reading task. Raise `InvalidRequest` if the task cannot move.
+    """
+    change = call_in(current.task.brief).change
+    if branch and branch != branches.target_of(change):
+        if (
+            not change
+            or change.is_uncommitted
+            or change.attempts
+            or current.output(current.last).get("landed")
+        ):
+            raise InvalidRequest(
+                "branch: only an unlanded change can move, and not an attempt or one for uncommitted files",
+                next="Delegate a new change with that branch.",
+            )
+        return Place(branch, uncommitted=False)
+    return _same_place(branches, change) if change else None
+
+
+def _same_place(branches: Branches, change: Change) -> Place:
+    if branches.is_gone(change):
+        return Place(uncommitted=change.is_uncommitted, needs_branch=bool(change.base))
+    return Place(branches.target_of(change) or "", uncommitted=change.is_uncommitted, is_follow_up=True)
+
+
+def _earlier_changes(session: JoinedSession, request: Delegate) -> Iterator[Change]:
+    """Yield the changes that come first. An unknown id is refused here, before a branch is created."""
+    for task_id in request.earlier():
+        try:
+            chain = chain_of(session.store(), task_id)
+        except NotFound:
+            raise _unknown_task() from None
+        if change := call_in(chain.tasks[-1].brief).change:
+            yield change

@@ -18,8 +18,8 @@ from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import DEPTH, ORIGIN, recipient_of, sender_of, team_of
 from tessera.models import SentTask, TaskView
 from tessera.team.joined.joined_session import JoinedSession
+from tessera.team.lead.new_tasks import is_started
 from tessera.team.lead.reports import Reports
-from tessera.team.lead.started_tasks import is_started
 
 SEARCHED_MAX: Final = 20_000  # tasks on all senders' lists
 FOLLOWED_MAX: Final = 50  # of which the newest round is read

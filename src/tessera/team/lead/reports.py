@@ -25,10 +25,10 @@ from tessera.core.text.safe_text import shortened
 from tessera.models import Handover, SentTask, TaskView
 from tessera.monitoring.attention import age
 from tessera.team.joined.joined_session import JoinedSession
-from tessera.team.lead import attempts, change_reports, pull_requests
+from tessera.team.lead import attempts, change_reports
 from tessera.team.lead.blocking_delegation import ANSWER_CHARS_MAX, TEXT_CHARS_MAX, Delegation, ask_user
 from tessera.team.lead.branches import Branches
-from tessera.team.lead.started_tasks import is_started
+from tessera.team.lead.new_tasks import is_started
 from tessera.team.started.records import REPAIR, START_ANYWAY, relay
 
 QUESTION_CHARS_MAX: Final = 6_000
@@ -243,7 +243,7 @@ class Reports:
                 heading = f"is still landed. Its follow-up ended without a change. {author} wrote:"
             verdict = self._branches.verdicts(chain)[newest.outcome]
             landing = change_reports.of_landing(store, newest, verdict)
-            draft = pull_requests.pull_request_draft(
+            draft = change_reports.pull_request_draft(
                 self._branches.git, verdict.moved_to or newest.outcome.into
             )
             return "\n".join([heading, summaries, *landing, *warnings, *draft])

@@ -11,9 +11,9 @@ from msgspec.structs import replace
 
 from tessera.api.briefing.untrusted import attributed, quote_note
 from tessera.changes import steering
-from tessera.changes.attempts import attempt_ids
 from tessera.changes.cancelling import Canceller
 from tessera.changes.lookups import chain_of
+from tessera.changes.names import attempt_ids
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
@@ -24,15 +24,7 @@ from tessera.monitoring.agent_reasons import unseen_note
 from tessera.queue.state import removed_tasks
 from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.joined.neighbours import Neighbours
-from tessera.team.lead import (
-    attempts,
-    attention,
-    blocking_delegation,
-    change_reports,
-    follow_ups,
-    new_tasks,
-    started_tasks,
-)
+from tessera.team.lead import attempts, blocking_delegation, change_reports, follow_ups, new_tasks, stalls
 from tessera.team.lead.delegation_tools import Cancel, Delegate, Request, Tell
 from tessera.team.lead.other_leads import OtherLeads
 from tessera.team.lead.reporter import Held, Reporter
@@ -60,11 +52,11 @@ class Sender:
     def waiters(self, held: Held) -> set[str | None]:
         """Return the ids of the held tasks that wait for delegated ones. None is the conversation."""
         unfinished = [task for task in self._list.tasks.values() if task.state not in ENDED_STATES]
-        return set(attention.by_waiter(unfinished, held))
+        return set(stalls.by_waiter(unfinished, held))
 
     def has_parts(self, held: Held) -> bool:
         """Return True if an unfinished or unread task was delegated for a held one."""
-        return any(attention.by_waiter(list(self._list.tasks.values()), held))
+        return any(stalls.by_waiter(list(self._list.tasks.values()), held))
 
     def run(self, tool: Declaration, request: Request, held: Held) -> str:
         """Carry out a tool call, and return text for the model."""
@@ -87,7 +79,7 @@ class Sender:
         landings.
         """
         canceller = Canceller(self._session.store(), PART_CANCELLED.format(task_id))
-        for part in attention.by_waiter(list(self._list.tasks.values()), [task_id]).get(task_id, []):
+        for part in stalls.by_waiter(list(self._list.tasks.values()), [task_id]).get(task_id, []):
             with suppress(InvalidState):  # it has ended
                 canceller.cancel(part.task_id)
 
@@ -113,13 +105,13 @@ class Sender:
             recipient,
             after,
         ]
-        call = started_tasks.call_for(session, request, model)
-        started_tasks.require_order(session, after, call)
+        call = new_tasks.call_for(session, request, model)
+        new_tasks.require_order(session, after, call)
         remarks = []
         if call:
-            fields |= started_tasks.started_fields(fields["brief"], call)
-            identity.append(started_tasks.identity_of(call))
-            remarks = [*started_tasks.remarks_on_files(call), *filter(None, [session.starter.notice])]
+            fields |= new_tasks.started_fields(fields["brief"], call)
+            identity.append(new_tasks.identity_of(call))
+            remarks = [*new_tasks.remarks_on_files(call), *filter(None, [session.starter.notice])]
         elif request.needs:
             fields["needs"] = fields.pop("depends_on")
             identity.append("needs")
@@ -149,7 +141,7 @@ class Sender:
             self.reporter.note_stall(task_id)
         if absence and not held:
             lines.append(f"{session.starter.offer()} In that case, cancel this task.")
-        live = [task for task in self._list.tasks.values() if not started_tasks.is_started(task)]
+        live = [task for task in self._list.tasks.values() if not new_tasks.is_started(task)]
         if not held and sum(task.state in ("ready", "leased") for task in live) > 1:
             lines += filter(None, [self._neighbours.advice(fields["queue"])])
         if parent and not waiter:
@@ -201,7 +193,7 @@ class Sender:
         name = self._session.name
         task = self._own(request.task_id, held)
         text = steering.checked(request.text)
-        if started_tasks.is_started(task):
+        if new_tasks.is_started(task):
             attempts.require_not_lost(store, task)
             return self._tell_started(replace(request, task_id=task.task_id, text=text), held)
         if request.to or request.branch:

@@ -23,7 +23,7 @@ from tessera.core.task_addresses import ORIGIN, origin_of
 from tessera.models import SentTask
 from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.joined.leases import lease_files
-from tessera.team.lead.started_tasks import is_started
+from tessera.team.lead.new_tasks import is_started
 
 TASKS_CACHED_MAX: Final = 20_000
 

@@ -12,7 +12,7 @@ from typing import Final
 
 from tessera.api.briefing.untrusted import quote
 from tessera.changes.calls import Change
-from tessera.changes.git_history import own_branches, reflog
+from tessera.changes.git_history import reflog
 from tessera.changes.git_history.reader import Reader
 from tessera.core.errors import InvalidRequest
 from tessera.landing import uncommitted
@@ -62,7 +62,7 @@ def describe(
 
 def _target(checkout: Checkout, current: str, landing: Landing, text: str, place: Place) -> tuple[str, str]:
     """Return the branch of a change, and also its base if Tessera has created it."""
-    origin = own_branches.origin_of(Reader(checkout.git_dir), place.branch or current or "HEAD")
+    origin = reflog.origin_of(Reader(checkout.git_dir), place.branch or current or "HEAD")
     if origin and not place.uncommitted:
         return place.branch or current, origin.base
     if place.branch and place.is_follow_up:
@@ -128,7 +128,7 @@ def _ensure_branch(checkout: Checkout, name: str, base: str) -> str:
     """
     git = checkout.git
     ref = HEADS + name
-    if origin := own_branches.origin_of(Reader(checkout.git_dir), name):
+    if origin := reflog.origin_of(Reader(checkout.git_dir), name):
         return origin.base
     if taken := [each for each in git.refs(ref, f"refs/remotes/*/{name}") if each.endswith(f"/{name}")]:
         raise InvalidRequest(
@@ -136,7 +136,7 @@ def _ensure_branch(checkout: Checkout, name: str, base: str) -> str:
             next=f"{_ANOTHER} To commit to that branch, the user must check it out.",
         )
     try:
-        reason = own_branches.CREATED_FROM + base
+        reason = reflog.CREATED_FROM + base
         git.run("update-ref", "--create-reflog", "-m", reason, ref, checkout.commit_of(base), "")
     except GitError as error:
         raise InvalidRequest(f"branch: git cannot create {name}: {error}", next=_ANOTHER) from None

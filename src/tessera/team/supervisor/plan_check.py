@@ -8,7 +8,7 @@ from functools import partial
 
 from tessera.changes import chains
 from tessera.changes.chains import UNFINISHED, Status
-from tessera.changes.removed import LookupsWithRemoved, Removed
+from tessera.changes.lookups import LookupsWithRemoved, Removed
 from tessera.changes.stored import Landed
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.landing.dependencies import task_status

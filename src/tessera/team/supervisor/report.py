@@ -1,33 +1,49 @@
-"""The report of a run of `tessera up` as data: one row for each of the user's tasks, checked against git."""
+"""The report of a run of `tessera up` as data: one row for each of the user's tasks, checked against git.
+
+These details cost extra queries per task, so the frequently polled `task_status` module leaves them out.
+"""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import Final
 
 from msgspec import Struct, structs
 
-from tessera.changes.chains import UNFINISHED, Status
-from tessera.changes.names import TEAM_QUEUE
+from tessera.changes import acceptance
+from tessera.changes.calls import CALL_KIND
+from tessera.changes.chains import STOPPED, UNFINISHED, Status
+from tessera.changes.names import TEAM_QUEUE, TEAM_QUEUES
+from tessera.changes.problems import kind_of
+from tessera.changes.reviews import questions as review_questions
 from tessera.changes.stored import Excerpt
 from tessera.core.credentials.redaction import redact
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
+from tessera.core.needs import RUN
 from tessera.core.operations.paging import all_pages
+from tessera.landing.dependencies import blocked, task_status
 from tessera.landing.dependencies.task_status import UserTask
+from tessera.landing.issues.tasks import is_withdrawn
+from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.landing.lifecycle.origin import generation_of
+from tessera.landing.lifecycle.pull_request_state import link_of
 from tessera.landing.lifecycle.tasks import with_id
 from tessera.landing.lifecycle.work import title_of
 from tessera.library import Tessera
+from tessera.queue.models import Question
+from tessera.repository.permissions.rules import ALLOW
 from tessera.team.agents.task_costs import spent_on
-from tessera.team.supervisor import plan_record, reported
+from tessera.team.supervisor import plan_record
 from tessera.team.supervisor.advice import Advice
-from tessera.team.supervisor.next_steps import NextSteps
 from tessera.team.supervisor.target_check import Target, Verdict
 
 RUN_AGAIN: Final = "To run it again"
 _READ_SINGLY_MAX: Final = 50  # for more tasks, listing all jobs takes fewer requests
+RESTART: Final = "No work is lost. Once this is fixed"
 
 
 class Row(Struct, frozen=True):
@@ -118,7 +134,7 @@ def read(
     """Build the report of `run`. Pass all `tasks` of its queues if they have already been read."""
     advice = advice or Advice()
     if tasks is None:
-        tasks = [task for queue in run.queues for task in reported.tasks_of(store, queue)]
+        tasks = [task for queue in run.queues for task in tasks_of(store, queue)]
     own = {task.task_ids[0] for task in tasks if run.includes(task)}
     chosen = [task for task in tasks if task.task_ids[0] in own or task.task_ids[0] in run.missing]
     rows = list(run.unstored)
@@ -216,3 +232,121 @@ def _totals(store: Tessera, queue: str, rows: Sequence[Row], since: str | None) 
     used = spent_on(store, queue, since)
     has_costs = bool(used.usd or used.unpriced or store.costs(queue).looked)
     return Totals(dict(counts), used.usd, used.unpriced, used.tokens, has_costs)
+
+
+def tasks_of(store: Tessera, queue: str) -> list[UserTask]:
+    """Return the status of the tasks in `queue`, each with its open pull request, if any.
+
+    A failed or cancelled task whose issue no longer needs work is reported as `CANCELLED`. If that issue has
+    a newer task, the old task is reported as `REPLACED` instead.
+    """
+    tasks = task_status.of_queue(store, queue)
+    newest = dict(sorted(filter(None, (generation_of(task.task_ids[0]) for task in tasks))))
+    return [_with_forge_details(store, task, newest) for task in tasks]
+
+
+def own_ids(tasks: Iterable[UserTask]) -> dict[str, str]:
+    """Return the id that the user knows for the latest retry, round or landing of each task."""
+    return {task.last.task_id: task.own_id for task in tasks}
+
+
+def _with_forge_details(store: Tessera, task: UserTask, newest: dict[str, int]) -> UserTask:
+    with suppress(NotFound):  # retention has just removed it
+        issue = generation_of(task.task_ids[0])
+        if issue and task.status in STOPPED and is_withdrawn(store, task):
+            is_replaced = issue[1] < newest[issue[0]]
+            return replace(task, facts=replace(task.facts, is_withdrawn=True, is_replaced=is_replaced))
+        if _may_have_pull_request(task) and (link := link_of(store, store.task(task.last.task_id))):
+            return task.with_pull_request(link)
+    return task
+
+
+def _may_have_pull_request(task: UserTask) -> bool:
+    if task.pull_request or task.last.state in ("done", "cancelled") or task.status is Status.DISMISSED:
+        return False
+    is_new = not task.last.attempts and task.last.task_id == landing_tasks.landing_id(task.task_ids[-1])
+    was_sent_back = any(landing_tasks.original_id(task_id) != task_id for task_id in task.task_ids)
+    return was_sent_back or (task.last.kind == landing_tasks.KIND and not is_new)
+
+
+class NextStep(Struct, frozen=True):
+    """What holds a task up, and the commands that deal with it, by purpose."""
+
+    detail: str = ""
+    commands: dict[str, str] = {}
+
+
+class NextSteps:
+    """Works out the `NextStep` of many tasks, without a request for each."""
+
+    def __init__(self, store: Tessera, advice: Advice) -> None:
+        self._store = store
+        self._command = advice.command
+        self._blockages: dict[str, NextStep] = {}  # by question
+
+    def of(self, task: UserTask) -> NextStep:
+        """Return a task's next step, which is empty if nothing holds the task up."""
+        step = NextStep()
+        if task.status in (Status.FAILED, Status.REJECTED):
+            step = self._failure(task)
+        elif task.blockage:
+            step = self._blockage(task.blockage)
+        elif task.status is Status.BLOCKED:
+            first_line, _, details = task.reason.partition("\n")  # the first line names the task
+            is_retried = task.last.queue in TEAM_QUEUES  # by the supervisor, which stays
+            commands = {} if is_retried else {RESTART: self._command("up", "--drain")}
+            step = NextStep(details.rpartition("\n")[0] or first_line, commands)
+        elif (asked := task.state.question) and kind_of(asked) is None:
+            step = self._question(asked)
+        if link := task.pull_request:
+            return NextStep(f"{step.detail}\n{link}".lstrip(), step.commands)
+        return step
+
+    def redo(self, task: UserTask) -> str:
+        """Return the command that runs a finished task again. A call is repeated with its workflow."""
+        if task.first.kind == CALL_KIND and (workflow := self._store.task(task.task_ids[0]).parent_id):
+            return self._command("retry", workflow, "--copy")
+        return self._command("retry", task.task_ids[0], "-m", "Do it again.")
+
+    def _failure(self, task: UserTask) -> NextStep:
+        last_id = task.last.task_id
+        detail = task.reason if last_id in task.task_ids else f"could not land: {task.reason}"
+        if task.status is Status.REJECTED:
+            redo = self._command("retry", task.task_ids[0], "-m", "COMMENT")
+            return NextStep(detail, {} if task.first.kind == CALL_KIND else {"To send it back": redo})
+        logs = self._command("logs", last_id)
+        retry = self._command("retry", last_id)
+        return NextStep(detail, {"To see why": logs, "To try again": retry})
+
+    def _blockage(self, blockage: blocked.Blockage) -> NextStep:
+        asked = blockage.question
+        if asked.question_id not in self._blockages:
+            commands = {"To unblock": self._command(*blockage.fix)} if blockage.dependency.retry_id else {}
+            which = "the first" if len(blockage.task_ids) > 1 else "it"
+            drop = self._command("tasks", "cancel", asked.task_id, "--reason", "dropped")
+            commands[f"To start {which} anyway"] = self._command("answer", asked.task_id, RUN)
+            commands[f"To drop {which}"] = drop
+            detail = blocked.describe(self._store, blockage.dependency)
+            self._blockages[asked.question_id] = NextStep(detail, commands)
+        return self._blockages[asked.question_id]
+
+    def _question(self, asked: Question) -> NextStep:
+        if task_id := review_questions.task_of(asked.purpose, asked.subject):
+            detail = "needs review"
+            commands = {"To review it": self._command("answer", task_id)}
+        elif task_id := acceptance.task_of(asked.purpose, asked.subject):
+            detail = (
+                f"needs acceptance: {asked.question}\n"
+                "Tasks that you add with `report=true` at the end of their line need no acceptance."
+            )
+            commands = {
+                "To accept it (or answer refuse)": self._command("answer", task_id, acceptance.ACCEPT),
+                "To send it back": self._command("retry", task_id, "-m", "COMMENT"),
+            }
+        elif asked.purpose in ("budget", "landing", "permission"):
+            detail = asked.question
+            commands = {"To allow it (or answer refuse)": self._command("answer", asked.task_id, ALLOW)}
+        else:
+            detail = asked.question
+            commands = {"To answer": self._command("answer", asked.task_id, "ANSWER")}
+        return NextStep(detail, commands)

@@ -19,10 +19,9 @@ from tessera.queue.models import Question
 from tessera.repository.git.repository import Repository
 from tessera.repository.permissions.rules import ALLOW
 from tessera.team.agents import agent_limits
-from tessera.team.supervisor import last_run, report, reported, summary
+from tessera.team.supervisor import last_run, report, summary
 from tessera.team.supervisor.advice import Advice
-from tessera.team.supervisor.next_steps import RESTART
-from tessera.team.supervisor.report import Report, Row, Run
+from tessera.team.supervisor.report import RESTART, Report, Row, Run
 from tessera.team.supervisor.target_check import Target
 
 # The first and the last line of an interim report.
@@ -74,7 +73,7 @@ class RunReporter:
 
     def interim(self, run: Run, questions: Iterable[Question]) -> None:
         """Print the report of a run that waits for people, with the `questions` that belong to no task."""
-        tasks = [task for queue in run.queues for task in reported.tasks_of(self._store, queue)]
+        tasks = [task for queue in run.queues for task in report.tasks_of(self._store, queue)]
         found = self._read(run, tasks, questions)
         for row in found.tasks:
             row.commands.pop(RESTART, None)
@@ -91,7 +90,7 @@ class RunReporter:
         last_run.write(self._state, record)
 
     def _read(self, run: Run, tasks: Sequence[task_status.UserTask], questions: Iterable[Question]) -> Report:
-        advice = replace(self._advice, own_ids=reported.own_ids(tasks))
+        advice = replace(self._advice, own_ids=report.own_ids(tasks))
         found = report.read(self._store, run, self._target, advice, tasks)
         return structs.replace(found, tasks=[*found.tasks, *map(self._row_of, questions)])
 

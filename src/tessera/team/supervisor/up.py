@@ -33,7 +33,7 @@ from tessera.team.supervisor import (
     plan_record,
     preflight,
     processes,
-    reported,
+    report,
     services,
     specs,
 )
@@ -281,7 +281,7 @@ class ForegroundSupervisor(Supervisor):
         """Delete obsolete branches and print the summary. Return True if the run was a success."""
         repository = self._repository
         store = self._store
-        tasks = [task for queue in run.queues for task in reported.tasks_of(store, queue)]
+        tasks = [task for queue in run.queues for task in report.tasks_of(store, queue)]
         try:
             target = repository.local_target()
             cleanup.delete_merged(repository, target)

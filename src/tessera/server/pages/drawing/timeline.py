@@ -13,10 +13,9 @@ from msgspec import Struct
 from tessera.core.failures.causes import error_summary
 from tessera.core.limits import SECOND_US
 from tessera.core.step_endings import interruption
-from tessera.monitoring.workflows.details import Details, History
+from tessera.monitoring.workflows.details import Details, History, Phase
 from tessera.monitoring.workflows.folding import Node
 from tessera.monitoring.workflows.members import FINISHED, Member
-from tessera.monitoring.workflows.phases import Phase
 from tessera.monitoring.workflows.rows import LeaseCostRow, StepOutline
 from tessera.server.pages.drawing.time_axis import TimeAxis, span
 from tessera.server.pages.templates_rendering import path_of, plural

@@ -1,11 +1,12 @@
-"""A task's page: its outcome, input, timeline, related tasks, messages, transcript and notes."""
+"""A task's page, with its outcome, input, timeline, related tasks and notes, and the pages of its steps."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Any
+from typing import Any, Final
 
+import msgspec
 from msgspec.json import decode
 
 from tessera import models
@@ -13,13 +14,16 @@ from tessera.access.guard import Guarded
 from tessera.changes.names import LANDING_KIND, LANDING_QUEUE_SUFFIX, original_id
 from tessera.changes.recent import Recent
 from tessera.core import text_tasks
+from tessera.core.credentials.redaction import MARK
+from tessera.core.credentials.secret_names import holds_secret
 from tessera.core.errors import Forbidden, NotFound
 from tessera.core.limits import MESSAGES_PER_PAGE_MAX, NOTES_SHOWN_MAX
 from tessera.core.names import DEFAULT_MAILBOX, ERROR_CAUSE, LITE, STOP_MAILBOX
+from tessera.core.step_endings import interruption
 from tessera.core.task_addresses import sender_of
 from tessera.data.recall.rows import NamedFileRow
 from tessera.monitoring.triage.task_details import About, about
-from tessera.monitoring.workflows.details import AskDetails, AskHistory, History
+from tessera.monitoring.workflows.details import AskDetails, AskHistory, History, history
 from tessera.monitoring.workflows.folding import group
 from tessera.monitoring.workflows.members import Workflow, counts
 from tessera.queue import dashboard_queries
@@ -31,7 +35,6 @@ from tessera.server.pages.managing.store import FILES_NAMED
 from tessera.server.pages.monitoring.attention import LABELS
 from tessera.server.pages.page_request import PageRequest, check_query, query_number
 from tessera.server.pages.questions import reviews
-from tessera.server.pages.task_pages.steps import HISTORY
 from tessera.server.pages.task_pages.team_board import change_states
 from tessera.server.pages.task_pages.transcripts import RECENT, by_attempt
 from tessera.server.pages.task_pages.workflow import DETAILS, WORKFLOW, head_of
@@ -39,6 +42,8 @@ from tessera.server.pages.templates_rendering import path_of
 
 _STORY = Guarded(dashboard_queries.story, None)
 _ABOUT = Guarded(about, None)
+HISTORY: Final = Guarded(history, None)
+LISTED_MAX: Final = 100
 
 
 class TaskPage(Handlers):
@@ -199,3 +204,58 @@ def _traceback(recent: Sequence[Recent], task: models.TaskView) -> str | None:
     last = next((entry for entry in reversed(entries) if entry.label == "traceback"), None)
     is_current = last and (last.attempt == task.attempts or (task.last_error or "") in last.text)
     return last.text if last and is_current else None
+
+
+class StepPages(Handlers):
+    """Handlers for `/admin/tasks/{task_id}/steps`."""
+
+    async def steps(self, request: PageRequest) -> Response:
+        """Show a page of a task's steps on a timeline.
+
+        The `name` query parameter filters the steps by name. In that name, `#` stands for any number, as in
+        `fetch page #`.
+        """
+        check_query(request.fields, "name", "after")
+        task_id = request.task_id()
+        name = request.fields.get("name")
+        params = AskHistory(task_id, query_number(request.fields, "after") or 0)
+        found: History = await self._actions.read(request, HISTORY, params)
+        steps = [s for s in found.steps if s.kind == "step" and name in (None, timeline.step_pattern(s))]
+        last = steps[LISTED_MAX - 1] if steps[LISTED_MAX:] else found.has_more_steps and found.steps[-1]
+        return await self._attention.page(
+            request,
+            "steps.html",
+            task_id=task_id,
+            name=name,
+            timeline=timeline.Timeline([timeline.step_row(task_id, step) for step in steps[:LISTED_MAX]]),
+            next_page=last and path_of("admin", "tasks", task_id, "steps", name=name, after=str(last.number)),
+        )
+
+    async def step(self, request: PageRequest) -> Response:
+        """Show a step's input beside its output or error."""
+        check_query(request.fields)
+        task_id = request.task_id()
+        number = query_number(request.path_params, "number") or 0
+        params = models.ReadSteps(task_id=task_id, after=max(0, number - 1), limit=1, inputs=True)
+        found: models.Steps = await self._actions.read(request, "steps", params)
+        if not found.steps or found.cursor != number:
+            raise NotFound("this step does not exist")
+        step = found.steps[0]
+        return await self._attention.page(
+            request,
+            "step.html",
+            task_id=task_id,
+            step=step,
+            inputs=_named_inputs(step.input),
+            interruption=interruption(bytes(step.detail).decode()),
+        )
+
+
+def _named_inputs(recorded: str | None) -> dict[str, msgspec.Raw]:
+    """Split a step's input into its arguments, so that a prompt is shown with its line breaks."""
+    try:
+        inputs = msgspec.json.decode(recorded or "", type=dict[str, msgspec.Raw])
+        secret = [name for name, value in inputs.items() if holds_secret(name, msgspec.json.decode(value))]
+    except (msgspec.MsgspecError, RecursionError):  # an input may be any text
+        return {}
+    return inputs | dict.fromkeys(secret, msgspec.Raw(f'"{MARK}"'))  # not every client redacts them

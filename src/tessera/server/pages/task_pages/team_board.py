@@ -15,7 +15,7 @@ import msgspec
 from tessera import models
 from tessera.access import grants
 from tessera.access.guard import Guarded
-from tessera.changes import cards, details, problems, steering
+from tessera.changes import cards, problems, steering
 from tessera.changes.cancelling import Canceller
 from tessera.changes.cards import AskBoard, Board
 from tessera.changes.git_history import landed
@@ -37,8 +37,8 @@ COLUMN_CARDS_MAX: Final = 10
 PAGE_CARDS_MAX: Final = 100  # on the page of one stage
 _PAGE: Final = re.compile(r"[1-9][0-9]{0,5}")
 _BOARD = Guarded(cards.board, None)
-_DETAILS = Guarded(details.details, None)
-_POSITIONS = Guarded(details.positions, None)
+_DETAILS = Guarded(cards.details, None)
+_POSITIONS = Guarded(cards.positions, None)
 
 
 class ChangeState(NamedTuple):
@@ -209,7 +209,7 @@ class TeamPages(Handlers):
         await with_store(self._actions, request, lambda store, name: action(store, card.task_id, text, name))
         return self._return(request, card)
 
-    async def _details(self, request: PageRequest) -> details.Details:
+    async def _details(self, request: PageRequest) -> cards.Details:
         return await self._actions.read(request, _DETAILS, TaskRef(task_id=request.task_id()))
 
     def _return(self, request: PageRequest, card: cards.Card) -> Response:
