@@ -16,7 +16,7 @@ from tessera.core.limits import SESSION_SECONDS
 from tessera.errors import Unavailable
 from tessera.monitoring.triage import ui_changes
 from tessera.server.pages import live
-from tessera.server.pages.task_pages import changes
+from tessera.server.pages.task_pages import bulk_changes
 from tessera.testing import World
 from tests.erasure.conftest import url  # noqa: F401
 from tests.server.pages.ui_client import Page
@@ -145,7 +145,7 @@ def test_every_node_shows_a_bulk_change_until_an_erasure(browser, nodes, store):
 
 
 def test_a_change_that_outlasts_its_request_is_saved_when_it_ends(browser, store, monkeypatch):
-    monkeypatch.setattr(changes, "WAIT_SECONDS", 0)
+    monkeypatch.setattr(bulk_changes, "WAIT_SECONDS", 0)
     store.enqueue_batch([{"queue": "orders", "kind": "k", "brief": {}}] * 3)
     browser.post(
         "/changes", act="cancel-all", queue="orders", reason="unwanted", until="2200-01-01T00:00:00Z"

@@ -57,7 +57,7 @@ from tessera.server.pages.page_request import PageActions, PageRequest, redirect
 from tessera.server.pages.questions.parked_work import Work
 from tessera.server.pages.questions.reviews import ReviewPage
 from tessera.server.pages.task_pages.adding import AddTask
-from tessera.server.pages.task_pages.changes import Changes
+from tessera.server.pages.task_pages.bulk_changes import Changes
 from tessera.server.pages.task_pages.task_page import StepPages, TaskPage
 from tessera.server.pages.task_pages.tasks import Tasks
 from tessera.server.pages.task_pages.team_board import TeamPages

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from tessera.api.briefing.untrusted import attributed
 from tessera.changes import steering
 from tessera.changes.calls import CALL, Call, Change, call_in
+from tessera.changes.git_history.branches import Branches
 from tessera.changes.names import Cause
 from tessera.changes.rounds import UNFINISHED, Round
 from tessera.core.errors import Forbidden, IdempotencyConflict, InvalidRequest, InvalidState
@@ -19,7 +20,6 @@ from tessera.core.runtime import Runtime
 from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.lead import new_tasks
 from tessera.team.lead.blocking_delegation import title_of
-from tessera.team.lead.branches import Branches
 from tessera.team.lead.delegation_tools import Tell
 from tessera.team.started.records import Place
 

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from tessera.api.briefing.untrusted import attributed, quote
 from tessera.changes import acceptance
 from tessera.changes.calls import CALL, Call, Change, call_in
+from tessera.changes.git_history.branches import Branches
 from tessera.changes.lookups import chain_of
 from tessera.changes.names import TEAM_QUEUE, TEAM_QUEUES
 from tessera.changes.rounds import Round
@@ -28,7 +29,6 @@ from tessera.models import SentTask, TaskView
 from tessera.queue.models import Lease
 from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.lead import blocking_delegation
-from tessera.team.lead.branches import Branches
 from tessera.team.lead.delegation_tools import Delegate
 from tessera.team.started.records import Place
 

@@ -7,6 +7,7 @@ from typing import Final
 from tessera.api.briefing.untrusted import quote
 from tessera.changes.calls import call_in
 from tessera.changes.chains import Chain, Status
+from tessera.changes.git_history.branches import Branches
 from tessera.changes.lookups import chain_of
 from tessera.changes.names import LANDING_QUEUE_SUFFIX, REASONS, RETURNED
 from tessera.changes.problems import takes_answer
@@ -27,7 +28,6 @@ from tessera.monitoring.attention import age
 from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.lead import attempts, change_reports
 from tessera.team.lead.blocking_delegation import ANSWER_CHARS_MAX, TEXT_CHARS_MAX, Delegation, ask_user
-from tessera.team.lead.branches import Branches
 from tessera.team.lead.new_tasks import is_started
 from tessera.team.started.records import REPAIR, START_ANYWAY, relay
 

@@ -12,7 +12,7 @@ from msgspec.json import decode
 from tessera import models
 from tessera.access.guard import Guarded
 from tessera.changes.names import LANDING_KIND, LANDING_QUEUE_SUFFIX, original_id
-from tessera.changes.recent import Recent
+from tessera.changes.transcripts import Recent
 from tessera.core import text_tasks
 from tessera.core.credentials.redaction import MARK
 from tessera.core.credentials.secret_names import holds_secret

@@ -31,7 +31,7 @@ from tessera.server.pages.monitoring.attention import totals_by_state
 from tessera.server.pages.monitoring.joined_agents import read_agents
 from tessera.server.pages.page_request import PageRequest, check_query, redirect
 from tessera.server.pages.periods import SPANS, since
-from tessera.server.pages.task_pages.changes import FIND_ONCE, UNFINISHED
+from tessera.server.pages.task_pages.bulk_changes import FIND_ONCE, UNFINISHED
 from tessera.server.pages.task_pages.retry_choice import RetryHandlers, chosen_start
 from tessera.server.pages.task_pages.team_board import change_states
 from tessera.server.pages.templates_rendering import path_of

@@ -7,14 +7,14 @@ from itertools import groupby
 
 from tessera import models
 from tessera.access.guard import Guarded
-from tessera.changes import recent
+from tessera.changes import transcripts
 from tessera.core.limits import PAGE_MAX
 from tessera.queue.transcripts.display import Block, Layout, is_shown
 from tessera.server.http.responses import Response
 from tessera.server.pages.handlers import Handlers
 from tessera.server.pages.page_request import PageRequest, check_query
 
-RECENT = Guarded(recent.recent, None)
+RECENT = Guarded(transcripts.recent, None)
 
 
 class Transcripts(Handlers):
