@@ -23,7 +23,8 @@ from pydantic import BaseModel, Field, create_model
 
 import tessera
 from tessera import App, TaskContext, TaskFailed
-from tessera.durable.inputs import Inputs, patches
+from tessera.durable.inputs import patches
+from tessera.durable.inputs.comparison import Inputs
 from tessera.durable.inputs.snapshot import Snapshot
 
 pytestmark = pytest.mark.external

@@ -14,7 +14,8 @@ import tessera
 from tessera.core import limits
 from tessera.core.sized_cache import SizedCache
 from tessera.durable.history import journal, replay
-from tessera.durable.inputs import InputReader, snapshot
+from tessera.durable.inputs import snapshot
+from tessera.durable.inputs.reader import InputReader
 from tessera.testing import World, temporary_store
 from tests.durable.pipelines import Pipeline
 from tests.system.cloudflare.databases import Databases

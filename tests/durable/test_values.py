@@ -16,14 +16,12 @@ import msgspec
 import pytest
 from pydantic import BaseModel, Field
 
-from tessera.core.documents.plain_json import plain_json
-from tessera.durable.validation.hints import class_name
+from tessera.core.documents.plain_json import InvalidValue, plain_json
+from tessera.durable.stored.classes import class_name, legacy_type
 from tessera.durable.validation.shape_builder import shape_of
 from tessera.durable.validation.values import (
-    InvalidValue,
     fingerprint,
     from_json,
-    resolve,
     return_hint,
     round_trip,
     schema_of,
@@ -85,7 +83,7 @@ def test_round_trip(value: object, hint: Any) -> None:
     ],
 )
 def test_type_descriptions_of_the_first_format(value: object, description: Any) -> None:
-    assert from_json(plain_json(value), resolve(description)) == value
+    assert from_json(plain_json(value), legacy_type(description)) == value
 
 
 @pytest.mark.parametrize(
@@ -188,9 +186,9 @@ def test_a_script_and_its_module_share_classes(monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setitem(sys.modules, "__main__", script)
 
     assert class_name(script.Doc) == "my_script:Doc"
-    assert resolve("package.my_script:Note") is script.Note
+    assert legacy_type("package.my_script:Note") is script.Note
     with pytest.raises(InvalidValue, match="Import that module"):
-        resolve("this:Zen")
+        legacy_type("this:Zen")
     assert "this" not in sys.modules
 
 

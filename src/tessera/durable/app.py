@@ -511,7 +511,9 @@ class App(BaseApp):
         return self._tasks[task.name]
 
     def _served(self, queues: str | Iterable[str] | None) -> list[str]:
-        return self.queues if queues is None else [queues] if isinstance(queues, str) else list(queues)
+        if queues is None:
+            return self.queues
+        return [queues] if isinstance(queues, str) else list(queues)
 
     def _worker_when_available(
         self, queues: str | Iterable[str] | None, parallel: int, grace_seconds: float

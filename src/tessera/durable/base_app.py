@@ -149,7 +149,7 @@ class BaseApp:
 
 
 class BackgroundWorker:
-    """A worker on its own thread and event loop.
+    """A worker on its own thread and event loop, in the program that enqueues the tasks.
 
     Attributes:
         error: The exception that ended the worker early, or None.

@@ -18,6 +18,7 @@ from tessera.changes import stored
 from tessera.changes.calls import CALL, CALL_KIND, CHECK_KIND, CORRECTION, JSON_BLOCK, Call, call_in
 from tessera.changes.names import LANDING_KIND, LANDING_QUEUE_SUFFIX, RETURNED, WORK_FIELDS, derived_id
 from tessera.core.canonical_json import json_text
+from tessera.core.documents.plain_json import InvalidValue
 from tessera.core.errors import TaskFailed
 from tessera.core.names import CODING_QUEUE
 from tessera.core.text.safe_text import shortened
@@ -273,7 +274,7 @@ async def _run(queue: str, title: str, prompt: str, hint: Any, call: Call) -> Wo
     """Run an agent, and continue its conversation until its output has the type `hint`."""
     try:
         request = "" if hint is str else _TYPED + json_text(values.schema_of(hint))
-    except values.InvalidValue as error:
+    except InvalidValue as error:
         raise Failed(f"an agent cannot return this `output` type: {error}", retry=False) from error
     cost_usd = 0.0
     unpriced = 0
@@ -293,7 +294,7 @@ async def _run(queue: str, title: str, prompt: str, hint: Any, call: Call) -> Wo
         work = Work(answer, answer, *changes, cost_usd, result["task"], origin)
         try:
             return work if hint is str else replace(work, output=values.from_json(_json_in(answer), hint))
-        except (values.InvalidValue, msgspec.DecodeError) as error:
+        except (InvalidValue, msgspec.DecodeError) as error:
             prompt = f"{CORRECTION}: {error}. Report it again."
             call = work._next_call()
             problem = (

@@ -14,7 +14,7 @@ from typing import Any, Final, Literal, NoReturn, ParamSpec, Self, SupportsFloat
 import msgspec
 
 from tessera import models
-from tessera.core.documents.plain_json import plain_json
+from tessera.core.documents.plain_json import InvalidValue, plain_json
 from tessera.core.errors import InvalidRequest, TaskFailed
 from tessera.core.limits import DETAIL_CHARS_MAX, RESOURCES_PER_TASK_MAX
 from tessera.core.names import DEFAULT_MAILBOX, NAME_PATTERN, RESOURCE_PATTERN
@@ -26,7 +26,7 @@ from tessera.durable.handle import Handle
 from tessera.durable.history import entries as events
 from tessera.durable.history.entries import Entry
 from tessera.durable.history.stream_writer import PART_BYTES_MAX
-from tessera.durable.inputs import Inputs
+from tessera.durable.inputs.comparison import Inputs
 from tessera.durable.options import Duration, Resources, StepOptions, resource_names
 from tessera.durable.running.await_guard import GuardedCall, tracked
 from tessera.durable.running.dispatch import Dispatcher
@@ -118,7 +118,7 @@ def emit(chunk: Any) -> None:
         return
     try:
         text = msgspec.json.encode(chunk if type(chunk) is str else plain_json(chunk))
-    except (values.InvalidValue, UnicodeEncodeError) as error:
+    except (InvalidValue, UnicodeEncodeError) as error:
         raise Failed(f"step {step.name!r} cannot emit this chunk: {error}", retry=False) from error
     if len(text) >= PART_BYTES_MAX:
         raise Failed(f"step {step.name!r} cannot emit more than 64 KiB at once: split the chunk", retry=False)
@@ -318,7 +318,7 @@ class BaseContext:
         self._refuse_in_step("continue as new")
         try:
             raise ContinueAsNew(self._execution.policy.encode_arguments(args, kwargs))
-        except (values.InvalidValue, TypeError) as error:
+        except (InvalidValue, TypeError) as error:
             raise Failed(f"invalid arguments for continue_as_new: {error}", retry=False) from error
 
     def _step(self, name: str, function: Callable[..., Any], args: Any, kwargs: Any) -> StepCall:
@@ -344,7 +344,7 @@ class BaseContext:
         _check_task(task)
         try:
             enqueue = task._enqueuer(args, kwargs, self.labels)
-        except (values.InvalidValue, InvalidRequest, TypeError) as error:
+        except (InvalidValue, InvalidRequest, TypeError) as error:
             raise Failed(f"invalid arguments for {task.name}: {error}", retry=False) from error
         inputs = Inputs.of_data([task._arguments(args, kwargs), enqueue.args[1]])
         return StepCall(self._calls, f"enqueue {task.name}", enqueue, self._options, inputs)
@@ -375,7 +375,7 @@ class BaseContext:
             raise self._execution.raising(ApprovalTimeout(f"no answer in time: {question.text}"), entry)
         try:
             return values.from_json(entry.output, question.hint)
-        except values.InvalidValue as error:  # a validator can be stricter than the schema
+        except InvalidValue as error:  # a validator can be stricter than the schema
             remark = REJECTED + str(error)[:DETAIL_CHARS_MAX]
         again = self._question(question.text, question.hint, None, remark)
         again.until_us = question.until_us
@@ -398,7 +398,7 @@ class BaseContext:
         try:
             value = values.from_json(entry.output, wait.hint)
             problem = "it has an earlier type"
-        except values.InvalidValue as error:
+        except InvalidValue as error:
             value = None
             problem = str(error)[:DETAIL_CHARS_MAX]
             if not isinstance(event, events.Refused):
@@ -415,7 +415,7 @@ class BaseContext:
         _check_task(task)
         try:
             specs = [task.child(args, kwargs) for args, kwargs in calls]
-        except values.InvalidValue as error:
+        except InvalidValue as error:
             raise Failed(f"invalid arguments for {task.name}: {error}", retry=False) from error
         wait = Children(task.name, specs, Inputs.of_data([task._arguments(*each) for each in calls]))
         wait.create_queue = task._create_queue
@@ -443,7 +443,7 @@ class BaseContext:
             )
         try:
             return task._restore(child["output"], child.get("exact"))
-        except values.InvalidValue as error:
+        except InvalidValue as error:
             difference = f"the result of child {child['task_id']} does not fit the type of {task.name}"
             self._execution.changed(f"{difference}: {error}")
 

@@ -88,7 +88,9 @@ class Declaration:
     def _on_change(self, given: TaskOptions) -> OnChange:
         if given.get("rerun_changed") and given.get("reuse_changed"):
             raise ValueError(f"{self._where}: specify either rerun_changed or reuse_changed, not both")
-        return "rerun" if given.get("rerun_changed") else "reuse" if given.get("reuse_changed") else "fail"
+        if given.get("rerun_changed"):
+            return "rerun"
+        return "reuse" if given.get("reuse_changed") else "fail"
 
     def _unique(self, given: TaskOptions) -> bool | Callable[..., object]:
         unique = given.get("unique", False)

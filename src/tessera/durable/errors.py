@@ -1,9 +1,4 @@
-"""Exceptions that are raised inside durable task functions.
-
-None of them is a failure of the task, so a task function's error handling must not react. But their classes
-are public subclasses of `Exception`, which programs catch by name. The function therefore receives a subclass
-whose method resolution order omits `Exception`. That order is what an `except` clause tests.
-"""
+"""Exceptions that are raised inside durable task functions."""
 
 from __future__ import annotations
 
@@ -138,7 +133,13 @@ class Hidden(BaseException, metaclass=_WithoutException):
 
 
 def hide(error: BaseException) -> BaseException:
-    """Return a copy of one of the `WORKER_EVENTS` that is not an `Exception`, or else `error` itself."""
+    """Return a copy of one of the `WORKER_EVENTS` that is not an `Exception`, or else `error` itself.
+
+    A shutdown, a lost lease, an outage of the store and a stopped replay are not failures of the task, so its
+    `except Exception` must not react. But their classes are public subclasses of `Exception`, which programs
+    catch by name. The function therefore receives a subclass whose method resolution order omits `Exception`.
+    That order is what an `except` clause tests.
+    """
     if isinstance(error, Hidden) or not isinstance(error, WORKER_EVENTS):
         return error
     original: type = type(error)

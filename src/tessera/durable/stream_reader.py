@@ -1,5 +1,7 @@
 """Follow tasks' streams, and serve them from an application's own web server.
 
+One thread polls the store for all readers of an app, with one request.
+
 Why: docs/decisions/applications.md#serving-a-stream
 """
 
@@ -129,7 +131,9 @@ class Poller:
             start_us = runtime.elapsed_us()
             for first in range(0, len(wanted), STREAMS_PER_REQUEST_MAX):
                 self._deliver(self._poll(wanted[first : first + STREAMS_PER_REQUEST_MAX], outage))
-            idle, taken = ((runtime.elapsed_us() - at) / SECOND_US for at in (self._active_us, start_us))
+            now_us = runtime.elapsed_us()
+            idle = (now_us - self._active_us) / SECOND_US
+            taken = (now_us - start_us) / SECOND_US
             pause = min(max(POLL_SECONDS_MIN, idle * POLL_SHARE), POLL_SECONDS_MAX)
             # Not `runtime.sleep`: a reader must not advance a fake clock, which would expire leases.
             threading.Event().wait(POLL_SECONDS_MAX if outage.error else max(pause - taken, pause / 3))
@@ -164,9 +168,8 @@ class Poller:
         with self._changed:
             for future, outcome in outcomes:
                 del self._wanted[future]
-                by_loop[future.get_loop() if isinstance(future, asyncio.Future) else None] += [
-                    (future, outcome)
-                ]
+                loop = future.get_loop() if isinstance(future, asyncio.Future) else None
+                by_loop[loop].append((future, outcome))
         for loop, own in by_loop.items():
             if loop is None:
                 _resolve(own)

@@ -83,7 +83,7 @@ class Functions:
             call = task.parameters.signature.bind_partial()
             call.arguments.update(arguments)
             call.apply_defaults()
-            fake = fake_call(self._tasks[task.name], call.args, call.kwargs)
+            fake = _fake_call(self._tasks[task.name], call.args, call.kwargs)
             function = self._typed(fake, f"task {task.name}", task.parameters.result_type[0])
         else:
             function = partial(task.parameters.call, arguments, context)
@@ -109,7 +109,7 @@ class Functions:
         if not keys:
             return function
         self._used_steps.update(keys)
-        fake = fake_call(self._steps[keys[0]], function.args, function.keywords)
+        fake = _fake_call(self._steps[keys[0]], function.args, function.keywords)
         hint = values.return_hint(function)
         if hint is Any:
             return fake
@@ -218,7 +218,7 @@ class Functions:
         return self.violation
 
 
-def fake_call(fake: Any, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> partial[Any]:
+def _fake_call(fake: Any, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> partial[Any]:
     """Turn a fake into a callable. The fake is a function, an exception to raise or a value to return."""
     if isinstance(fake, BaseException) or (isinstance(fake, type) and issubclass(fake, BaseException)):
         return partial(_raise, fake)
@@ -262,7 +262,9 @@ class Restart:
 
 
 class FakeAgents:
-    """Gives each prompt the fake's output and a made-up commit, and lets all work land.
+    """Handles a workflow's calls of coding agents, in place of a team.
+
+    Each prompt gets the fake's output and a made-up commit, and all work lands.
 
     Attributes:
         prompts: The prompts that the agents got, in order.
@@ -296,7 +298,7 @@ class FakeAgents:
         self.prompts.append(self._prompt_of.setdefault(commit, prompt))
         asked = [each for each in (*call_in(lease.brief).prompts, prompt) if not each.startswith(CORRECTION)]
         try:
-            output = fake_call(self._agent, (asked[-1],), {})()
+            output = _fake_call(self._agent, (asked[-1],), {})()
         except Exception as error:
             raise Failed(f"the agent gave up: {error}", retry=False) from error
         is_text = isinstance(output, str) and (
@@ -308,7 +310,7 @@ class FakeAgents:
 
     def _run_check(self, lease: models.Lease, context: Context) -> Any:
         prompt = self._prompt_of.get((lease.brief["work"] or {}).get("commit", ""), "")
-        passed = bool(fake_call(self._check, (prompt,), {})())
+        passed = bool(_fake_call(self._check, (prompt,), {})())
         return {"passed": passed, "output": "" if passed else "The fake check fails."}
 
     def _land(self, lease: models.Lease, context: Context) -> Any:

@@ -94,7 +94,7 @@ def run_task(
         "fake_check": fake_check,
         "store": store,
     }
-    return run_to_end("run_task", run_task_async(task, *args, approvals=approvals, **(kwargs | options)))
+    return _run_to_end("run_task", run_task_async(task, *args, approvals=approvals, **(kwargs | options)))
 
 
 async def run_task_async(
@@ -187,7 +187,7 @@ def run_handler(
     Example:
         assert run_handler(count, {"text": "one two"}).result == {"words": 2}
     """
-    return run_to_end("run_handler", run_handler_async(handler, brief, kind=kind, approvals=approvals))
+    return _run_to_end("run_handler", run_handler_async(handler, brief, kind=kind, approvals=approvals))
 
 
 async def run_handler_async(
@@ -223,7 +223,7 @@ async def run_handler_async(
         )
 
 
-def run_to_end(name: str, test: Coroutine[Any, Any, TaskRun[R]]) -> TaskRun[R]:
+def _run_to_end(name: str, test: Coroutine[Any, Any, TaskRun[R]]) -> TaskRun[R]:
     """Run the async form of the function `name` for a synchronous test."""
     try:
         asyncio.get_running_loop()
@@ -338,7 +338,7 @@ class CapturedTasks:
         running = self.run_async(
             approvals=approvals, fake_steps=fake_steps, fake_tasks=fake_tasks, check_replay=check_replay
         )
-        return run_to_end("run", running)
+        return _run_to_end("run", running)
 
     async def run_async(
         self,

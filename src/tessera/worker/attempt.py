@@ -170,6 +170,7 @@ class Attempt:
             await self._until_ended()
 
     def _is_unwanted(self) -> bool:
+        """Return True if the handler should not start."""
         return self._ended.done() or self._state.is_stopping or self.context.lost
 
     def _start(self, handler: Handler, on_loop: bool) -> None:
@@ -300,6 +301,7 @@ class Attempt:
     # After the handler has finished
 
     async def _finish(self) -> Report:
+        """End the lease with the handler's outcome, or report that the lease was lost."""
         if self._state.is_lost:
             self._discard_outcome()
             if self._timeout is not None:
@@ -339,6 +341,7 @@ class Attempt:
         return Release() if isinstance(failure, Unfit | Stopped) else failure
 
     def _apply_outcome(self, outcome: Any) -> Awaitable[Report]:
+        """Return the request that ends the lease in the way that an outcome asks for."""
         match outcome:
             case Release():
                 return self._transition(self._ending.release(outcome), reports.RELEASED, outcome)

@@ -239,6 +239,7 @@ class WorkerRun:
         task.add_done_callback(self._reap)
 
     def _reap(self, task: asyncio.Task[None]) -> None:
+        """Forget a finished asyncio task. Its exception stops the whole run."""
         self._tasks.discard(task)
         if not task.cancelled() and (error := task.exception()) is not None and self._error is None:
             self._error = error
@@ -265,6 +266,7 @@ class WorkerRun:
     # Starting up, and telling the store that the worker is alive
 
     async def _begin(self) -> None:
+        """Estimate the store's clock, announce the worker, and start claiming."""
         await self._sync_clock()
         settings = self._settings
         is_awaited = settings.once and settings.addresses  # senders must know that their recipient runs
@@ -455,6 +457,7 @@ class WorkerRun:
             self._clock.observe(sent_us, leases[-1].claimed_at, self._runtime.elapsed_us())
 
     def _new_key(self) -> str:
+        """Return an idempotency key for a claim, under which the watchdog can find its leases."""
         key = self._runtime.new_id("work:")
         self.watchdog.open_claims.add(key)
         return key
@@ -482,6 +485,7 @@ class WorkerRun:
     # Running a task
 
     def _start(self, leases: list[Lease], slots: Slots, key: str) -> None:
+        """Start an attempt for each lease of the claim with this idempotency key."""
         for lease in leases:
             self._spawn(self._process(lease, Slot(slots, lease.kind)))
         self._loop.call_soon(self.watchdog.open_claims.discard, key)  # once the attempts exist
@@ -553,6 +557,7 @@ class WorkerRun:
         return Refill(fields, answered, lambda: self._spawn(self._repeat_claim(key, limit, answered)))
 
     def _refilled(self, key: str, limit: int, sent_us: int, leases: list[Lease]) -> None:
+        """Start the tasks that were claimed for finished slots, and free the slots that got none."""
         (slots,) = self._dispatched
         self._observe(sent_us, leases)
         self._start(leases, slots, key)

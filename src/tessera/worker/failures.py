@@ -30,7 +30,7 @@ from tessera.worker.outcomes import Failed
 _PACKAGE: Final = os.path.dirname(os.path.dirname(__file__))
 _OWN_FRAMES: Final = (
     os.path.join(_PACKAGE, "worker", "attempt.py"),
-    os.path.join(_PACKAGE, "worker", "guarded_tasks.py"),
+    os.path.join(_PACKAGE, "worker", "activity.py"),
     os.path.join(_PACKAGE, "durable", ""),
 )
 _OTHER_LOOP: Final = (

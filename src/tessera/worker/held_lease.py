@@ -247,9 +247,8 @@ class HeldLease:
             else:
                 return LeaseStatus.LOST, RETRY_SECONDS
             return await self.heartbeat(link)
-        pause = max(
-            0.0, min(self.interval_seconds - self._seconds_since_heartbeat, self._seconds_until_timeout)
-        )
+        until_due = self.interval_seconds - self._seconds_since_heartbeat
+        pause = max(0.0, min(until_due, self._seconds_until_timeout))
         return LeaseStatus.LIVE, min(pause, self.seconds_left / 2) if renew else pause
 
     async def request_renewal(self) -> bool:
@@ -282,9 +281,11 @@ class HeldLease:
         self._lead_us -= PAUSE_US_MIN * 2
 
     def _wall_lead_us(self) -> int:
+        """Return by how much the wall clock is ahead of the worker's own, which stops in a pause."""
         return self.link.runtime.now_us() - self._now_us()
 
     async def _extend(self, link: Link, token: int, fields: Mapping[str, Any]) -> None:
+        """Send one heartbeat. If the store rejects the token, try to recover the lease."""
         request = {"task_id": self.lease.task_id, "fencing_token": token, **fields}
         left = self.seconds_left + link.clock.uncertainty_seconds
         seconds = left if left > 0 else min(-left, LATE_HEARTBEAT_SECONDS_MAX)
@@ -298,6 +299,7 @@ class HeldLease:
                     raise
 
     def _estimated_status(self) -> tuple[LeaseStatus, float]:
+        """Return the status and the next pause by the local clock, because the store did not respond."""
         pause = min(RETRY_SECONDS, self.interval_seconds)
         left = self.seconds_left
         return (LeaseStatus.UNKNOWN, min(pause, left)) if left > 0 else (LeaseStatus.EXPIRED, pause)

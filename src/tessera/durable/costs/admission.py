@@ -233,6 +233,8 @@ _LINES: Final[WeakValueDictionary[tuple[object, ...], _Waiters]] = WeakValueDict
 class Waiter:
     """A task's place among those of its worker. Use it on the worker's loop.
 
+    Of the tasks that wait in place for the same limits, only the first polls the store often.
+
     Attributes:
         called: Set when the task should ask the store without delay.
         is_notified: True if the store itself calls the task.

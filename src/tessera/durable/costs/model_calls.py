@@ -1,4 +1,8 @@
-"""Find the model calls that a response describes, and price each of them."""
+"""Find the model calls that a response describes, and price each of them.
+
+Prices come from the list that `genai-prices` bundles. Nothing is downloaded. A *hosted tool*, such as a web
+search, is one that the provider runs and bills in addition to the tokens.
+"""
 
 from __future__ import annotations
 
@@ -156,7 +160,7 @@ def _calls(
     }
     is_batched = is_batched or find(usage, "service_tier") == "batch"
     cost = reported = _reported_cost(response, usage)
-    if _is_from_pydantic_ai(response) and is_local(model or "", provider):  # it would use the same list
+    if _is_from_pydantic_ai(response) and _is_local(model or "", provider):  # it would use the same list
         cost = None
     if cost is None and model and not find(usage, "unmeasured_requests"):
         if is_batched:
@@ -220,7 +224,7 @@ def _provider_of(response: object) -> str | None:
     fingerprint = find(response, *_FINGERPRINT, kind=str) or ""
     if name in LOCAL_SERVERS or _LOCAL_FINGERPRINT.fullmatch(fingerprint):
         return LOCAL
-    named = provider_id(name)
+    named = _provider_id(name)
     return None if named == "openai" else named  # frameworks use this name for any compatible server
 
 
@@ -234,6 +238,9 @@ def _should_have_usage(value: object) -> bool:
         or not isinstance(find(value, *_USAGE), str | int | float | list | None)
         or any(find(each, "content.parts", kind=list) for each in find(value, "candidates", kind=list) or ())
     )
+
+
+# List prices
 
 
 def list_price(
@@ -255,7 +262,7 @@ def list_price(
     if provider is None and _BEDROCK_ID.match(model):  # the list would also match it to the maker's prices
         provider = "aws"
     prefix, *rest = re.split("[/:]", model, maxsplit=1)
-    if is_local(model, provider):
+    if _is_local(model, provider):
         return None
     # Ways to read the name, most specific first. For the provider None, the list uses the model's maker.
     readings: list[list[tuple[str, str | None]]] = (
@@ -288,14 +295,14 @@ def _batch_price(model: str, *, provider: str | None, **tokens: Any) -> float | 
     return None if price and price == list_price(model, provider=provider, **tokens) else price
 
 
-def is_local(model: str, provider: str | None) -> bool:
+def _is_local(model: str, provider: str | None) -> bool:
     """Return True if the provider, or else the model's name, shows that the user runs the model."""
     if provider:
         return provider in LOCAL_SERVERS
     return re.split("[/:]", model)[0] in LOCAL_SERVERS or bool(_LOCAL_NAME.search(model))
 
 
-def provider_id(name: str) -> str | None:
+def _provider_id(name: str) -> str | None:
     """Return the price list's id for a provider, such as `aws` for `bedrock`, or None if it is not listed."""
     from genai_prices.data_snapshot import find_provider_by_id, get_snapshot
 
@@ -307,6 +314,9 @@ def preload_prices() -> None:
     """Load the price list in the background if a model's SDK is in use. It takes a moment."""
     if any(name in sys.modules for name in _SDKS):
         threading.Thread(target=lambda: list_price("gpt-4o", input_tokens=1), name="tessera-prices").start()
+
+
+# Hosted tools
 
 
 def _hosted_tool_uses(response: object, model: str) -> Counter[str]:

@@ -1,4 +1,4 @@
-"""Shared resource limits, and the logic that pauses a resource after a rate limit error."""
+"""Shared resource limits, and the pause of a resource after a provider's rate limit error."""
 
 from __future__ import annotations
 

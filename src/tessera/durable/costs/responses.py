@@ -1,6 +1,7 @@
 """Find the responses in a step's result and inputs, and recognise those that were paid for already.
 
-A response's envelope is the set of fields that its provider puts around the usage.
+A response's *envelope* is the set of fields that its provider puts around the usage. It distinguishes a
+response from an application's own data with token usage, such as a billing row.
 
 Why: docs/decisions/applications.md#charges
 """

@@ -71,8 +71,8 @@ class Usage:
                 if amount is not None and not 0 <= amount < math.inf:
                     raise ValueError(f"{name} must be a finite number of at least 0, not {amount}")
             model = model[:MODEL_CHARS_MAX] if model else self._given.model
-            tokens = (None if each is None else int(each) for each in (input_tokens, output_tokens))
-            self._add_numbers(ModelCall(model, next(tokens), next(tokens), usd), provider)
+            sent, received = (None if each is None else int(each) for each in (input_tokens, output_tokens))
+            self._add_numbers(ModelCall(model, sent, received, usd), provider)
         elif responses := responses_in(cost, model, provider, is_paid=True):
             self._add_responses(responses)
         elif calls := calls_in({"usage": cost}):

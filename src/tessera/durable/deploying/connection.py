@@ -1,8 +1,4 @@
-"""An app's store, which is opened on first use and again after a fork.
-
-Behind a pooler, a second connection may not be free until the caller commits. So such a call runs in another
-thread, and the caller waits for it only briefly.
-"""
+"""An app's store, which is opened on first use and again after a fork."""
 
 from __future__ import annotations
 
@@ -140,7 +136,11 @@ after_fork(_forget_all)
 
 
 class SideCalls:
-    """Runs calls that the caller can do without. While one is overdue, no other starts."""
+    """Uses the store's own connections while the caller holds one of the application's.
+
+    Behind a pooler, a second connection may not be free until the caller commits. So such a call runs in
+    another thread, and the caller waits for it only briefly. While one is overdue, no other starts.
+    """
 
     def __init__(self) -> None:
         self._overdue: Future[Any] | None = None

@@ -82,9 +82,10 @@ class Notices:
 
     def _question_line(self, question: models.Question) -> str:
         answer = template(None if question.answer_schema is None else json_text(question.answer_schema))
-        advice, answer = (
-            ("Approve (or refuse with false)", "true") if answer == "true|false" else ("Answer", answer)
-        )
+        advice = "Answer"
+        if answer == "true|false":
+            advice = "Approve (or refuse with false)"
+            answer = "true"
         command = self._command("answer", question.question_id, answer)
         return (
             f"task {question.task_id} is waiting for an answer; `tessera status` shows the question. "

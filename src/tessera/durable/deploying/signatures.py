@@ -23,7 +23,7 @@ from tessera.core.names import APP_SIGNATURES
 from tessera.core.runtime import Runtime
 from tessera.durable.declaration import Declaration
 from tessera.durable.deploying.store_setup import read_list
-from tessera.durable.inputs import Inputs
+from tessera.durable.inputs.comparison import Inputs
 from tessera.library import Tessera
 from tessera.worker import Release
 

@@ -3,9 +3,9 @@
 Settings that the code does not declare are left as they are. If the API key does not allow a change, the user
 is shown the command that an administrator must run.
 
-When a declaration is deleted from the code, its limit or schedule must be removed from the store. Anything
-that an operator created by hand must stay. So the store keeps a list of what each app has declared, and only
-listed targets are removed.
+A *target* is one limit, budget or schedule. When its declaration is deleted from the code, it must be removed
+from the store, but anything that an operator created by hand must stay. So the store keeps a list of what
+each app has declared, and only listed targets are removed.
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ class StoreSetup:
             self._of_tasks[SettingName(LIMIT, task.name, task.queue)] = task.limit
             self._of_tasks[SettingName(SCHEDULE, task.schedule_name, task.queue)] = task.schedule
         self._wanted = {target: settings for target, settings in self._of_tasks.items() if settings} | {
-            SettingName(SHARED_LIMIT, limit.resource): limit_settings(limit) for limit in limits
+            SettingName(SHARED_LIMIT, limit.resource): _limit_settings(limit) for limit in limits
         }
         self._wanted |= budgets
 
@@ -102,7 +102,7 @@ class StoreSetup:
                 not create it. A setting that is merely outdated causes only a warning.
         """
         names = [*dict.fromkeys([*served, *queues])]
-        recorded = read_record(self._store)
+        recorded = _read_record(self._store)
         applied = {
             entry.target
             for entry in recorded or ()
@@ -114,7 +114,7 @@ class StoreSetup:
             self._define_queue(name, is_needed=name in served, max_attempts=max_attempts)
             entries += raised
         known = [*self._wanted, *(entry.target for entry in recorded or () if self._is_mine(entry))]
-        current = read_targets(
+        current = _read_targets(
             self._store,
             self._queues.keys() & {*names, *(target.queue for target in known)},
             set(known),
@@ -128,9 +128,9 @@ class StoreSetup:
                 log.warning(
                     "Kept %s, which was changed by hand. To restore the declared limit, run: %s",
                     target,
-                    define_command(target, settings),
+                    _define_command(target, settings),
                 )
-            elif are_same(found, settings) or self._define(
+            elif _are_same(found, settings) or self._define(
                 target, settings, found, target.queue in ("", *served)
             ):
                 applied.add(target)
@@ -188,20 +188,20 @@ class StoreSetup:
         stored = to_builtins(current) or {}
         changes: Any = {key: value for key, value in wanted.items() if stored.get(key) != value}
         has_crash_limit = "max_crashes" in wanted or (current and current.max_crashes)
-        budget: Any = {} if has_crash_limit else {"max_crashes": MAX_CRASHES}
-        if not (changes or budget):
+        crash_limit: Any = {} if has_crash_limit else {"max_crashes": MAX_CRASHES}
+        if not (changes or crash_limit):
             return
         try:
-            self._queues[name] = self._store.define_queue(name, **changes | budget)
+            self._queues[name] = self._store.define_queue(name, **changes | crash_limit)
         except (Forbidden, ScopeDenied):
             if is_needed:
-                (self._different if current else self._missing).append(
-                    _command("queues define", name, **changes | budget)
-                )
+                commands = self._different if current else self._missing
+                commands.append(_command("queues define", name, **changes | crash_limit))
 
     def _define(
         self, target: SettingName, settings: Settings, current: Settings | None, is_needed: bool
     ) -> bool:
+        """Apply a target's settings. Without permission, note the command for an admin and return False."""
         has_queue = not target.queue or target.queue in self._queues
         if has_queue:
             with suppress(Forbidden, ScopeDenied):
@@ -210,16 +210,17 @@ class StoreSetup:
                     log.warning("Changed %s to what the app declares.", target)
                 return True
         if is_needed:
-            (self._different if current else self._missing).append(define_command(target, settings))
+            (self._different if current else self._missing).append(_define_command(target, settings))
         return False
 
     def _record(self, applied: Collection[SettingName], more: list[Declared]) -> None:
         entries = [
             Declared(each, self._owner, wanted, each in applied) for each, wanted in self._wanted.items()
         ]
-        write_record(self._store, self._is_mine, entries + more)
+        _write_record(self._store, self._is_mine, entries + more)
 
     def _is_mine(self, entry: Declared) -> bool:
+        """Return True if this app has made a declaration, or now has the task that it is about."""
         return entry.owner == self._owner or entry.target in self._of_tasks
 
     def _remove_stale(
@@ -238,19 +239,19 @@ class StoreSetup:
             mine = [entry for entry in entries if self._is_mine(entry)]
             others = ", ".join(entry.owner for entry in entries if not self._is_mine(entry))
             if recorded is None:
-                if target in self._of_tasks or is_named_like_declared(target, current[target], queues):
+                if target in self._of_tasks or _is_named_like_declared(target, current[target], queues):
                     _warn_of(target, "the app does not declare it")
             elif others:
                 if mine or target.queue in queues:
                     _warn_of(target, f"only the app {others} declares it")
-            elif mine and not are_same(current[target], mine[0].settings):
+            elif mine and not _are_same(current[target], mine[0].settings):
                 _warn_of(target, "the app no longer declares it. It is kept because it was changed by hand")
             elif mine:
                 try:
-                    remove_target(self._store, target)
+                    _remove_target(self._store, target)
                     log.warning("Removed %s, which the app no longer declares.", target)
                 except (Forbidden, ScopeDenied):
-                    self._different.append(remove_command(target))
+                    self._different.append(_remove_command(target))
                     remaining += mine
         return remaining
 
@@ -269,12 +270,15 @@ def _is_overridden(target: SettingName, current: Settings | None, recorded: list
 
 def _warn_of(target: SettingName, remark: str) -> None:
     log.warning(
-        "The store has %s, but %s. If it is obsolete, run: %s", target, remark, remove_command(target)
+        "The store has %s, but %s. If it is obsolete, run: %s", target, remark, _remove_command(target)
     )
 
 
 def _advice(problem: str, commands: list[str]) -> str:
     return f"{problem}. With an admin key, call app.setup() or run:\n  " + "\n  ".join(commands)
+
+
+# Reading, defining and removing one target
 
 
 class SettingName(NamedTuple):
@@ -308,7 +312,7 @@ class Declared(msgspec.Struct, frozen=True):
     is_applied: bool = False  # the store has had these settings, so any difference is a later change
 
 
-def read_targets(
+def _read_targets(
     store: Tessera, queues: Iterable[str], known: Collection[SettingName]
 ) -> dict[SettingName, Settings]:
     """Read the current settings of limits and schedules from the store.
@@ -331,23 +335,23 @@ def read_targets(
     for queue in queues:
         limits = store.limits(queue, limit=1).limits
         found |= {
-            SettingName(LIMIT, limit.kind, queue): limit_settings(limit) for limit in limits if limit.kind
+            SettingName(LIMIT, limit.kind, queue): _limit_settings(limit) for limit in limits if limit.kind
         }
     for target in (each for each in known if each.form == BUDGET):
         for rule in store.budgets(*target.name.split("=", 1)).rules:
             found[target] = {"usd": rule.usd, "tokens": rule.tokens, "per": rule.per}
     for resource in (each.name for each in known if each.form == SHARED_LIMIT):
         shared = store.shared_limits(resource).limits
-        found |= {SettingName(SHARED_LIMIT, limit.resource): limit_settings(limit) for limit in shared}
+        found |= {SettingName(SHARED_LIMIT, limit.resource): _limit_settings(limit) for limit in shared}
     return found
 
 
-def are_same(first: Settings | None, second: Settings) -> bool:
+def _are_same(first: Settings | None, second: Settings) -> bool:
     """Return True if two limits or schedules have equal settings once defaults are filled in."""
     return first is not None and _normal(first) == _normal(second)
 
 
-def is_named_like_declared(target: SettingName, settings: Settings, queues: Collection[str]) -> bool:
+def _is_named_like_declared(target: SettingName, settings: Settings, queues: Collection[str]) -> bool:
     """Return True if `target` is a schedule whose name suggests that `@app.task` created it.
 
     For example, a task `report` in the queue `mail` gets the schedule "mail.report". Only schedules in
@@ -371,7 +375,7 @@ def define_target(store: Tessera, target: SettingName, settings: Settings, curre
         store.define_schedule(target.name, **fields)
 
 
-def remove_target(store: Tessera, target: SettingName) -> None:
+def _remove_target(store: Tessera, target: SettingName) -> None:
     """Remove `target`, a limit or schedule, from the store. Do nothing if it is already gone."""
     with suppress(NotFound):
         if target.form in (LIMIT, BUDGET):
@@ -382,7 +386,7 @@ def remove_target(store: Tessera, target: SettingName) -> None:
             store.remove_schedule(target.name)
 
 
-def define_command(target: SettingName, settings: Settings) -> str:
+def _define_command(target: SettingName, settings: Settings) -> str:
     """Return the `tessera` shell command that creates or updates a limit or schedule."""
     if target.form == LIMIT:
         return _command("limits define", target.queue, kind=target.name, **settings)
@@ -394,7 +398,7 @@ def define_command(target: SettingName, settings: Settings) -> str:
     return _command("schedules define", target.name, **times, **settings["task"] | {"brief": "{}"})
 
 
-def remove_command(target: SettingName) -> str:
+def _remove_command(target: SettingName) -> str:
     """Return the `tessera` shell command that removes a limit or schedule."""
     if target.form == LIMIT:
         return _command("limits define", target.queue, kind=target.name)
@@ -413,7 +417,7 @@ def _command(words: str, *arguments: str, **options: Any) -> str:
     return shlex.join(parts)
 
 
-def read_record(store: Tessera) -> list[Declared] | None:
+def _read_record(store: Tessera) -> list[Declared] | None:
     """Read the stored list of the limits and schedules that all apps have declared.
 
     Return None if the API key has no permission to read records.
@@ -424,7 +428,7 @@ def read_record(store: Tessera) -> list[Declared] | None:
         return None
 
 
-def write_record(store: Tessera, replaces: Callable[[Declared], bool], entries: list[Declared]) -> None:
+def _write_record(store: Tessera, replaces: Callable[[Declared], bool], entries: list[Declared]) -> None:
     """Update the stored list of the limits and schedules that apps have declared.
 
     The list shows what to remove from the store when a declaration is deleted from the code. Existing entries
@@ -454,7 +458,7 @@ def _task(schedule: models.Schedule) -> Any:
     return schedule.task  # the library has decoded it
 
 
-def limit_settings(limit: models.QueueLimit | models.SharedLimit | Limit) -> Settings:
+def _limit_settings(limit: models.QueueLimit | models.SharedLimit | Limit) -> Settings:
     """Return a limit's settings. Earlier releases recorded them without `tokens_per_minute`."""
     tokens = getattr(limit, "tokens_per_minute", None)
     return {"at_once": limit.at_once, "per_minute": limit.per_minute} | (
@@ -463,6 +467,7 @@ def limit_settings(limit: models.QueueLimit | models.SharedLimit | Limit) -> Set
 
 
 def _normal(settings: Settings) -> Settings:
+    """Return settings with the defaults of a schedule's task filled in."""
     if "task" not in settings:
         return settings
     spec = msgspec.json.decode(msgspec.json.encode(settings["task"]), type=models.TaskSpec)

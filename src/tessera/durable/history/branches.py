@@ -1,11 +1,14 @@
-"""Branches: the asyncio tasks and threads of a task function, named so that a replay recognises them."""
+"""Branches: the asyncio tasks and threads of a task function, named so that a replay recognises them.
+
+A set of history entries is an integer, with one bit for each entry.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import sys
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import islice
 from types import FrameType
 from typing import Any, Final
@@ -76,7 +79,8 @@ class Branch:
         """Return `seen`, including what has arrived through the exceptions of finished branches."""
         if self._failed:
             for task, seen in self._failed:
-                self.seen |= 0 if _is_unread(task) else seen
+                if not _is_unread(task):
+                    self.seen |= seen
             self._failed = [each for each in self._failed if _is_unread(each[0])]
         return self.seen
 
@@ -95,7 +99,9 @@ def outline(frame: FrameType) -> list[object]:
     parts: list[object] = [code.co_name]
     for value in map(values.get, code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]):
         fields = value if type(value) is dict else fields_of(value)
-        items = fields.values() if fields else value if type(value) is tuple else [value]
+        items: Iterable[object] = value if type(value) is tuple else [value]
+        if fields:
+            items = fields.values()
         parts += [item for item in islice(items, _ITEMS_MAX) if type(item) in (str, int)]
     return parts
 

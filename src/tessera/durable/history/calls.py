@@ -1,12 +1,8 @@
-"""`Call`: a step, wait or timer that the task function has asked for in this run.
-
-Why: docs/decisions/waits.md#a-retry-from-the-failure-follows-a-plan
-"""
+"""`Call`: a step, wait or timer that the task function has asked for in this run."""
 
 from __future__ import annotations
 
-import dis
-from collections.abc import Collection, Container, Iterator
+from collections.abc import Container
 from contextvars import ContextVar
 from typing import NamedTuple
 
@@ -14,11 +10,11 @@ from tessera.core.limits import STEP_NAME_CHARS_MAX
 from tessera.durable.history.branches import Branch
 from tessera.durable.history.entries import Entry, Identity, Kind, digest
 from tessera.durable.history.log import History, Record
-from tessera.durable.inputs import Inputs
-from tessera.durable.inputs.comparison import RunState
+from tessera.durable.inputs.comparison import Inputs, RunState
 from tessera.worker.children import causes
 
-# The key of the step that opened the current group of calls, and the labels for new calls. See `groups.py`.
+# The key of the step that opened the current group of calls, and the labels for new calls. See
+# `pydantic_ai/groups.py`.
 group_key: ContextVar[str] = ContextVar("tessera_group_key", default="")
 labels: ContextVar[tuple[str, ...]] = ContextVar("tessera_labels", default=())
 
@@ -134,6 +130,8 @@ class Call:
 class Reaction(NamedTuple):
     """What led to a call. Unlike a `Call`, this does not keep the inputs in memory.
 
+    Why: docs/decisions/waits.md#a-retry-from-the-failure-follows-a-plan
+
     Attributes:
         handling: The exception whose handler made the call.
         is_passing: True if that handler cannot recover.
@@ -163,40 +161,3 @@ class Reaction(NamedTuple):
     def handles(self, errors: Container[int]) -> bool:
         """Return True if the call is inside a handler of one of the exceptions with these ids."""
         return self.handling is not None and any(id(each) in errors for each in causes(self.handling))
-
-
-def unrecovered(
-    error: BaseException, recorded: Container[int], passing: Collection[int] = ()
-) -> Iterator[BaseException]:
-    """Yield an exception and those that it replaced, but not one whose fallback raised it.
-
-    Args:
-        error: The exception that has ended the function.
-        recorded: The ids of the exceptions that came from calls.
-        passing: The ids of the exceptions whose handlers could not have recovered.
-    """
-    todo = [error]
-    found = set()
-    while todo:
-        each = todo.pop()
-        if id(each) in found:
-            continue
-        found.add(id(each))
-        yield each
-        todo += each.exceptions if isinstance(each, BaseExceptionGroup) else ()
-        todo += filter(None, [each.__cause__])
-        if context := each.__context__:
-            is_replaced = id(each) not in recorded and _is_raised_by_handler(each, context)
-            if is_replaced or id(context) in passing:
-                todo.append(context)
-
-
-def _is_raised_by_handler(error: BaseException, handled: BaseException) -> bool:
-    """Return True if `error` comes from a `raise` statement in the function that caught `handled`."""
-    last = error.__traceback__
-    caught = handled.__traceback__
-    while last and last.tb_next:
-        last = last.tb_next
-    if last is None or caught is None or last.tb_frame is not caught.tb_frame:
-        return False
-    return last.tb_frame.f_code.co_code[last.tb_lasti] == dis.opmap["RAISE_VARARGS"]

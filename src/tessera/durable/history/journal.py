@@ -1,9 +1,6 @@
 """Read and write a task's history on behalf of the worker that holds its lease.
 
 Coroutines run on the worker's event loop. The other methods are safe in any thread.
-
-Nothing is ever invalidated. Rows are only appended, so a copy is valid if the store still has its last row at
-the same position. The copy is JSON, so a run cannot change it.
 """
 
 from __future__ import annotations
@@ -226,9 +223,13 @@ class Journal:
 
         Both may send the same rows. That is harmless, because the first write of a key wins.
         """
-        batch = [*filter(None, [self.unsent.get(only)])] if only else self._next_batch()
-        if not only and self._is_streaming:
-            return
+        if only:
+            queued = self.unsent.get(only)
+            batch = [queued] if queued else []
+        else:
+            batch = self._next_batch()
+            if self._is_streaming:
+                return
         if batch and all(len(text) <= limits.STEP_OUTPUT_BYTES_MAX for _, text in batch):
             rows = [row | {"output": msgspec.json.decode(text)} for row, text in batch]
             try:
@@ -294,6 +295,7 @@ class Journal:
         return row.key, row.name, detail, output, blobs
 
     def _next_batch(self) -> list[tuple[Row, bytes]]:
+        """Return the first queued rows that fit in one request."""
         rows = list(self.unsent.values())[: limits.STEPS_PER_RECORD_MAX]
         sizes = (
             min(len(text), limits.STEP_OUTPUT_BYTES_MAX) + limits.STEP_DETAIL_BYTES_MAX for _, text in rows
@@ -301,6 +303,7 @@ class Journal:
         return rows[: fitting(sizes, min(self._bytes_max, limits.BATCH_BYTES_MAX))]
 
     async def _within_limit(self, row: Row, text: bytes) -> Row:
+        """Return a row with its output, or with the blobs to which a large output was uploaded."""
         size = len(text)
         length = max(self._bytes_max, ceil(size / limits.BLOBS_PER_STEP_MAX))
         if size <= min(length, limits.STEP_OUTPUT_BYTES_MAX):
@@ -331,7 +334,10 @@ def _costs(rows: Iterable[Row]) -> list[Row]:
 
 
 class Copy(NamedTuple):
-    """The rows of a history up to a position.
+    """The cached rows of a history up to a position, so that a task's next run reads only the later rows.
+
+    Nothing is ever invalidated. Rows are only appended, so a copy is valid if the store still has its last
+    row at the same position. The copy is JSON, so a run cannot change it.
 
     Attributes:
         cursor: The position of the last row.

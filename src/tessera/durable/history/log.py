@@ -3,10 +3,6 @@
 A *failure* is an outcome that another attempt could improve: an exception, a timeout or a cancelled step. It
 is *retryable* until an effect relies on it. When the function fails, its retryable failures are withdrawn, so
 that the next attempt makes those calls again.
-
-A worker records the causes of each stop, and a requeue with `on_change` adds the decision after it.
-
-Why: docs/decisions/replay.md#stops
 """
 
 from __future__ import annotations
@@ -154,13 +150,9 @@ class History:
             self.append(events.Relied([entry.key for entry in self.members(bits)]))
 
     def withdraw(self, bits: int) -> None:
-        """Withdraw a set of entries."""
+        """Withdraw a set of entries, so that their calls run again."""
         if bits:
             self.append(events.Withdrawn([entry.key for entry in self.members(bits)]))
-
-    def withdraw_entry(self, entry: Entry) -> None:
-        """Withdraw one outcome, so that its call runs again."""
-        self.withdraw(entry.bit)
 
     def withdraw_failures_inside(self, outer: str) -> None:
         """Withdraw the retryable failures of the calls inside the step with the key `outer`."""
@@ -263,7 +255,11 @@ class History:
 
 
 class Decisions:
-    """The decisions in a journal's rows.
+    """What an operator has decided about the stops of a task's replays.
+
+    A worker records the causes of each stop, and a requeue with `on_change` adds the decision after it.
+
+    Why: docs/decisions/replay.md#stops
 
     Attributes:
         by_cause: The latest decision about each cause.

@@ -268,6 +268,7 @@ class Replay:
         return heapq.merge(*unclaimed, key=lambda record: record.index)
 
     def _conflicts(self, call: Call, record: Record) -> bool:
+        """Return True if the function should have made a recorded call before this one, or in its place."""
         first = record.first
         is_ahead = record.index > call.after
         if first is None or self._history.is_retryable(first):
@@ -287,6 +288,7 @@ class Replay:
         return outcome is None or self._history.is_retryable(outcome) or not self.differences(call, record)
 
     def _at_place(self, call: Call) -> list[Record]:
+        """Return the records at a call's position in its branch, even if that was renamed."""
         place = call.kind, call.name, call.group, call.ordinal
         by_path = self._find("path", call.branch.path, *place)
         renamed = (each for each in by_path if each.identity.branch not in self._live_labels)
@@ -296,6 +298,7 @@ class Replay:
         return self._find("name", call.kind, call.name, call.group, *exact)
 
     def _find(self, *key: str) -> Iterable[Record]:
+        """Return the unclaimed records under one of the `_index_keys`."""
         for record in self._unindexed:
             for each in _index_keys(record):
                 self._index[each][record] = None

@@ -80,9 +80,10 @@ class StreamWriter:
             if last is None or self._omitted or not fits:
                 last = _Part(step, name, self._omitted)
                 self._parts.append(last)
-            last.chunks += [chunk] if chunk else []
-            last.size = last.size + size
-            self._size = self._size + size
+            if chunk:
+                last.chunks.append(chunk)
+            last.size += size
+            self._size += size
             self._omitted = 0
             was_scheduled, self._is_scheduled = self._is_scheduled, True
         if not was_scheduled:
@@ -97,7 +98,8 @@ class StreamWriter:
                 self._omitted = 0
                 count = len(self._parts)
             while count or self._unconfirmed:
-                count -= 0 if self._unconfirmed else self._take(count)
+                if not self._unconfirmed:
+                    count -= self._take(count)
                 await self._prepare()
                 await self._send()
                 self._unconfirmed = None

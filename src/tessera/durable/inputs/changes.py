@@ -1,9 +1,4 @@
-"""Record a step's changes to plain data so that a replay can repeat them, and notice all other changes.
-
-A comparison before and after a step also finds what other code has changed meanwhile. So shared objects are
-compared again whenever the function's own code starts or stops running. What changes in between was changed
-by a step. Code in threads cannot be observed, so there this holds only until one of the steps returns.
-"""
+"""Record a step's changes to plain data so that a replay can repeat them, and notice all other changes."""
 
 from __future__ import annotations
 
@@ -69,9 +64,8 @@ class Changes:
                     if key not in joined:
                         joined[key] = sharing.join(each, lifetimes, branch, code, in_thread=self._in_thread)
                     self._uses[label] = joined[key]
-            for label, hashed in (
-                self._inputs.surroundings.traits.items() if self._inputs.surroundings else ()
-            ):
+            surroundings = self._inputs.surroundings
+            for label, hashed in surroundings.traits.items() if surroundings else ():
                 root, _, attribute = label.partition(".")
                 use = self._uses.get(root)
                 if use and use.traits.setdefault(attribute, hashed) != hashed and use.is_common:
@@ -167,12 +161,11 @@ class Changes:
         unstable |= inputs.global_state
         check = inputs.check(unstable, has_key=has_key)
         if check and inputs.surroundings:
-            unstable |= {
-                k for k, v in common.items() if hash_of(v.first.outline) != hash_of(self._watched[k].outline)
-            }
-            check |= inputs.surroundings.check(
-                check["classes"], {k.removeprefix("*") for k in unstable | self._unstable}
-            )
+            for label, use in common.items():
+                if hash_of(use.first.outline) != hash_of(self._watched[label].outline):
+                    unstable.add(label)
+            variables = {label.removeprefix("*") for label in unstable | self._unstable}
+            check |= inputs.surroundings.check(check["classes"], variables)
         return check
 
     def missing(self, entry: Entry, event: End) -> Iterator[str]:
@@ -222,11 +215,8 @@ class Changes:
             if event.is_overlapped:
                 self._sharing.overlapped |= dict.fromkeys((*snapshot.before, *snapshot.plain), entry.index)
             try:
-                may_be_older = (
-                    check
-                    and (surroundings := self._inputs.surroundings)
-                    and surroundings.may_be_older(label, check)
-                )
+                surroundings = self._inputs.surroundings
+                may_be_older = check and surroundings and surroundings.may_be_older(label, check)
                 older = lifetimes.all_older if may_be_older else lifetimes.older
                 patches.apply(snapshot, listed, older, is_alone=is_alone)
             except (LookupError, AttributeError, TypeError, ValueError) as error:
@@ -234,6 +224,7 @@ class Changes:
         return None
 
     def _dump(self, required: list[Any], found: list[Any]) -> list[Any] | str | None:
+        """Return changes as they are recorded, or the reason why they cannot be stored."""
         try:
             output, types, _ = codec.dump([required, *found])
         except InvalidValue as error:
@@ -273,15 +264,15 @@ class Changes:
 
     def _is_used_elsewhere(self, target: object) -> bool:
         """Return True if the inputs of another running step contain an object."""
-        others = (
-            each
-            for step, used in list(self._sharing.running.items())[:NEIGHBOURS_MAX]
-            if step is not self
-            for each in used
-        )
-        return any(id(target) in each.before or id(target) in each.plain for each in others)
+        for step, snapshots in list(self._sharing.running.items())[:NEIGHBOURS_MAX]:
+            if step is not self and any(
+                id(target) in each.before or id(target) in each.plain for each in snapshots
+            ):
+                return True
+        return False
 
     def _lose(self, label: str, state: str = _HIDDEN) -> None:
+        """Note that an input has a change that a replay cannot repeat, and the state that shows it."""
         if state not in (known := self.lost.get(label, [])):
             self.lost[label] = [*known, state]
 
@@ -352,7 +343,11 @@ class Use:
 
 
 class Sharing:
-    """The objects that the steps of one run have used recently.
+    """Tells a step's changes from those of other branches, in the objects that concurrent steps share.
+
+    A comparison before and after a step also finds what other code has changed meanwhile. So shared objects
+    are compared again whenever the function's own code starts or stops running. What changes in between was
+    changed by a step. Code in threads cannot be observed, so there this holds only until a step returns.
 
     Attributes:
         is_unordered: True once branches have run in an order that a replay may not repeat.
@@ -386,7 +381,7 @@ class Sharing:
         use.latest = snapshot.with_copies() if use.is_shared else snapshot
         use.branch = branch
         use.function = function
-        use.steps = use.steps + 1
+        use.steps += 1
         if use.is_shared and not in_thread:
             self._shared[use] = None
         return use

@@ -1,4 +1,8 @@
-"""Compare the inputs of a call with those of a recorded call, of which only hashes are known."""
+"""Compare the inputs of a call with those of a recorded call, of which only hashes are known.
+
+`Inputs` compares the data in the arguments, and `Surroundings` the captured variables and other objects. The
+package's docstring explains labels, outlines and traits.
+"""
 
 from __future__ import annotations
 
@@ -97,7 +101,8 @@ class Inputs:
             return None
         hashed = hasher(self._classes)
         hashes = {
-            k: self.variables.get(k) if k in unstable else hashed(v) for k, v in self._arguments.items()
+            label: self.variables.get(label) if label in unstable else hashed(outline)
+            for label, outline in self._arguments.items()
         }
         return {"explicit": hashes, "classes": list(map(list, self._classes))}
 
@@ -109,8 +114,13 @@ class Inputs:
         `former_ids` pairs the task's id with each id that it had before a retry.
         """
         found = self._differing(self._arguments, exact, check)
-        former = (with_text_replaced(self._arguments, *pair) for pair in former_ids)
-        return found if found and all(self._differing(each, exact, check) for each in former) else None
+        if found is None:
+            return None
+        for task_id, former_id in former_ids:
+            as_before_retry = with_text_replaced(self._arguments, task_id, former_id)
+            if self._differing(as_before_retry, exact, check) is None:
+                return None
+        return found
 
     def _differing(self, arguments: dict[str, Any], exact: str, check: dict[str, Any] | None) -> str | None:
         if check is None:
@@ -120,13 +130,16 @@ class Inputs:
         recorded = check["explicit"]
         hashed = hasher(check.get("classes", ()))
         # Such an argument was recorded by its variable, or by its contents before a step first changed it.
-        recorded = recorded | {
-            k: None for k in self.global_state if not str(recorded.get(k, "=")).startswith("=")
-        }
-        changed = (
-            k for k, v in arguments.items() if recorded[k] not in (None, self.variables.get(k), hashed(v))
-        )
-        return min(arguments.keys() ^ recorded.keys(), default=None) or next(changed, None)
+        by_contents = [
+            label for label in self.global_state if not str(recorded.get(label, "=")).startswith("=")
+        ]
+        recorded = recorded | dict.fromkeys(by_contents)  # None matches any value
+        if added_or_removed := arguments.keys() ^ recorded.keys():
+            return min(added_or_removed)
+        for label, outline in arguments.items():
+            if recorded[label] not in (None, self.variables.get(label), hashed(outline)):
+                return label
+        return None
 
 
 class Surroundings:
@@ -191,13 +204,11 @@ class Surroundings:
         if "objects" in check:  # a row's attributes may show what later steps have changed
             same_inputs |= {k for k, has_state in self._library_inputs.items() if has_state} - {*objects}
         renamed = [hashed for label, hashed in now.items() if label not in recorded and label not in changed]
-        labels = [
-            label
-            for label, hashed in recorded.items()
-            if (label not in equal if label in now else renamed and hashed not in renamed)
-            and _root(label) not in same_inputs
-            and not self._is_exempt(label, check)
-        ]
+        labels = []
+        for label, hashed in recorded.items():
+            is_different = label not in equal if label in now else bool(renamed) and hashed not in renamed
+            if is_different and _root(label) not in same_inputs and not self._is_exempt(label, check):
+                labels.append(label)
         return labels + [label for label in objects if label not in map(_root, labels)]
 
     def may_be_older(self, root: str, check: dict[str, Any]) -> bool:
@@ -250,6 +261,7 @@ class Surroundings:
 
 
 def _root(label: str) -> str:
+    """Return the input that a label belongs to, such as `self` for `self.id`."""
     return label.partition(".")[0]
 
 
@@ -297,7 +309,12 @@ class RunState:
 def phrase(label: str) -> str:
     """Describe an input, or one of its traits, for a message."""
     owner, _, attribute = label.lstrip("*").replace("'", "").partition(".")
-    subject = owner if " " in owner else "`self`" if owner == "self" else f"the captured variable `{owner}`"
+    if " " in owner:  # such as "argument 1"
+        subject = owner
+    elif owner == "self":
+        subject = "`self`"
+    else:
+        subject = f"the captured variable `{owner}`"
     return f"`{attribute}` of {subject}" if attribute.isidentifier() else subject
 
 

@@ -9,7 +9,7 @@ from datetime import date, time, timedelta
 from decimal import Decimal
 from enum import Enum
 from functools import lru_cache, partial
-from itertools import islice, starmap, takewhile, zip_longest
+from itertools import islice, takewhile, zip_longest
 from operator import call, eq
 from pathlib import PurePath
 from types import FunctionType
@@ -65,12 +65,20 @@ def _first_difference(old: Any, new: Any, field: str = "") -> str | None:
     elif isinstance(old, list) and isinstance(new, list):
         parts = [(*pair, f"{field}[{index}]") for index, pair in enumerate(zip_longest(old, new))]
     else:
-        texts = [repr(old), repr(new)]
-        start = max(0, sum(takewhile(bool, map(eq, *texts))) - _VALUE_CHARS // 2)
-        end = start + _VALUE_CHARS
-        was, now = ("…" * bool(start) + text[start:end] + "…" * (len(text) > end) for text in texts)
+        was, now = _differing_excerpts(repr(old), repr(new))
         return None if was == now else f"{field} was {was} and is now {now}"
-    return next(filter(None, starmap(_first_difference, parts if field else reversed(parts))), None)
+    for old_part, new_part, name in parts if field else reversed(parts):
+        if difference := _first_difference(old_part, new_part, name):
+            return difference
+    return None
+
+
+def _differing_excerpts(*texts: str) -> list[str]:
+    """Return an excerpt of each text, around the first character at which they differ."""
+    common_chars = sum(takewhile(bool, map(eq, *texts)))
+    start = max(0, common_chars - _VALUE_CHARS // 2)
+    end = start + _VALUE_CHARS
+    return [("…" if start else "") + text[start:end] + ("…" if len(text) > end else "") for text in texts]
 
 
 class _Shortener:

@@ -1,7 +1,8 @@
 """Inspect the application's objects without running their code: what they hold, and how long they live.
 
-A replay rebuilds the run's own data, so that data must be the same each time. Long-lived state, such as a
-cache or a call counter, changes between runs, and a replay must neither compare nor overwrite it.
+A replay rebuilds the data of one run of a task function, so that data must be the same each time. Long-lived
+state, such as a cache or a call counter, changes between runs, and a replay must neither compare nor
+overwrite it. `Lifetimes` tells the two apart.
 """
 
 from __future__ import annotations
@@ -151,6 +152,7 @@ class Lifetimes:
         return self._search(FULL_SEARCH_OBJECTS_MAX, [*self._roots, *(item for _, item in named)])
 
     def _search(self, limit: int, queue: list[Any]) -> dict[int, object]:
+        """Return by id what can be reached from `queue`, breadth first, up to about `limit` objects."""
         found: dict[int, object] = {}
         for value in queue:
             if type(value) not in SCALARS and id(value) not in found:
@@ -161,6 +163,7 @@ class Lifetimes:
         return found
 
     def _referents(self, value: Any) -> Iterable[object]:
+        """Return what the application's code can reach through a function, container or object."""
         kind: Any = type(value)
         if kind is FunctionType and is_own_module(value.__module__, self.package):
             used = _globals_of(value.__code__)

@@ -100,6 +100,7 @@ def _has_only_fields(value: Any) -> bool:
 
 
 def _changes(value: Any, old: Any) -> Iterator[list[Any]]:
+    """Yield the operations that turn the shallow copy `old` into what `value` holds now."""
     if is_array(value):
         if Snapshot(value).outline != old:
             yield ["array", value]
@@ -184,6 +185,7 @@ def _key(value: object) -> str:
 
 
 def _is_copy(one: object, other: object) -> bool:
+    """Return True for two values that are the same data, so that the existing one can be kept."""
     return type(one) is type(other) and _key(one) == _key(other) and not Snapshot(one).objects
 
 

@@ -30,6 +30,8 @@ from tessera.durable.running.control_flow import stack
 from tessera.durable.validation.hints import cells_of
 
 FUNCTIONS_MAX: Final = 32
+# The modules that call a task function or resume its coroutines. Frames outside them are not part of a run.
+_RUN_STARTERS: Final = ("tessera.durable.running.handler", "asyncio.events", "asyncio.runners")
 
 
 class InputReader:
@@ -145,6 +147,7 @@ class _Call:
             self._add("self", function, is_local=True)
 
     def _add_closure(self, function: FunctionType) -> None:
+        """Add a function's captured variables and default arguments, unless they outlive the run."""
         code = function.__code__
         task = self._lifetimes.code
         older = self._lifetimes.older
@@ -166,6 +169,7 @@ class _Call:
             self._add(name, value, is_local=bool(outer))
 
     def _add(self, name: str, value: Any, *, is_local: bool) -> None:
+        """Add a captured value. Plain data of this run is compared whole, and anything else by its traits."""
         if type(value).__module__.startswith("tessera.durable"):
             return
         label = self._unused(name)
@@ -184,6 +188,7 @@ class _Call:
         return snapshot
 
     def _unused(self, label: str) -> str:
+        """Return a label, with apostrophes added until no other input has it."""
         return self._unused(f"{label}'") if label in self.watched else label
 
 
@@ -193,7 +198,7 @@ def _own_frames(lifetimes: Lifetimes) -> list[FrameType]:
     end = None
     for frame in stack():
         module = frame.f_globals.get("__name__", "")
-        if module in ("tessera.durable.running.handler", "asyncio.events", "asyncio.runners"):
+        if module in _RUN_STARTERS:
             break
         if is_own_module(module, lifetimes.package):
             frames.append(frame)

@@ -1,7 +1,7 @@
 """Capture a value as it is now, to hash it and to find out later what has changed in it.
 
-Copying, encoding and hashing the whole list for each step would take quadratic time. Instead, one `==` shows
-that the earlier items are unchanged. Why: docs/decisions/replay.md#long-histories
+The value's *outline* is a copy for hashing, in which each object is a `Node`. A *view* selects what counts of
+each node.
 """
 
 from __future__ import annotations
@@ -196,6 +196,7 @@ class Snapshot:
         )
 
     def _read(self, value: Any, is_explicit: bool) -> Any:
+        """Return the outline of a part of the value. Only an explicit argument is read at any cost."""
         if is_simple(value):
             return value
         is_older = self._lifetimes is not None and id(value) in self._lifetimes.older
@@ -212,10 +213,12 @@ class Snapshot:
         return self._opaque(value)
 
     def _spend(self, values: int, is_explicit: bool) -> bool:
+        """Count some values against the budget. Return False if they exceed it."""
         self.budget -= 0 if is_explicit else values
         return is_explicit or self.budget >= 0
 
     def _outline(self, value: Any, is_explicit: bool, is_older: bool) -> Any:
+        """Copy a container or an object, and return its outline. Histories depend on these rules."""
         kind: Any = type(value)
         is_long = kind is list and len(value) >= SKIMMED_ITEMS_MIN and self.budget > 0
         if is_long and self._skim and (skimmed := self._skim(value, is_explicit)):
@@ -289,6 +292,7 @@ class Snapshot:
         return encoded
 
     def _read_record(self, value: Any, fields: dict[str, Any], is_explicit: bool) -> Node:
+        """Return the outline of a dataclass, struct or model."""
         self.before[id(value)] = members = members_of(value)
         if type(value).__module__.startswith("langchain_core.messages"):  # LangGraph generates their ids
             fields = {name: item for name, item in fields.items() if name != "id"}
@@ -328,6 +332,7 @@ class Snapshot:
         return hashed
 
     def _opaque(self, value: Any) -> Any:
+        """Return the outline of something that is not data, which has only its name."""
         self.objects.append(value)
         if self._lifetimes and id(value) not in self._lifetimes.older and self.budget >= 0:
             self.unread.append(value)
@@ -369,6 +374,7 @@ def with_text_replaced(outline: Any, old: str, new: str, *, only_whole: bool = F
 
 
 def _order(outline: Any) -> tuple[str, str]:
+    """Return a sort key for the items of a set or a dict, which is the same in every process."""
     return hash_of(outline, without_defaults), hash_of(outline)
 
 
@@ -398,7 +404,13 @@ def hasher(classes: Sequence[Sequence[str]], *, only_known: bool = False) -> Cal
 
 
 class GrowingLists:
-    """The long lists that the steps of one run have received recently."""
+    """Reads only the new items of a list that replayed steps receive again and again, such as a conversation.
+
+    Copying, encoding and hashing the whole list for each step would take quadratic time. Instead, one `==`
+    shows that the earlier items are unchanged.
+
+    Why: docs/decisions/replay.md#long-histories
+    """
 
     def __init__(self, lifetimes: Lifetimes) -> None:
         self._lists: deque[_List] = deque(maxlen=LISTS_MAX)
@@ -418,7 +430,7 @@ class GrowingLists:
                 if self._credit < HITS_PER_MISS:
                     return None
                 known = _List(is_explicit)
-                self._credit = self._credit - HITS_PER_MISS
+                self._credit -= HITS_PER_MISS
             if added := items[len(known.patterns) :]:
                 known.extend(added, self._lifetimes)
             self._lists.appendleft(known)

@@ -1,8 +1,7 @@
 """Recognise objects that are not plain data, such as clients and database rows, on a replay.
 
-Each step records the states in which it leaves such objects, with the *origin* of each: the object's state
-before any step changed it. A row that a replay reads again is then recognised as the one that the first step
-received. Only salted hashes of states are stored.
+An object's *traits* are the attributes that may identify it. Its *state* is a hash of its data, which shows
+whether it already has a change that a replay cannot repeat.
 """
 
 from __future__ import annotations
@@ -77,6 +76,7 @@ def short_hash(outline: Any) -> str:
 
 
 def _values(value: Any, lifetimes: Lifetimes) -> Iterator[tuple[str, Any]]:
+    """Yield an object's traits, each with the suffix for its label."""
     kind = type(value)
     is_older = id(value) in lifetimes.older
     if isinstance(value, type | FunctionType):
@@ -113,12 +113,16 @@ def _values(value: Any, lifetimes: Lifetimes) -> Iterator[tuple[str, Any]]:
 
 
 def _texts(value: Any) -> list[tuple[object, str | None]]:
+    """Return an object's attributes, with the values of only those that are text."""
     members = islice((value if type(value) is dict else members_of(value)).items(), TRAITS_PER_OBJECT_MAX)
     return [(name, item if type(item) is str else None) for name, item in members]
 
 
 def _view(node: Node) -> Any:
     return node.fields if node.defaulted is None else without_defaults(node)
+
+
+# States
 
 
 def state_of(value: Any, lifetimes: Lifetimes) -> str | None:
@@ -200,13 +204,19 @@ def _data(attributes: dict[str, Any], lifetimes: Lifetimes) -> dict[str, Any]:
 
 @lru_cache(maxsize=1024)
 def _is_resource(kind: type, package: str) -> bool:
+    """Return True for a client, connection or lock, whose state is only its own bookkeeping."""
     has_methods = any(name in vars(base) for base in kind.__mro__ for name in _RESOURCE_METHODS)
     is_internal = kind.__module__.partition(".")[0] in ("builtins", "logging", "tessera")
     return is_internal or (has_methods and not is_own_module(kind.__module__, package))
 
 
 class ObjectStates:
-    """The states that one task's steps have seen. Its methods take the hashes of `state_of`."""
+    """The states that one task's steps have seen. Its methods take the hashes of `state_of`.
+
+    Each step records the states in which it leaves objects, with the *origin* of each: the object's state
+    before any step changed it. A row that a replay reads again is then recognised as the one that the first
+    step received. Only salted hashes of states are stored.
+    """
 
     def __init__(self, lifetimes: Lifetimes) -> None:
         self._lifetimes = lifetimes
@@ -227,7 +237,8 @@ class ObjectStates:
 
     def stored(self, state: str) -> str:
         """Return the form in which a state is recorded."""
-        return ROW * state.startswith(ROW) + digest(self._salt, state)[:TRAIT_CHARS]
+        prefix = ROW if state.startswith(ROW) else ""
+        return prefix + digest(self._salt, state)[:TRAIT_CHARS]
 
     def origin(self, state: str) -> str:
         """Return the recorded form of an object's first state."""

@@ -1,7 +1,7 @@
 """Run Pydantic AI's model requests, tool calls and other operations as steps.
 
-Messages carry timestamps and random ids. If these were part of a step's identity, a replay would never find
-the recorded step.
+Messages carry timestamps and random ids, with which a replay would never find a recorded step. So a step is
+identified only by the parts of its operation that are the same on every replay.
 """
 
 from __future__ import annotations

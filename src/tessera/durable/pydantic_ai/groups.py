@@ -1,8 +1,8 @@
 """Group and label the steps of an agent run, so that a replay cannot mix them up or skip one.
 
-A framework identifies its steps by their position in the call, because their inputs contain times and random
-ids. A group therefore starts with a marker step, which has the call's inputs. Every step in the group belongs
-to that marker, so the steps of two calls cannot be mixed up.
+The steps of a run are identified by their position in it, because their inputs contain times and random ids.
+A group therefore starts with a marker step, which has the run's inputs. Every step in the group belongs to
+that marker, so the steps of two runs cannot be mixed up.
 
 Pydantic AI decides outside any step whether a call is valid and whether it needs approval. After a deploy, a
 replay could therefore run a call that a person denied, or tell the model that a completed call failed. Steps
@@ -60,7 +60,7 @@ async def group(context: TaskContext, name: str, inputs: object) -> AsyncIterato
 
 @contextmanager
 def labelled(*names: str) -> Iterator[None]:
-    """Context manager that labels the steps and waits that start inside it, for `is_unreached`."""
+    """Context manager that labels the steps and waits that start inside it, for `_is_unreached`."""
     token = labels.set(tuple(map(_in_group, names)))
     try:
         yield
@@ -68,7 +68,7 @@ def labelled(*names: str) -> Iterator[None]:
         labels.reset(token)
 
 
-def is_unreached(context: TaskContext, label: str) -> bool:
+def _is_unreached(context: TaskContext, label: str) -> bool:
     """Return True if this group has a recorded step or wait with `label` that the replay has not reached.
 
     This reveals that changed code has skipped something that an earlier attempt did.
@@ -78,7 +78,7 @@ def is_unreached(context: TaskContext, label: str) -> bool:
     return any(replay.is_unreached(_in_group(label)) for replay in scopes)
 
 
-def reject_change(context: TaskContext, difference: str) -> None:
+def _reject_change(context: TaskContext, difference: str) -> None:
     """End the run with `CodeChanged`, unless changed steps may run again."""
     execution = context._execution
     if execution.policy.on_change != "rerun" and not execution.history.decisions.rerun_before:
@@ -110,19 +110,19 @@ def check_before_step(context: TaskContext, parameters: object) -> list[str]:
         run_step = parameters.run_context.run_step - 1
         rejected = _rejected_calls(parameters.run_context)
         for call_id, name in rejected.items():
-            if is_unreached(context, tool_call_label("ran", run_step, call_id)):
+            if _is_unreached(context, tool_call_label("ran", run_step, call_id)):
                 difference = f"tool {name!r} ran in an earlier attempt, but the same call is now rejected"
-                reject_change(context, difference)
+                _reject_change(context, difference)
         return [tool_call_label("rejected", run_step, call_id) for call_id in rejected]
     if not isinstance(parameters, _ToolCall):
         return []
     call = parameters.ctx.run_step, parameters.ctx.tool_call_id
-    if not is_unreached(context, tool_call_label("ran", *call)):
-        if is_unreached(context, tool_call_label("asked", *call)):
+    if not _is_unreached(context, tool_call_label("ran", *call)):
+        if _is_unreached(context, tool_call_label("asked", *call)):
             raise ApprovalRequired
-        if is_unreached(context, tool_call_label("rejected", *call)):
+        if _is_unreached(context, tool_call_label("rejected", *call)):
             difference = f"a call of tool {parameters.name!r} was rejected in an earlier attempt"
-            reject_change(context, f"{difference}, but now passes")
+            _reject_change(context, f"{difference}, but now passes")
     return [tool_call_label("ran", *call)]
 
 

@@ -1,1 +1,5 @@
-"""One run of a task function: `handler` starts it, `dispatch` places its calls, and `ending` concludes it."""
+"""One run of a task function.
+
+`handler` starts it, `dispatch` finds each call in the history, `steps` and `waits` carry out the new calls,
+and `ending` decides what follows. They share the state in `execution`.
+"""

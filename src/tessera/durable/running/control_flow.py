@@ -1,9 +1,11 @@
 """Read a function's control flow: the exception handlers and loops around the calling code.
 
-A step cannot be undone, so this must be known before it runs. Code that `bytecode` does not recognise
-counts as recovering, so that its steps run as they would in plain Python.
+A step cannot be undone, so before it runs, Tessera must know whether its caller is cleaning up after an
+exception or is recovering from it. Code that is not recognised counts as recovering, so that its steps run
+as they would in plain Python.
 
-This is the only module that reads instructions. It depends on neither names nor source files.
+The functions at the top examine the stack. `Code` reads one function's bytecode, and depends on neither names
+nor source files.
 """
 
 from __future__ import annotations

@@ -21,7 +21,7 @@ from tessera.durable.history.branches import THREAD, Branch, outline
 from tessera.durable.history.calls import Call
 from tessera.durable.history.entries import Entry, Patched, Returned, digest
 from tessera.durable.history.log import Decisions
-from tessera.durable.inputs import InputReader
+from tessera.durable.inputs.reader import InputReader
 from tessera.durable.running import control_flow, replay_checks
 from tessera.durable.running.control_flow import Ending
 from tessera.durable.running.execution import EFFECTS, Execution
@@ -269,6 +269,7 @@ class Dispatcher:
                 self.execution.allow_skipping(call)
 
     def _may_skip(self, call: Call) -> bool:
+        """Return True if a call can return None instead of running, because its result is unused."""
         has_room = len(self.execution.skippable) < SKIPPED_CALLS_MAX
         return call.kind != "question" and has_room and control_flow.is_result_unused()
 
@@ -283,6 +284,7 @@ class Dispatcher:
         return call in skippable or Ending.RERAISES in endings
 
     async def _load(self, entries: list[Entry]) -> None:
+        """Fill the history with stored entries, and start to replay it."""
         execution = self.execution
         execution.history.load(entries)
         execution.history.former_ids = await execution.journal.former_ids(entries)
@@ -298,7 +300,7 @@ class Dispatcher:
         execution.start_replay(await open_doubts(execution.journal))
 
     async def _set_budget(self) -> None:
-        """Give the task its declared budget. Whoever enqueued it may not have known the declaration."""
+        """Give the task its declared budget, which the process that enqueued it may not have known."""
         execution = self.execution
         held = self.execution.held
         has_own = execution.may_have_budget and not held.lease.labels  # any label may have a budget
@@ -310,6 +312,7 @@ class Dispatcher:
             execution.note_budget()
 
     def _branch(self) -> Branch:
+        """Return the branch of the calling thread or asyncio task."""
         if threading.get_ident() != self._thread:  # known by what it works on, because pools reuse threads
             own = (each for each in control_flow.stack() if control_flow.package_of(each) != "tessera")
             label = THREAD + digest(*map(outline, own))[:12]
@@ -319,6 +322,7 @@ class Dispatcher:
         return scheduler.branches.of(task) if scheduler and task else self.execution.root
 
     def _numbered(self, key: str, call: Call) -> str:
+        """Return a hash of a key and its occurrence. Fail the task if two different calls share the key."""
         first = self._explicit.setdefault((call.kind, call.group, key), call)
         if first is not call and call.inputs.difference(first.inputs.digest, first.inputs.check()):
             message = (
@@ -376,6 +380,7 @@ class Dispatcher:
             yield THREAD_POLL_SECONDS
 
     def _match_changed(self, call: Call) -> None:
+        """Find a record for a call that is not at its recorded place, or decide what it has replaced."""
         execution = self.execution
         replay = self.execution.replay
         is_cleanup = execution.crash.may_run(call) if execution.crash else call.is_cleanup

@@ -22,14 +22,13 @@ from tessera.durable.errors import (
     TaskCrashed,
 )
 from tessera.durable.history import entries as events
-from tessera.durable.history.calls import unrecovered
 from tessera.durable.history.entries import CONTINUED, digest
 from tessera.durable.history.log import STOP_PREFIX, Record
 from tessera.durable.inputs.display import both_values
 from tessera.durable.running.dispatch import Dispatcher
 from tessera.durable.running.execution import Execution
 from tessera.durable.running.interception import interceptor
-from tessera.durable.running.retry_planner import RetryPlanner
+from tessera.durable.running.retry_planner import RetryPlanner, unrecovered
 from tessera.durable.running.waits import Children, Wait, describe_brief
 from tessera.durable.stored.exceptions import text_of
 from tessera.queue.lineage.retry_plan import PLAN_PREFIX
@@ -49,9 +48,9 @@ _STEP_NOTE: Final = "To keep the earlier steps instead: tessera retry {} --from-
 _UNUSED_BUDGET_ANSWER: Final = "finish"
 _UNUSED_BUDGET_QUESTION: Final = (
     "This workflow has run all its steps, but none recorded a cost, so its budget limited nothing. Answer "
-    f'"{_UNUSED_BUDGET_ANSWER}" to accept its result; no step runs again. For later tasks, return the model\'s whole '
-    "response from each step (with include_raw=True in LangChain, or include_usage in a stream), or call "
-    "tessera.durable.record_cost, with 0 for free work."
+    f'"{_UNUSED_BUDGET_ANSWER}" to accept its result; no step runs again. For later tasks, return the '
+    "model's whole response from each step (with include_raw=True in LangChain, or include_usage in a "
+    "stream), or call tessera.durable.record_cost, with 0 for free work."
 )
 
 
@@ -92,8 +91,11 @@ async def finish(calls: Dispatcher) -> tuple[Any, BaseException | None]:
     if calls.assumed_patches or isinstance(execution.result, ContinueAsNew):
         await calls.open()
     result, error = await _conclude(calls)
-    with suppress(*(() if error is None else (TesseraError,))):  # the function's own error is more useful
+    try:
         await execution.journal.flush()
+    except TesseraError:
+        if error is None:  # otherwise the function's own error is more useful
+            raise
     if error is None and result is execution.result:
         await _report_unread(execution)
     return result, error
@@ -130,6 +132,7 @@ async def _describe_change(execution: Execution, replaced: Record, now: str | No
 
 
 async def _conclude(calls: Dispatcher) -> tuple[Any, BaseException | None]:
+    """Decide whether the task waits, stops, runs again, fails or returns its result."""
     execution = calls.execution
     interruption = calls.execution.note_stall()
     if stop := _abandoned_block(calls):
@@ -139,12 +142,10 @@ async def _conclude(calls: Dispatcher) -> tuple[Any, BaseException | None]:
         return Suspend(fields, reports.RELEASED, "waiting for more budget"), None
     if type(interruption) is Suspended or (calls.waits.is_suspending and not interruption):
         return await calls.waits.suspension(calls.waits.suspended), None
+    if isinstance(interruption, CodeChanged):
+        return await _stop(calls, interruption)
     if interruption is not None and not isinstance(interruption, Rerun):
-        return (
-            await _stop(calls, interruption)
-            if isinstance(interruption, CodeChanged)
-            else (None, interruption)
-        )
+        return None, interruption
     if (
         execution.error is not None
         and execution.collected
@@ -198,6 +199,7 @@ def _direct_causes(error: BaseException) -> list[BaseException]:
 
 
 def _entries_behind(execution: Execution, error: BaseException) -> list[events.Entry]:
+    """Return the recorded failures that an exception, or its direct cause, stands for."""
     return execution.entries_of(_direct_causes(error))
 
 
@@ -227,18 +229,17 @@ def _let_failures_stand(execution: Execution) -> None:
     """Make a replay run the postponed clean-up, and forget what skipping it has caused."""
     if execution.postponed:
         history = execution.history
-        since = history.members(
-            history.retryable_failures >> execution.postponed_at << execution.postponed_at
-        )
+        earlier = (1 << execution.postponed_at) - 1  # the set of all entries before that position
+        since = history.members(history.retryable_failures & ~earlier)
         history.withdraw(sum(each.bit for each in since if _is_interruption(each.event)))
         history.rely_on(execution.postponed)
 
 
 def _is_interruption(event: events.Event) -> bool:
-    return isinstance(event, events.Abandoned | events.Expired) and event.call.kind not in (
-        "question",
-        "message",
-    )
+    """Return True if a call was cancelled or has timed out, unless it waited for a person or a message."""
+    if not isinstance(event, events.Abandoned | events.Expired):
+        return False
+    return event.call.kind not in ("question", "message")
 
 
 def _abandoned_block(calls: Dispatcher) -> CodeChanged | None:
@@ -273,6 +274,7 @@ async def _stop(calls: Dispatcher, stop: CodeChanged) -> tuple[Any, BaseExceptio
 
 
 async def _fail(calls: Dispatcher, error: BaseException) -> tuple[Any, BaseException | None]:
+    """Withdraw the failures that the next attempt retries, and record that this attempt has failed."""
     execution = calls.execution
     history = calls.execution.history
     held = calls.execution.held
@@ -290,9 +292,8 @@ async def _fail(calls: Dispatcher, error: BaseException) -> tuple[Any, BaseExcep
             error.add_note(_STEP_NOTE.format(held.lease.task_id, shlex.quote(suspect)))
     execution.worker._attempt.replayed_errors = _recorded_places(execution)
     execution.worker._attempt.handled_children = _handled_children(execution, error)
-    history.withdraw(
-        history.retryable_failures & ~_unrelated_timeouts(execution, error) | _outdated_waits(execution)
-    )
+    retried = history.retryable_failures & ~_unrelated_timeouts(execution, error)
+    history.withdraw(retried | _outdated_waits(execution))
     if history.has_progressed and held.lease.failures:
         await calls.waits.send(reset_failures=True)
         held.amend(failures=0)
@@ -324,9 +325,9 @@ def _handled_children(execution: Execution, error: BaseException) -> tuple[str, 
     blamed = 0 if any(id(each) in execution.escaped for each in behind) else execution.root.observe()
     for _, seen in execution.escaped.values():
         blamed |= seen
-    blamed = blamed & execution.history.retryable_failures | sum(
-        {each.bit for each in _entries_behind(execution, execution.error or error)}
-    )
+    blamed &= execution.history.retryable_failures
+    for entry in _entries_behind(execution, execution.error or error):
+        blamed |= entry.bit
     return tuple(
         failure.task_id
         for failure, entry in execution.errors.values()
@@ -367,6 +368,7 @@ def _outdated_waits(execution: Execution) -> int:
 
 
 async def _continue(calls: Dispatcher, request: ContinueAsNew) -> None:
+    """Record that the function starts again with new arguments and an empty history."""
     history = calls.execution.history
     journal = calls.execution.journal
     if calls.waits.has_changes:

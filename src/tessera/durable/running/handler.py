@@ -1,6 +1,7 @@
 """The worker's handler for an `@app.task` function.
 
-It validates the task's input, runs the function, and decides whether an exception leads to a retry.
+`TaskHandler` validates the task's input, and decides whether an exception leads to a retry. `run_async` and
+`run_sync` run the function until it returns, raises or has to wait.
 """
 
 from __future__ import annotations
@@ -154,6 +155,7 @@ class TaskHandler:
         return self._release_for(error) is not None or (has_attempts and not self._final_causes(error))
 
     def _release_for(self, error: BaseException) -> Release | None:
+        """Return how to pause the task if `error` is a rate limit error, or else None."""
         uses = self._task.fields.get("uses", ())
         now_seconds = self._runtime.now_us() / SECOND_US
         return None if _is_final(error) else release_for(error, self._limits, uses, now_seconds)
@@ -192,6 +194,7 @@ class TaskHandler:
         raise Failed(text, retry=False) from error
 
     def _output(self, result: Any) -> tuple[Any, Any]:
+        """Return what to submit for a result, and its exact copy if that must be stored too."""
         if isinstance(result, Suspend | Split | Park | Release):
             return result, None
         try:
@@ -270,6 +273,7 @@ def _may_have_history(worker: Context, policy: Policy) -> bool:
 
 
 async def _run_on_loop(function: Callable[[TaskContext], Awaitable[Any]], calls: Dispatcher) -> None:
+    """Run an async task function in its own asyncio task, until its scheduler ends the run."""
     execution = calls.execution
     worker = calls.execution.worker
 

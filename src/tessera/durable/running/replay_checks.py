@@ -1,4 +1,8 @@
-"""Decide whether a replay may use a recorded call: keep the record, run the call, or stop the task."""
+"""Decide whether a replay may use a recorded call: keep the record, run the call again, or stop the task.
+
+A record is in doubt if the call has changed, if the step's changes to its inputs cannot be repeated, or if
+its outcome contains a secret from the environment that is now missing or different.
+"""
 
 from __future__ import annotations
 
@@ -17,8 +21,11 @@ from tessera.durable.inputs.changes import Changes
 from tessera.durable.inputs.comparison import ARGUMENTS, cause_of
 from tessera.durable.running.execution import Execution
 
-_PROBLEM: Final = "step {!r} changed {}, and a replay cannot repeat that change"
-_ADVICE: Final = "Return the data from the step, or create the object inside it"
+_UNREPEATABLE: Final = "step {!r} changed {}, and a replay cannot repeat that change"
+_CHANGE_ADVICE: Final = "Return the data from the step, or create the object inside it"
+
+
+# A call that differs from its record
 
 
 def reuse_changed(execution: Execution, replay: Replay, call: Call) -> bool:
@@ -64,9 +71,12 @@ def run_again(execution: Execution, record: Record) -> NoReturn:
         execution.interrupt(EndOfHistory())
     assert record.end is not None
     execution.replay.diverge(record)
-    execution.history.withdraw_entry(record.end)
+    execution.history.withdraw(record.end.bit)
     execution.emit(record.identity.key, record.name, None)
     execution.interrupt(Rerun())
+
+
+# What a step did to its inputs, such as appending to a list
 
 
 def repeat_changes(execution: Execution, step: Call, changes: Changes, entry: Entry) -> bool:
@@ -83,10 +93,12 @@ def repeat_changes(execution: Execution, step: Call, changes: Changes, entry: En
     apply = partial(changes.apply, entry, event, is_alone=is_alone)
     with execution.history.lock:
         if misfit := apply():
-            execution.decision(_PROBLEM.format(step.name, misfit), _ADVICE, f"change of {step.name}")
+            execution.decision(
+                _UNREPEATABLE.format(step.name, misfit), _CHANGE_ADVICE, f"change of {step.name}"
+            )
         for label in changes.missing(entry, event):
-            problem = _PROBLEM.format(step.name, changes.name_of(label))
-            execution.decision(problem, _ADVICE, f"change of {causes[label]}", causes[label])
+            problem = _UNREPEATABLE.format(step.name, changes.name_of(label))
+            execution.decision(problem, _CHANGE_ADVICE, f"change of {causes[label]}", causes[label])
         if step.branch.label.startswith(THREAD):
             execution.keep_changes_in_order(entry, apply)
     return True
@@ -100,7 +112,10 @@ def watch_changes(execution: Execution, step: Call, changes: Changes) -> None:
             f"step {step.name!r} did not finish, but what concurrent steps have recorded of "
             f"{changes.name_of(label)} may include its change, which would then count twice"
         )
-        execution.decision(problem, _ADVICE, f"overlap in {cause_of(step.name, label)}")
+        execution.decision(problem, _CHANGE_ADVICE, f"overlap in {cause_of(step.name, label)}")
+
+
+# Secrets, which are recorded by the names of their variables
 
 
 def conceal_secrets(step: Call, event: Outcome, output: Any) -> Any:
@@ -111,7 +126,7 @@ def conceal_secrets(step: Call, event: Outcome, output: Any) -> Any:
 
 
 def reveal_secrets(execution: Execution, step: Call, event: Outcome, output: Any) -> Any:
-    """Undo `conceal_secrets`. Stop if a variable is missing, or has changed although it may hold data."""
+    """Undo `conceal_secrets`. Stop if a variable is missing, or may hold data and has changed."""
     for name, hashed in (event.secrets or {}).items():
         problem = f"the recorded outcome of step {step.name!r} contains the environment variable {name}"
         if name not in os.environ:

@@ -7,10 +7,12 @@ Why: docs/decisions/waits.md#a-retry-from-the-failure-follows-a-plan
 
 from __future__ import annotations
 
+import dis
+from collections.abc import Collection, Container, Iterator
+
 import msgspec
 
 from tessera.durable.history import entries as events
-from tessera.durable.history.calls import unrecovered
 from tessera.durable.history.log import History, Record
 from tessera.durable.running.execution import EFFECTS, Execution
 from tessera.queue.lineage.retry_plan import PLAN_PREFIX, Item, split
@@ -132,3 +134,40 @@ def _inner_failures(history: History, entry: events.Entry) -> int:
     if last is None or not last.bit & history.all_failures:
         return 0
     return last.bit | _inner_failures(history, last)
+
+
+def unrecovered(
+    error: BaseException, recorded: Container[int], passing: Collection[int] = ()
+) -> Iterator[BaseException]:
+    """Yield an exception and those that it replaced, but not one whose fallback raised it.
+
+    Args:
+        error: The exception that has ended the function.
+        recorded: The ids of the exceptions that came from calls.
+        passing: The ids of the exceptions whose handlers could not have recovered.
+    """
+    todo = [error]
+    found = set()
+    while todo:
+        each = todo.pop()
+        if id(each) in found:
+            continue
+        found.add(id(each))
+        yield each
+        todo += each.exceptions if isinstance(each, BaseExceptionGroup) else ()
+        todo += filter(None, [each.__cause__])
+        if context := each.__context__:
+            is_replaced = id(each) not in recorded and _is_raised_by_handler(each, context)
+            if is_replaced or id(context) in passing:
+                todo.append(context)
+
+
+def _is_raised_by_handler(error: BaseException, handled: BaseException) -> bool:
+    """Return True if `error` comes from a `raise` statement in the function that caught `handled`."""
+    last = error.__traceback__
+    caught = handled.__traceback__
+    while last and last.tb_next:
+        last = last.tb_next
+    if last is None or caught is None or last.tb_frame is not caught.tb_frame:
+        return False
+    return last.tb_frame.f_code.co_code[last.tb_lasti] == dis.opmap["RAISE_VARARGS"]

@@ -55,7 +55,7 @@ class StepWrites:
         """Return the error for such a write. Withdraw the results of overlapping steps that share it."""
         for step in self._writers:
             if step.end:
-                self._execution.history.withdraw_entry(step.end)
+                self._execution.history.withdraw(step.end.bit)
         message = _UNCOMMITTED.format(self._step.name, self._execution.held.lease.task_id)
         return Failed(message, retry=False) if self._writers else None
 

@@ -42,8 +42,9 @@ from tessera.durable.errors import WORKER_EVENTS, EndOfHistory, Hidden, OverBudg
 from tessera.durable.history import entries as events
 from tessera.durable.history.calls import Call
 from tessera.durable.history.entries import Entry, digest
-from tessera.durable.inputs import Inputs, display
+from tessera.durable.inputs import display
 from tessera.durable.inputs.changes import Changes
+from tessera.durable.inputs.comparison import Inputs
 from tessera.durable.options import StepOptions
 from tessera.durable.running import replay_checks, threads
 from tessera.durable.running.dispatch import Dispatcher
@@ -52,7 +53,7 @@ from tessera.durable.running.interception import interceptor
 from tessera.durable.running.step_writes import StepWrites, check_earlier_write
 from tessera.durable.scheduling import loop_hooks
 from tessera.durable.scheduling.scheduler import Scheduler
-from tessera.durable.stored import codec
+from tessera.durable.stored import classes, codec
 from tessera.durable.stored.exceptions import describe_error, rebuild_error, text_of
 from tessera.durable.transactions.tracker import immediately
 from tessera.durable.validation import values
@@ -286,7 +287,7 @@ class StepCall(Call):
             self._execution, self, event, [self._take_output(entry), event.types]
         )
         if entry.is_legacy:
-            return values.from_json(output, values.resolve(types["type"]) if "type" in types else hint)
+            return values.from_json(output, classes.legacy_type(types["type"]) if "type" in types else hint)
         return codec.load(output, types, hint)
 
     def _take_output(self, entry: Entry) -> Any:
@@ -308,7 +309,7 @@ class StepCall(Call):
         is_inner_step = bool(self.identity.outer)
         if not (self._execution.history.is_retryable(self.end) or is_inner_step):
             self._execution.changed(f"step {self.name!r} was cancelled in an earlier attempt, but is not now")
-        self._execution.history.withdraw_entry(self.end)
+        self._execution.history.withdraw(self.end.bit)
 
     # 4. Call the step's function
 

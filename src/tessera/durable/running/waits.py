@@ -1,4 +1,7 @@
-"""What each kind of wait records when it starts and when it ends."""
+"""The kinds of wait, and what each records when it starts and when it ends.
+
+A *wait* is a sleep, question, message or child task for which a task function can give up its lease.
+"""
 
 from __future__ import annotations
 
@@ -7,12 +10,14 @@ from functools import lru_cache, partial
 from typing import Any, Final
 
 from tessera import models
+from tessera.core.documents.plain_json import InvalidValue
 from tessera.core.limits import SECOND_US
 from tessera.core.times.timestamps import instant_us
 from tessera.durable.history import entries as events
 from tessera.durable.history.calls import Call
 from tessera.durable.history.log import History, Record
-from tessera.durable.inputs import Inputs, display
+from tessera.durable.inputs import display
+from tessera.durable.inputs.comparison import Inputs
 from tessera.durable.running.execution import Execution
 from tessera.durable.validation import values
 from tessera.library import Tessera
@@ -130,7 +135,7 @@ class Receive(Wait):
         event: type[events.Received | events.Refused] = events.Received
         try:
             values.from_json(message.value, self.hint)
-        except values.InvalidValue:
+        except InvalidValue:
             event = events.Refused
         self.outcome = event(self.identity, mailbox=self.mailbox, number=message.number), message.value
         self.ended_us = instant_us(message.sent_at)

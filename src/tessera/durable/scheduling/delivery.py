@@ -29,7 +29,10 @@ POLL_SHARE: Final = 0.1  # of the time since the waits last changed
 
 
 class Playback:
-    """The part of a run that earlier runs have already been through."""
+    """The part of a run that earlier runs have already been through.
+
+    It delivers the recorded entries in their order, and holds back new calls until all have been delivered.
+    """
 
     def __init__(self, execution: Execution, turns: Turns, live: Live, cancel: Callable[[], None]) -> None:
         """Prepare a replay. `cancel` delivers the task's cancellation, if the history has one."""
@@ -144,10 +147,14 @@ class Playback:
         return False
 
     def _match_timer(self) -> bool:
+        """Give a timer the first missing record, if it has only moved. Return True if it has."""
         unmatched = (timer for timer in reversed(self._turns.timers) if timer.record is None)
         if timer := next(filter(self._replay.match_shifted, unmatched), None):
             self._live.disarm(timer)
-            (self.add if timer.end else self._live.arm)(timer)
+            if timer.end:
+                self.add(timer)
+            else:
+                self._live.arm(timer)
             self._turns.wake()
         return timer is not None
 
@@ -157,6 +164,7 @@ class Playback:
         self._turns.wake_in(RECHECK_SECONDS)
 
     def _search(self, *, is_final: bool) -> bool:
+        """Look elsewhere in the history for the records of held calls. Return True if one was found."""
         calls = [call for call, was_searched in self._held.items() if is_final or not was_searched]
         calls = [call for call in calls if call.record is None]
         if not calls:
@@ -182,6 +190,8 @@ class Playback:
 
 class Live:
     """The part of a run that no earlier run has been through.
+
+    It adds new outcomes to the history as they happen, and delivers them in that order.
 
     Attributes:
         inbox: The new entries that the function has not received yet.
@@ -278,7 +288,7 @@ class Live:
     def _deliver(self) -> bool:
         if not self.inbox:
             return False
-        (call, entry) = self.inbox[0]
+        call, entry = self.inbox[0]
         journal = self._execution.journal
         # The outcome of a wait can be read again after a crash, so it is written with the next effect.
         if entry and call.kind == "step" and entry.key in journal.unsent:

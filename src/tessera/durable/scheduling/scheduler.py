@@ -77,7 +77,8 @@ class Scheduler:
         execution = self._execution
         playback = self._playback
         branch = self.branches.running()
-        call.seen |= 0 if branch is None else branch.observe()
+        if branch is not None:
+            call.seen |= branch.observe()
         if playback is not None and call.record is None:
             with execution.history.lock:
                 execution.replay.match(call)
@@ -205,6 +206,7 @@ class Scheduler:
         return bool(execution.interruption or execution.postponed) or execution.error is not None
 
     def _is_unwanted(self, call: Call) -> bool:
+        """Return True for a call that must not start, because only clean-up may still run."""
         if not self._is_winding_down or call.is_cleanup:
             return False
         return call.end is None or (call.kind != "step" and isinstance(call.end.event, events.Abandoned))
@@ -215,6 +217,7 @@ class Scheduler:
         return entry
 
     async def _replayed(self, call: Call) -> Entry | None:
+        """Wait for a call's turn in the replay."""
         try:
             return await self._turns.block(call)
         except asyncio.CancelledError as cancellation:
@@ -225,6 +228,7 @@ class Scheduler:
         return await self._turns.block(call)
 
     def _set(self, timer: Timer) -> None:
+        """Let a timer fire at its place in the history if it has one, and otherwise at its deadline."""
         if self._playback is not None and self._execution.replay.match(timer) and timer.end:
             self._live.disarm(timer)
             self._playback.add(timer)
@@ -252,6 +256,7 @@ class Scheduler:
         return self._playback
 
     def _cancel(self) -> None:
+        """Deliver the recorded cancellation or crash to the task function."""
         self._crash = self._execution.crash
         if self._crash:
             for call, (future, _) in self._turns.blocked.items():
@@ -271,7 +276,10 @@ class Scheduler:
         except (Exception, Hidden) as error:  # a callback has no caller to raise it to
             is_repeated = execution.interruption
             execution.end_early(error)
-            (self._end if is_repeated else self.wake)()
+            if is_repeated:
+                self._end()
+            else:
+                self.wake()
 
     def _take_turn(self) -> bool:
         """Do the next thing that the resting function needs. Return True if the run should end."""
@@ -306,7 +314,7 @@ class Scheduler:
             execution.note_idle()
             return True
         is_between_steps = not (is_busy or execution.running or has_returned)
-        if execution.worker.stopping and is_between_steps and not self._has_active_branch(False):
+        if execution.worker.stopping and is_between_steps and not self._has_active_branch(only_cleanup=False):
             raise Stopped
         if may_poll and (execution.running or not is_busy):
             self._live.poll()
@@ -344,7 +352,9 @@ class Scheduler:
             self._turns.wake_in(RECHECK_SECONDS)
             if now - self._postponed_since > POSTPONE_SECONDS_MAX:
                 return True
-        return not self._execution.running and (has_returned or not self._has_active_branch(False))
+        return not self._execution.running and (
+            has_returned or not self._has_active_branch(only_cleanup=False)
+        )
 
     def _is_active(self, has_returned: bool) -> bool:
         """Return True if the function can continue although none of its waits ends."""
@@ -352,6 +362,7 @@ class Scheduler:
         return not is_waiting or self._has_active_branch(has_returned)
 
     def _has_active_branch(self, only_cleanup: bool) -> bool:
+        """Return True if a branch may soon continue without a new entry, as after a short sleep."""
         turns = self._turns
         waiting = {task for _, task in turns.blocked.values()}
         waiting.update(filter(None, self._execution.running.values()))  # these wait for limits
@@ -369,6 +380,7 @@ class Scheduler:
         return is_active
 
     def _end(self) -> None:
+        """End the run. If it has to wait, first record its timers and list what it waits for."""
         execution = self._execution
         turns = self._turns
         is_waiting = turns.blocked or execution.awaits_limit

@@ -2,9 +2,6 @@
 
 A branch that waits for another branch cannot continue by itself. One that waits for a socket or a thread can,
 so its task must not be suspended yet. Unknown awaits count as external, which at worst keeps a lease longer.
-
-It starts them in the order of a set, which depends on their addresses. Behind a semaphore, a replay would
-then let other branches go first, and could not deliver the results in their original order.
 """
 
 from __future__ import annotations
@@ -39,7 +36,7 @@ _COORDINATION: Final = re.compile(
 # Code that waits for I/O through a synchronization primitive, or within one of those packages.
 _IO: Final = re.compile(r"anyio\..*:.*(Socket|thread|wait_(read|writ)able)|psycopg|httpcore")
 _STARTERS: Final = ("as_completed", "_AsCompletedIterator.__init__")  # the latter since Python 3.13
-_FRAMES_MAX: Final = 13  # between those and this module
+_FRAMES_MAX: Final = 13  # between those and `StartOrder`
 
 
 class Branches:
@@ -80,7 +77,7 @@ class Branches:
         tasks = [task for task, branch in self.by_task.items() if branch in ancestors]
         frames = [*takewhile(lambda frame: frame.f_globals.get("__name__") != "asyncio.events", stack())]
         frames += [frame for task in tasks for frame in frames_of(task.get_coro())]
-        return not all(map(passes_errors_on, tasks)) or any(map(is_guarded, frames))
+        return not all(map(_passes_errors_on, tasks)) or any(map(is_guarded, frames))
 
     def delayed(self, waiting: Container[Task]) -> dict[Task, Awaited]:
         """Return the tasks that wait for a lock or the outside world, apart from those in `waiting`."""
@@ -109,7 +106,8 @@ class Branches:
     def are_active(self, delayed: dict[Task, Awaited]) -> bool:
         """Return True if one of the `delayed` tasks may soon continue by itself."""
         external = [task for task, state in delayed.items() if state is Awaited.EXTERNAL]
-        return bool([task for task in external if self._is_worth_waiting_for(task)])
+        verdicts = [self._is_worth_waiting_for(task) for task in external]  # starts each task's patience
+        return any(verdicts)
 
     def _is_worth_waiting_for(self, task: Task) -> bool:
         branch = self.by_task[task]
@@ -166,7 +164,7 @@ def awaited_by(
     return Awaited.LOCK if isinstance(primitive, asyncio.Lock | asyncio.Semaphore) else Awaited.BRANCH
 
 
-def passes_errors_on(task: asyncio.Task[Any]) -> bool:
+def _passes_errors_on(task: asyncio.Task[Any]) -> bool:
     """Return True if `task` awaits other tasks in such a way that their exceptions reach it."""
     future = getattr(task, "_fut_waiter", None)
     frames = list(frames_of(task.get_coro()))
@@ -185,7 +183,12 @@ def _is_agents_sdk(file: str) -> bool:
 
 
 class StartOrder:
-    """Exchanges the first callbacks of the tasks that one call of `as_completed` creates."""
+    """Starts the coroutines of `asyncio.as_completed` in the same order in every run.
+
+    Python starts them in the order of a set, which depends on their addresses. Behind a semaphore, a replay
+    would then let other branches go first, and could not deliver the results in their original order. So this
+    class exchanges the first callbacks of the tasks that one call creates.
+    """
 
     def __init__(self, branches: Branches) -> None:
         self._branches = branches

@@ -13,7 +13,7 @@ from tessera.durable.history import entries as events
 from tessera.durable.history.branches import Branch
 from tessera.durable.history.calls import Call
 from tessera.durable.history.entries import Entry
-from tessera.durable.inputs import Inputs
+from tessera.durable.inputs.comparison import Inputs
 from tessera.durable.running.execution import Execution
 from tessera.durable.running.waits import Wait
 from tessera.durable.scheduling.loop_hooks import clock_at, unobserved
@@ -165,7 +165,7 @@ class Turns:
 
 
 class Timer(Wait):
-    """A timer, with the interface of `asyncio.TimerHandle`.
+    """A timer that a task function has set, as `asyncio.sleep` does. It acts as an `asyncio.TimerHandle`.
 
     It enters the history only if it fires, or if the task is suspended while it is set.
 

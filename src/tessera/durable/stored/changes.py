@@ -148,10 +148,12 @@ def migrate(
         if name not in old:
             if source := next((key for key in (name, *field.aliases) if key in lost or key in extra), None):
                 state[name] = (lost if source in lost else extra).pop(source)
-                explicit |= {name} if source in explicit else set()
+                if source in explicit:
+                    explicit.add(name)
             elif name in computed or field.default:
                 is_given = name in getattr(fresh, "__pydantic_fields_set__", ())
-                gained += [] if is_given else [name]
+                if not is_given:
+                    gained.append(name)
                 state[name] = field.default() if field.default and name not in computed else computed[name]
                 continue
             else:

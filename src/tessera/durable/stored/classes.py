@@ -9,17 +9,20 @@ from __future__ import annotations
 
 import importlib.util
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from importlib.machinery import PathFinder
-from types import CodeType, UnionType
+from types import CodeType, GenericAlias, ModuleType, UnionType
 from typing import Any, Final, Literal, TypeVar, Union, get_args, get_origin
+from weakref import WeakValueDictionary
 
 from tessera.core.documents.plain_json import InvalidValue
 from tessera.durable.stored.moved_classes import current_module
-from tessera.durable.validation.hints import MAIN_MODULES, class_name, find_class, union_of
+from tessera.durable.validation.hints import MAIN_MODULES, Keyed, module_name, search_classes, union_of
 
 _SCRIPT: Final = "script "
+# Named classes that their module does not hold, such as those defined inside a function.
+_seen_classes: WeakValueDictionary[str, type] = WeakValueDictionary()
 
 
 def name_of(hint: Any) -> Any:
@@ -63,6 +66,11 @@ def find(name: Any, hint: Any = Any) -> Any:
             with suppress(InvalidValue, TypeError):  # type arguments do not affect equality
                 return kind[tuple(find(argument, hint) for argument in arguments)]
             return kind
+    return _find_class(name, hint)
+
+
+def _find_class(name: str, hint: Any) -> Any:
+    """Return the class `module:name`, or else the only class of that name in the annotation `hint`."""
     path = name.removeprefix(_SCRIPT)
     module, _, qualified = path.partition(":")
     namesakes = [kind for kind in mentioned(hint) if kind.__name__ == qualified.rpartition(".")[2]]
@@ -71,13 +79,79 @@ def find(name: Any, hint: Any = Any) -> Any:
     if path == name and (owner := current_module(module, qualified)):
         import_owner(owner, qualified)
     with suppress(InvalidValue):
-        return find_class(path)
+        return _find_loaded(path)
     if len(set(namesakes)) == 1:
         return namesakes[0]
     raise InvalidValue(
         f"the class {qualified} was not found in {module}. Make it available there under that name, or name "
         "its replacement in the function's return annotation"
     )
+
+
+def legacy_type(description: Any) -> Any:
+    """Convert a type description in a journal of the first format to a type. No module is imported.
+
+    Raises:
+        InvalidValue: A class does not exist in the modules that are already imported.
+    """
+    if description is None:
+        return Any
+    if isinstance(description, str):
+        return _find_loaded(description)
+    ((form, parts),) = description.items()
+    if form == "keys":
+        return Keyed({key: legacy_type(part) for key, part in parts.items()})
+    hints = tuple(map(legacy_type, parts))
+    if form == "union":
+        return union_of(hints)
+    if form == "generic":
+        return hints[0][hints[1:]]
+    if form == "items":
+        return GenericAlias(tuple, (*hints, ...))
+    containers = {"list": list, "tuple": tuple, "set": set, "frozenset": frozenset, "dict": dict}
+    return GenericAlias(containers[form], hints)
+
+
+def class_name(kind: type) -> str:
+    """Return a class's name as `module:name`, by which `find` finds it."""
+    name = f"{module_name(kind.__module__)}:{kind.__qualname__}"
+    _seen_classes[name] = kind
+    return name
+
+
+def _find_loaded(description: str) -> type:
+    """Find a class by its `module:name` without importing the application's code, or raise `InvalidValue`."""
+    seen = _seen_classes.get(description)
+    if seen is not None:
+        return seen
+    stored_module, _, qualified_name = description.partition(":")
+    owner = current_module(stored_module, qualified_name)
+    for module in _modules_called(owner) if owner else ():
+        found: Any = module
+        for name in qualified_name.split("."):
+            found = getattr(found, name, None)
+        if not isinstance(found, type):
+            found = search_classes(module.__name__, qualified_name)
+        if found is not None:
+            _seen_classes[description] = found
+            return found
+    raise InvalidValue(
+        f"the class {qualified_name} was not found in {stored_module}. Import that module before the task "
+        "runs"
+    )
+
+
+def _modules_called(name: str) -> Iterable[ModuleType]:
+    """Yield the imported modules that match the module name `name`, with or without a package prefix.
+
+    The same file can be `myapp.jobs` when imported and just `jobs` when run as a script.
+    """
+    if name in sys.modules:
+        yield sys.modules[name]
+    for other, module in list(sys.modules.items()):
+        is_script = other in MAIN_MODULES and module_name(other) in (name, name.rpartition(".")[2])
+        if is_script or other.endswith(f".{name}"):
+            yield module
 
 
 def mentioned(hint: Any) -> Iterator[type]:

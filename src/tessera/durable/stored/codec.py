@@ -2,8 +2,6 @@
 
 SDKs build their responses without validation, and send back only the fields that were set. Validating
 recorded JSON would reject some responses and alter others, so objects are rebuilt from their attributes.
-
-A stored class name is never simply called. Each form checks that the class is of the kind that it restores.
 """
 
 from __future__ import annotations
@@ -106,6 +104,7 @@ def load(output: Any, types: Any, hint: Any = Any) -> Any:
 
 
 def _is_plain(value: Any) -> bool:
+    """Return True if a value consists only of JSON's types, so that it needs no description."""
     kind = type(value)
     if kind is dict:
         return set(map(type, value)) <= {str} and all(map(_is_plain, value.values()))
@@ -127,7 +126,11 @@ def _as_invalid_value() -> Iterator[None]:
 
 
 class Reader:
-    """Reads one value. Each `_read_FORM` method takes the JSON, its annotation and the row's details."""
+    """Rebuilds one value from the JSON and the table that `writer.py` produces.
+
+    Each `_read_FORM` method takes the JSON, its annotation and the row's details. A stored class name is
+    never simply called: each form checks that the class is of the kind that it restores.
+    """
 
     def __init__(self, rows: list[Any], known: dict[int, Any]) -> None:
         """Create a reader for a table. `known` holds the classes that need no lookup, by row number."""
@@ -146,6 +149,7 @@ class Reader:
         return method(data, hint, *details)
 
     def _class(self, row: int, hint: Any, base: type = object) -> Any:
+        """Return the class in a row, and note whether its fields have changed since it was recorded."""
         if row not in self._classes:
             _, name, stamps, _ = self._rows[row - 1]
             try:
@@ -235,16 +239,21 @@ class Reader:
             raise InvalidValue(f"{kind.__name__} is not a model or dataclass, as it was when recorded")
         names = list(filter(None, stamps)) if names is None else names
         members = [*names, *extra_names]
-        items = [data] if is_root else list(data.values()) if type(data) is dict else data
+        if is_root:
+            items = [data]
+        elif type(data) is dict:
+            items = list(data.values())
+        else:
+            items = data
         state: dict[str, Any] = {}
         extra: dict[str, Any] = {}
         for name, item, row in zip(members, items[len(items) - len(members) :], cycle(rows)):  # skips a tag
             inner = fields[name].hint if fields and name in fields else Any
-            inner = (
-                hint if row and (type(inner) is TypeVar or getattr(inner, "__parameters__", ())) else inner
-            )
+            if row and (type(inner) is TypeVar or getattr(inner, "__parameters__", ())):
+                inner = hint  # only the outer annotation has the type arguments
+            target = state if len(state) < len(names) else extra
             try:
-                (state if len(state) < len(names) else extra)[name] = self.read(item, row, inner)
+                target[name] = self.read(item, row, inner)
             except InvalidValue as error:
                 raise error.inside(name) from None
         if fields is None:

@@ -1,9 +1,10 @@
 """Record the parts of a step's exception that are not plain data, and report the use of missing ones.
 
-A request keeps only its method and URL. Its headers and body can hold keys under any name.
-
-Task functions often quote `error.errors()` to a model, to have it repair its output. Pydantic keeps these
-details outside the exception's attributes, so a rebuilt exception would list no problems.
+- An attribute that cannot be recorded becomes a *gap*, which raises `NotRecorded` when it is read.
+- HTTP clients attach requests and responses, which are recorded without credentials. A request keeps only
+  its method and URL, because its headers and body can hold keys under any name.
+- Pydantic keeps the details of a `ValidationError` outside its attributes. Task functions often quote them
+  to a model, to have it repair its output.
 """
 
 from __future__ import annotations
@@ -56,7 +57,7 @@ def with_gaps(kind: type, names: Iterable[str], **members: Any) -> Any:
     return type(kind.__name__, (kind,), identity | members | {name: _Gap() for name in names})
 
 
-def with_header_gaps(kind: Any, names: list[str]) -> Any:
+def _with_header_gaps(kind: Any, names: list[str]) -> Any:
     """Return a class of HTTP headers in which looking up one of the lowercase `names` raises an error."""
 
     def look_up(headers: object, name: str) -> Any:
@@ -83,6 +84,9 @@ def is_stand_in(kind: type) -> bool:
 def gaps_of(kind: type) -> list[str]:
     """Return the names of a class's unrecorded attributes."""
     return [name for name, member in vars(kind).items() if isinstance(member, _Gap)]
+
+
+# HTTP requests and responses
 
 
 def is_raw_response(value: object) -> bool:
@@ -129,7 +133,7 @@ def rebuild_http(parts: dict[str, Any]) -> Any:
         request.url = (str if package == "requests" else httpx.URL)(parts["url"])
         return request
     withheld = parts.get("withheld", [])
-    headers = with_header_gaps(httpx.Headers, withheld)(parts["headers"], encoding="utf-8")
+    headers = _with_header_gaps(httpx.Headers, withheld)(parts["headers"], encoding="utf-8")
     if parts["form"] == "headers":
         return headers
     request = parts.get("request") and rebuild_http(parts["request"])
@@ -139,7 +143,7 @@ def rebuild_http(parts: dict[str, Any]) -> Any:
     if package == "requests":
         response = import_module("requests").Response()
         vars(response).update(common, status_code=parts["status"], request=request)
-        response.headers = with_header_gaps(type(response.headers), withheld)(parts["headers"])
+        response.headers = _with_header_gaps(type(response.headers), withheld)(parts["headers"])
     else:
         extensions = {"reason_phrase": (parts["reason"] or "").encode()}
         response = httpx.Response(parts["status"], request=request, extensions=extensions)
@@ -154,6 +158,9 @@ def rebuild_http(parts: dict[str, Any]) -> Any:
 def _without_content(kind: type) -> Any:
     """Return a subclass whose headers and body raise `NotRecorded` unless they are set."""
     return with_gaps(kind, ("content", "body", "text", "json", "read", "headers"))
+
+
+# Pydantic's validation errors
 
 
 def describe_validation(error: Any) -> dict[str, str] | None:

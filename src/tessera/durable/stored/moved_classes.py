@@ -38,7 +38,7 @@ def current_module(stored_module: str, qualified_name: str) -> str | None:
     loaded = getattr(sys.modules.get(stored_module), name, None)
     if getattr(loaded, "__module__", None) == stored_module:
         return stored_module
-    modules = [module for module in modules_defining(name) if area_of(module) == area]
+    modules = [module for module in _modules_defining(name) if area_of(module) == area]
     if stored_module in modules:
         return stored_module
     return modules[0] if len(modules) == 1 else None
@@ -54,7 +54,7 @@ def area_of(module: str) -> str | None:
     return "tessera.errors" if module == "tessera.core.errors" else None
 
 
-def modules_defining(name: str) -> list[str]:
+def _modules_defining(name: str) -> list[str]:
     """Return Tessera's modules that define a class, whether or not they have been imported.
 
     A replay skips the imports inside a step, so the loaded classes may lack the right one, or have another.

@@ -2,7 +2,7 @@
 
 Each row of the table is a form followed by its details, and refers to other rows by number. Numbers start
 at 1, and 0 means plain JSON. Equal rows are shared, so a long list of similar objects needs only a few.
-`reader.py` has one method for each form.
+The `Reader` in `codec.py` has one method for each form.
 """
 
 from __future__ import annotations
@@ -81,7 +81,9 @@ class Writer:
             raise InvalidValue(CIRCULAR)
         self._enclosing.add(id(value))
         try:
-            return (self._list if kind is list else self._dict if kind is dict else self._instance)(value)
+            if kind is list:
+                return self._list(value)
+            return self._dict(value) if kind is dict else self._instance(value)
         finally:
             self._enclosing.remove(id(value))
 
@@ -200,6 +202,7 @@ class Writer:
         return tuple(sorted(getattr(value, "__pydantic_fields_set__", ()))), *attributes
 
     def _undeclared(self, value: Any) -> Written:
+        """Write an object whose class declares no fields, such as a subclass of `str` or `dict`."""
         kind = type(value)
         if written := self.validated(value, kind):
             return written
@@ -220,6 +223,7 @@ class Writer:
         raise InvalidValue(_advice(value))
 
     def _object(self, value: Any) -> Written:
+        """Write a dataclass, struct, model or named tuple."""
         kind: Any = type(value)
         fields = objects.declared(kind) or {}
         state = objects.state_of(value)
@@ -240,7 +244,13 @@ class Writer:
         is_root = getattr(kind, "__pydantic_root_model__", False)
         is_array = isinstance(value, tuple) or (config and config.array_like)
         explicit = getattr(value, "__pydantic_fields_set__", names)
-        return items[0] if is_root else items if is_array else _keyed(keys, items), self.row(
+        if is_root:
+            data = items[0]
+        elif is_array:
+            data = items
+        else:
+            data = _keyed(keys, items)
+        return data, self.row(
             "object",
             self._class(kind),
             rows,
@@ -312,8 +322,9 @@ def _keyed(keys: list[Any], items: list[Any]) -> dict[str, Any]:
 
 
 def _advice(value: Any) -> str:
+    """Explain why a value cannot be stored, and what to return instead."""
     name = type(value).__name__
-    if type(value).__module__ == "tessera.durable.handle":
+    if name == "Handle" and type(value).__module__.startswith("tessera.durable."):
         return (
             "a task handle cannot be stored. Return its task_id, or use context.enqueue(task, ...) instead "
             f"of enqueuing in a step. Task {value.task_id} is already enqueued: unless you chose that id, "

@@ -11,7 +11,7 @@ from typing import Any, Final
 from tessera.durable.inputs.objects import attributes_of, is_own_module
 from tessera.durable.inputs.snapshot import Snapshot
 
-# By the package and name of a class or one of its bases.
+# The module and class of each observer, by the package and name of a connection's class or one of its bases.
 _OBSERVERS: Final = {
     "aiosqlite.Connection": "sqlite.Sqlite",
     "asyncpg.Connection": "postgres.Asyncpg",
@@ -25,6 +25,7 @@ _OBSERVERS: Final = {
     "sqlalchemy.Session": "sqlalchemy.OrmSession",
     "sqlite3.Connection": "sqlite.Sqlite",
 }
+# How to get the connection of an object that holds one.
 _HOLDERS: Final[dict[str, Callable[[Any], object]]] = {
     "psycopg.BaseCursor": attrgetter("connection"),
     "psycopg.BaseTransaction": attrgetter("connection"),
@@ -85,9 +86,11 @@ def connections_in(inputs: Iterable[Snapshot], package: str) -> Iterator[object]
 
 def observer_of(connection: object) -> Observer:
     """Return a new observer for a connection or a session."""
-    path = _OBSERVERS.get(_known_name(connection), "")
-    module, _, name = path.partition(".")
-    return getattr(import_module(f"{__package__}.{module}"), name)(connection) if path else Observer()
+    path = _OBSERVERS.get(_known_name(connection))
+    if path is None:
+        return Observer()
+    module, _, name = path.partition(".")  # imported only now, because it may import the library
+    return getattr(import_module(f"{__package__}.{module}"), name)(connection)
 
 
 class Wrapper(Observer):

@@ -1,4 +1,9 @@
-"""Find out which statements of a step have left a write uncommitted in PostgreSQL."""
+"""Find out which statements of a step have left a write uncommitted in PostgreSQL.
+
+Hooks in the drivers report each statement. A step's `Listener` collects its writes, and a connection's
+`Ledger` follows them until their transaction ends. Where Django or SQLAlchemy runs a statement, the server's
+row counts show whether it has written. Otherwise that is judged from its text.
+"""
 
 from __future__ import annotations
 
@@ -86,7 +91,7 @@ class Asyncpg(Driver):
 
     def _log(self, record: Any) -> None:
         self._has_logged |= bool(listeners(self._connection))
-        note_statement(self._connection, "" if record.exception else record.query)
+        _note_statement(self._connection, "" if record.exception else record.query)
 
 
 class Psycopg(Driver):
@@ -121,12 +126,15 @@ def _noting(connection: Any, operation: Any) -> Iterator[None]:
     yield
     if is_readable:
         sql = getattr(getattr(cursor, "_query", None), "query", b"")
-        note_statement(connection, sql.decode(errors="replace"))
+        _note_statement(connection, sql.decode(errors="replace"))
 
 
 _current: Final[ContextVar[tuple[Listener, ...]]] = ContextVar("tessera_listeners", default=())
 _running: Final[set[Listener]] = set()
 _ledgers: Final[WeakValueDictionary[int, Ledger]] = WeakValueDictionary()  # by the id of the driver
+
+
+# Following each step's writes
 
 
 def in_transaction(driver: Any) -> bool:
@@ -215,21 +223,24 @@ def is_followed(driver: object) -> bool:
     return bool(_running) or id(driver) in _ledgers
 
 
-def note_status(driver: object) -> None:
+def _note_status(driver: object) -> None:
     """Drop a connection's writes if their transaction has ended."""
     if (ledger := _ledgers.get(id(driver))) and not in_transaction(driver):
         ledger.pending = frozenset()
 
 
-def note_statement(driver: object, sql: str) -> None:
+def _note_statement(driver: object, sql: str) -> None:
     """Judge statements that have succeeded by their text."""
     is_anonymous = activity.current.get() is None  # perhaps a thread that a step has started
     found = listeners(driver, of_any_step=is_anonymous)
     for statement in _split_sql(sql) if found or id(driver) in _ledgers else ():
         Ledger.of(driver).follow(statement)
-        for listener in found if may_write(statement) else ():
-            listener.add(driver, is_certain=is_write(statement) and not is_anonymous)
-    note_status(driver)
+        for listener in found if _may_write(statement) else ():
+            listener.add(driver, is_certain=_is_write(statement) and not is_anonymous)
+    _note_status(driver)
+
+
+# Asking the server
 
 
 def before_statement(dbapi: Any, driver: object, sql: str) -> Callable[[], None]:
@@ -237,14 +248,14 @@ def before_statement(dbapi: Any, driver: object, sql: str) -> Callable[[], None]
 
     Errors must reach the application, which would otherwise commit a failed transaction.
     """
-    note_status(driver)
+    _note_status(driver)
     unproven = [
         listener
         for listener in listeners(driver)
         if not any(write.is_certain for write in listener.writes_on(driver))
     ]
     if not (unproven and _can_measure(dbapi, driver) and _is_worth_measuring(sql)):
-        return partial(note_statement, driver, sql)
+        return partial(_note_statement, driver, sql)
     ledger = Ledger.of(driver)
     pending = ledger.pending
     (rows_before,) = _row(dbapi, _PROGRESS)
@@ -280,7 +291,7 @@ def _can_measure(dbapi: Any, driver: object) -> bool:
 
 def _is_worth_measuring(sql: str) -> bool:
     parts = _split_sql(sql)
-    return all(map(takes_snapshot, parts)) and any(map(may_write, parts))
+    return all(map(_takes_snapshot, parts)) and any(map(_may_write, parts))
 
 
 def _row(dbapi: Any, query: str) -> Any:
@@ -290,24 +301,27 @@ def _row(dbapi: Any, query: str) -> Any:
     return row.values() if isinstance(row, dict) else row
 
 
+# Reading a statement's text
+
+
 def _split_sql(sql: str) -> list[str]:
-    """Return the statements in lower case, without comments and strings. The other functions take these."""
+    """Return the statements in lower case, without comments and strings. The functions below take these."""
     parts = _COMMENT_OR_STRING.sub(" ", sql).lower().split(";")
     return [each.strip() for each in parts if each.strip()]
 
 
-def is_write(statement: str) -> bool:
+def _is_write(statement: str) -> bool:
     """Return True if the statement's purpose is to change rows."""
     return bool(_WRITE.match(statement))
 
 
-def may_write(statement: str) -> bool:
+def _may_write(statement: str) -> bool:
     """Return True for a write, a change to the schema, or a call of an unknown function."""
-    if is_write(statement) or _DEFINITION.match(statement):
+    if _is_write(statement) or _DEFINITION.match(statement):
         return True
-    return takes_snapshot(statement) and not is_stateless(statement, "postgresql")
+    return _takes_snapshot(statement) and not is_stateless(statement, "postgresql")
 
 
-def takes_snapshot(statement: str) -> bool:
+def _takes_snapshot(statement: str) -> bool:
     """Return True if the statement is known to fix its transaction's isolation level and snapshot."""
     return bool(_QUERY.match(statement))

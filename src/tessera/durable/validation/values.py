@@ -27,20 +27,9 @@ from weakref import WeakKeyDictionary
 import msgspec
 
 from tessera.core.documents.plain_json import InvalidValue, fields_of, plain_json
-from tessera.durable.validation.hints import awaited, closure_of, evaluate, resolve, underlying
+from tessera.durable.validation.hints import awaited, closure_of, evaluate, underlying
 from tessera.durable.validation.shape_builder import shape_of
 from tessera.durable.validation.shapes import Shape
-
-__all__ = [
-    "InvalidValue",
-    "decode",
-    "fingerprint",
-    "from_json",
-    "resolve",
-    "return_hint",
-    "round_trip",
-    "schema_of",
-]
 
 _SCALARS: Final = (str, int, float)
 _SEQUENCES: Final = (list, tuple, deque)
