@@ -181,8 +181,7 @@ def test_unusual_items_keep_their_hashes(item):
 
 @pytest.mark.parametrize("form", [dict, Model])
 def test_a_captured_list_becomes_too_large_at_the_same_step(monkeypatch, form):
-    for module in (snapshot, snapshot):
-        monkeypatch.setattr(module, "READ_VALUES_MAX", 100)
+    monkeypatch.setattr(snapshot, "READ_VALUES_MAX", 100)
     first, second, messages = InputReader(collect), InputReader(collect), []
     for _ in range(15):
         messages += [form(text="x" * 500) for _ in range(8)]
