@@ -19,7 +19,7 @@ from contextlib import suppress
 
 import psutil
 
-from tessera.changes.names import TEAM_QUEUE
+from tessera.core.names import TEAM_QUEUE
 from tests.system.agents import tool_calls
 from tests.system.agents.leads import TASK, Team
 from tests.system.agents.parallel_changes import FEATURES, GOAL, Features

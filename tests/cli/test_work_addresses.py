@@ -2,7 +2,7 @@
 
 import pytest
 
-from tessera.changes.names import TEAM_QUEUE
+from tessera.core.names import TEAM_QUEUE
 from tessera.wake.paths import state_directory
 from tests.cli.team_commands import LEAD, attention
 from tests.server.running import serving

@@ -8,10 +8,11 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from tessera.changes.names import LANDING_KIND, LANDING_QUEUE_SUFFIX, round_of, with_landings
+from tessera.changes.names import LANDING_QUEUE_SUFFIX, round_of, with_landings
 from tessera.changes.rounds import UNFINISHED, Round
 from tessera.core.errors import Forbidden, InvalidState, NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX
+from tessera.core.names import LANDING_KIND
 from tessera.core.operations.paging import all_pages
 from tessera.core.states import state_word
 from tessera.models import CancelledTasks, FoundTask, TaskView

@@ -10,7 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
-from tessera.changes.calls import CALL_KIND, call_in
+from tessera.changes.calls import call_in
 from tessera.changes.lookups import output_of, steps_of
 from tessera.changes.names import (
     CONTINUED,
@@ -22,6 +22,7 @@ from tessera.changes.names import (
     derived_id,
 )
 from tessera.core.errors import InvalidState
+from tessera.core.names import CALL_KIND
 from tessera.core.task_addresses import recipient_of
 from tessera.queue.models import TaskView
 

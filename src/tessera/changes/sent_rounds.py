@@ -13,8 +13,9 @@ from msgspec.structs import replace
 
 from tessera.changes.chains import Chain, Status
 from tessera.changes.lookups import chain_of
-from tessera.changes.names import TEAM_QUEUE, with_landings
+from tessera.changes.names import with_landings
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
+from tessera.core.names import TEAM_QUEUE
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import RECIPIENT, recipient_of
 from tessera.models import SentTask, TaskView

@@ -15,12 +15,12 @@ from weakref import WeakValueDictionary
 import msgspec
 
 from tessera.changes import stored
-from tessera.changes.calls import CALL, CALL_KIND, CHECK_KIND, CORRECTION, JSON_BLOCK, Call, call_in
-from tessera.changes.names import LANDING_KIND, LANDING_QUEUE_SUFFIX, RETURNED, WORK_FIELDS, derived_id
+from tessera.changes.calls import CALL, CHECK_KIND, CORRECTION, JSON_BLOCK, Call, call_in
+from tessera.changes.names import LANDING_QUEUE_SUFFIX, RETURNED, WORK_FIELDS, derived_id
 from tessera.core.canonical_json import json_text
 from tessera.core.documents.plain_json import InvalidValue
 from tessera.core.errors import TaskFailed
-from tessera.core.names import CODING_QUEUE
+from tessera.core.names import CALL_KIND, CODING_QUEUE, LANDING_KIND
 from tessera.core.text.safe_text import shortened
 from tessera.durable.context import TaskContext, current_context
 from tessera.durable.running.await_guard import GuardedCall

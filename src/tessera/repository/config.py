@@ -14,12 +14,11 @@ from typing import Annotated, Final, Literal, NamedTuple
 import msgspec
 from msgspec import Meta, Struct
 
-from tessera.changes.names import TEAM_QUEUE
 from tessera.core.documents.decoding_errors import expected
 from tessera.core.documents.toml_documents import parse_toml
 from tessera.core.errors import InvalidRequest
 from tessera.core.models import EffectClass, Name
-from tessera.core.names import CODING_QUEUE
+from tessera.core.names import CODING_QUEUE, TEAM_QUEUE
 from tessera.core.text.text_decoding import decoded
 from tessera.repository.forges.address import Address
 from tessera.repository.permissions import hosts

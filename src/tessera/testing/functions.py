@@ -12,10 +12,10 @@ from functools import partial
 from typing import Any, Final, Literal
 
 from tessera import models
-from tessera.changes.calls import CALL_KIND, CHECK_KIND, CORRECTION, call_in
-from tessera.changes.names import LANDING_KIND
+from tessera.changes.calls import CHECK_KIND, CORRECTION, call_in
 from tessera.core.canonical_json import json_text
 from tessera.core.documents.plain_json import InvalidValue, plain_json
+from tessera.core.names import CALL_KIND, LANDING_KIND
 from tessera.durable.costs.usage import running_step
 from tessera.durable.declaration import Declaration
 from tessera.durable.errors import CodeChanged, ContinueAsNew, Rerun, Suspended

@@ -11,7 +11,7 @@ from typing import ClassVar
 
 import psutil
 
-from tessera.changes.names import TEAM_QUEUE
+from tessera.core.names import TEAM_QUEUE
 from tessera.team.agents.task_costs import spent_on
 from tests.support.team.project import AGENT
 from tests.support.team.started_team import users_files

@@ -11,7 +11,7 @@ import psutil
 import pytest
 
 import tessera
-from tessera.changes.names import TEAM_QUEUE
+from tessera.core.names import TEAM_QUEUE
 from tessera.core.runtime import real_runtime
 from tessera.team.joined.programs.opencode import Opencode
 from tests.system.agents.leads import WAKE, Team

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tessera.changes.names import TEAM_QUEUE
+from tessera.core.names import TEAM_QUEUE
 from tessera.core.task_addresses import recipient_of
 from tests.system.agents import homes, tool_calls
 from tests.system.agents.leads import Team

@@ -10,10 +10,10 @@ import pytest
 
 import tessera
 from tessera.changes import cards, steering
-from tessera.changes.calls import CALL_KIND
 from tessera.changes.reviews.verdicts import review_in
 from tessera.changes.state import Stage
 from tessera.core.limits import DAY_SECONDS, SECOND_US
+from tessera.core.names import CALL_KIND
 from tessera.core.runtime import real_runtime
 from tessera.core.times.timestamps import instant_us
 from tessera.durable.costs import model_calls

@@ -11,8 +11,9 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from tessera.changes.names import TEAM_LANDINGS, TEAM_QUEUE
+from tessera.changes.names import TEAM_LANDINGS
 from tessera.core.limits import DAY_SECONDS
+from tessera.core.names import TEAM_QUEUE
 from tessera.core.runtime import real_runtime
 from tessera.repository.config import Agents, Budget, DailyBudget
 from tessera.team.agents.agent_limits import LimitApprovals

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from tessera.changes.calls import CALL, CALL_KIND
+from tessera.changes.calls import CALL
 from tessera.changes.names import RETURNED
+from tessera.core.names import CALL_KIND
 from tessera.plans.identity import SOURCE
 from tests.support.team.agent_dialogue import answer, prompts
 from tests.support.team.project import AGENT, Project

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tessera.changes.names import TEAM_QUEUE
+from tessera.core.names import TEAM_QUEUE
 from tessera.repository.config import Agents
 from tessera.repository.workspace.try_directories import UNUSED_DAYS
 from tessera.team.agents.launching.programs import TESSERA

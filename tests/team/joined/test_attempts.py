@@ -7,9 +7,10 @@ import pytest
 
 from tessera.changes.calls import CALL, Call, Change
 from tessera.changes.competing_attempts import Attempts
-from tessera.changes.names import TEAM_LANDINGS, TEAM_QUEUE, TEAM_QUEUES, attempt_ids
+from tessera.changes.names import TEAM_LANDINGS, TEAM_QUEUES, attempt_ids
 from tessera.changes.reviews import diffs, questions
 from tessera.changes.reviews.verdicts import Review
+from tessera.core.names import TEAM_QUEUE
 from tessera.core.task_addresses import reserved_address
 from tessera.team.agents import agent_tools, prompts
 from tessera.team.lead.stalls import Stalls

@@ -2,8 +2,8 @@
 
 import pytest
 
-from tessera.changes.names import TEAM_QUEUE
 from tessera.core.errors import InvalidRequest
+from tessera.core.names import TEAM_QUEUE
 from tessera.team.started.records import Offer, Startable
 from tessera.team.started.starter import select_model
 from tests.support.team.project import AGENT

@@ -5,7 +5,7 @@ import signal
 
 import pytest
 
-from tessera.changes.names import TEAM_QUEUE
+from tessera.core.names import TEAM_QUEUE
 from tests.support.team.project import AGENT
 from tests.support.team.started_team import SCRIPTED
 from tests.support.waiting import until

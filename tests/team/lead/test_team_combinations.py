@@ -2,7 +2,7 @@
 
 import pytest
 
-from tessera.changes.names import TEAM_QUEUE
+from tessera.core.names import TEAM_QUEUE
 from tests.support.team.project import Project
 from tests.support.team.started_team import SCRIPTED, Team, snapshot_refs
 from tests.support.waiting import until

@@ -6,11 +6,11 @@ from unittest import mock
 
 import pytest
 
-from tessera.changes.git_history.landed import fetched_ref
+from tessera.changes.git_history.landed import Verdict, fetched_ref
 from tessera.changes.git_history.reader import Reader
 from tessera.changes.stored import Landed
 from tessera.repository.git.checkout import Checkout
-from tessera.team.supervisor.target_check import Target, Verdict
+from tessera.team.supervisor.target_check import Target
 from tests.support.team.project import Project
 
 pytestmark = pytest.mark.costly

@@ -79,8 +79,8 @@ def advice_for_skipped(store: Tessera, task_id: str, action: str) -> str | None:
 
     Return None if there is nothing to suggest, or the task cannot be read.
     """
-    from tessera.changes.names import LANDING_KIND
     from tessera.changes.steering import is_coding_task
+    from tessera.core.names import LANDING_KIND
     from tessera.landing.lifecycle.pull_request_state import link_of
     from tessera.landing.lifecycle.resolution import State, resolve
 

@@ -8,6 +8,7 @@ from typing import Final
 
 from tessera import models
 from tessera.changes.chains import Status
+from tessera.changes.git_history.landed import COMMIT_CHARS
 from tessera.changes.names import helper_queues
 from tessera.changes.state import Stage
 from tessera.cli.common import text_layout
@@ -19,7 +20,6 @@ from tessera.library import Tessera
 from tessera.repository.roots import root_of
 from tessera.team.supervisor import last_run, report, summary
 from tessera.team.supervisor.advice import Advice
-from tessera.team.supervisor.target_check import COMMIT_CHARS
 
 COSTLIEST_MAX: Final = 20
 _STAGE_WORDS: Final = {

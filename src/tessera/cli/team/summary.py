@@ -11,9 +11,10 @@ from typing import Final
 
 import click
 
-from tessera.changes.names import TEAM_LANDINGS, TEAM_QUEUE
+from tessera.changes.names import TEAM_LANDINGS
 from tessera.core.errors import NotFound
 from tessera.core.grouping import group_by
+from tessera.core.names import TEAM_QUEUE
 from tessera.core.text.money import amount_text, measured_text
 from tessera.core.text.safe_text import one_line
 from tessera.landing.review import unchecked

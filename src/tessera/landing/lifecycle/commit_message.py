@@ -10,10 +10,11 @@ import textwrap
 from collections.abc import Iterable, Sequence
 from typing import Any, Final, NamedTuple
 
-from tessera.changes.calls import CALL_KIND, CORRECTION, JSON_BLOCK, call_in
+from tessera.changes.calls import CORRECTION, JSON_BLOCK, call_in
 from tessera.changes.names import Cause
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX
+from tessera.core.names import CALL_KIND
 from tessera.core.text.safe_text import visible
 from tessera.landing.lifecycle import agent_checkpoint, tasks
 from tessera.landing.lifecycle.work import Returned, returned_in, stored_output

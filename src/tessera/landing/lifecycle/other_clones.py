@@ -16,11 +16,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from tessera.changes.calls import CALL_KIND
-from tessera.changes.names import STARTED_WORKER
 from tessera.changes.stored import Accepted
+from tessera.core.agent_names import STARTED_WORKER
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import SECOND_US, WORKER_CHARS_MAX
+from tessera.core.names import CALL_KIND
 from tessera.core.system.atomic_write import write_atomically
 from tessera.core.system.host_name import host_name
 from tessera.core.times.timestamps import instant_us, rfc3339

@@ -11,9 +11,10 @@ from enum import Enum, auto
 from typing import Final
 
 from tessera.changes import stored
-from tessera.changes.calls import CALL_KIND, call_in
+from tessera.changes.calls import call_in
 from tessera.changes.chains import STOPPED, Status
 from tessera.changes.names import JOIN_KIND
+from tessera.core.names import CALL_KIND
 from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.landing.lifecycle.work import stored_output
 from tessera.library import Tessera

@@ -22,7 +22,7 @@ from tessera.changes.rounds import addressing
 from tessera.changes.stored import Refused
 from tessera.core.errors import Forbidden, InvalidState, ScopeDenied, TesseraError
 from tessera.core.limits import PAGE_MAX, PRIORITY_MAX, TITLE_CHARS_MAX
-from tessera.core.names import CALL_KIND, LAPSED
+from tessera.core.names import CALL_KIND, LANDING_KIND, LAPSED, TEAM_QUEUE
 from tessera.core.operations.paging import all_items
 from tessera.core.text.safe_text import shortened
 from tessera.landing.lifecycle.work import Returned, returned_in, split_brief, stored_output, title_of
@@ -33,7 +33,7 @@ from tessera.queue.models import Lease, Question, TaskView
 if TYPE_CHECKING:
     from tessera.worker import Context
 
-KIND: Final = names.LANDING_KIND
+KIND: Final = LANDING_KIND
 TITLE_PREFIX: Final = "Land: "
 UNCHANGED: Final = "unchanged"  # a key in the brief of a landing that has no work
 QUEUE_SUFFIX: Final = names.LANDING_QUEUE_SUFFIX
@@ -63,7 +63,7 @@ def enqueue_landing(store: Tessera, queue: str, task_id: str, title: str, locks:
     Call this before submitting the agent's result, so that a crash cannot leave the branch unmerged. `locks`
     names the exclusive locks that an agent must hold if the branch is returned to it for fixes.
     """
-    change = call_in(store.task(task_id).brief).change if queue == names.TEAM_QUEUE else None
+    change = call_in(store.task(task_id).brief).change if queue == TEAM_QUEUE else None
     addressed: dict[str, Any] = {"recipient": change.lander} if change else {}
     store.enqueue(
         queue=queue_for(queue),

@@ -10,13 +10,14 @@ from typing import Any, Final, Protocol
 
 import msgspec
 
-from tessera.changes.calls import CALL_KIND, call_in
+from tessera.changes.calls import call_in
 from tessera.changes.competing_attempts import Attempts
 from tessera.changes.names import RETURNED, Cause, derived_id
 from tessera.changes.problems import Kind
 from tessera.changes.stored import Accepted, Excerpt, Landed, Refused, SentBack
 from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX
+from tessera.core.names import CALL_KIND
 from tessera.core.states import state_word
 from tessera.core.text.money import amount_text, total_text
 from tessera.core.text.safe_text import visible

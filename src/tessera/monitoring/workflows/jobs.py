@@ -20,11 +20,11 @@ from tessera.changes import names, stored
 from tessera.changes.cards import Card, CardMaker
 from tessera.changes.chains import Chain
 from tessera.changes.loading import CardTask, Loader, Positions, by_serial, coding_queues
-from tessera.changes.names import RETURNED, STARTED_WORKER, Cause, round_of, with_landings
+from tessera.changes.names import RETURNED, Cause, round_of, with_landings
 from tessera.changes.reviews.verdicts import Verdict
 from tessera.changes.state import Stage
 from tessera.core import text_tasks
-from tessera.core.agent_names import agent_name
+from tessera.core.agent_names import STARTED_WORKER, agent_name
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
 from tessera.core.documents import lenient

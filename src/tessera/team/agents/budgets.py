@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from tessera.changes.calls import CALL_KIND
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
+from tessera.core.names import CALL_KIND
 from tessera.core.purposes import Subject
 from tessera.landing.lifecycle import tasks
 from tessera.library import Tessera

@@ -12,11 +12,11 @@ from pathlib import Path
 from typing import IO, Any, Final, cast
 
 from tessera.agent_programs import PROGRAMS
-from tessera.changes.calls import CALL_KIND
 from tessera.changes.usage import total_of
 from tessera.core.errors import TesseraError
 from tessera.core.failures.account_errors import AccountError, ProgramError
 from tessera.core.limits import PAGE_MAX
+from tessera.core.names import CALL_KIND
 from tessera.core.operations.paging import all_items
 from tessera.core.system.child_process import ChildProcess, Stream
 from tessera.core.system.temporary_directories import TemporaryDirectory

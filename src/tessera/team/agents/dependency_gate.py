@@ -10,10 +10,11 @@ from typing import Any, Final
 
 from tessera.api.admin_check import is_admin
 from tessera.changes import competing_attempts
-from tessera.changes.calls import CALL_KIND, call_in
+from tessera.changes.calls import call_in
 from tessera.changes.names import JOIN_KIND
 from tessera.core.errors import Forbidden, NotFound, RateLimited, ScopeDenied, Unavailable
 from tessera.core.limits import DAY_SECONDS, SECOND_US
+from tessera.core.names import CALL_KIND
 from tessera.core.needs import ANSWER_SCHEMA, RUN
 from tessera.core.purposes import FOR_SENDER
 from tessera.core.times.timestamps import instant_us

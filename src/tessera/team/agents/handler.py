@@ -12,13 +12,14 @@ from pathlib import Path
 from typing import Any, ClassVar, Final
 
 from tessera.agent_programs import PROGRAMS
-from tessera.changes.calls import CALL_KIND, call_in
+from tessera.changes.calls import call_in
 from tessera.changes.names import Cause
 from tessera.changes.problems import Kind
 from tessera.changes.rounds import AUTHOR
 from tessera.changes.usage import used_by
 from tessera.core.errors import InvalidRequest, NotFound, StaleLease, TesseraError
 from tessera.core.failures.account_errors import ProgramError
+from tessera.core.names import CALL_KIND
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import reserved_address, team_of

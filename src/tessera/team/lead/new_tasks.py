@@ -16,10 +16,11 @@ from tessera.changes import acceptance
 from tessera.changes.calls import CALL, Call, Change, call_in
 from tessera.changes.git_history.branches import Branches
 from tessera.changes.lookups import chain_of
-from tessera.changes.names import TEAM_QUEUE, TEAM_QUEUES
+from tessera.changes.names import TEAM_QUEUES
 from tessera.changes.rounds import Round
 from tessera.core import text_tasks
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound
+from tessera.core.names import TEAM_QUEUE
 from tessera.core.operations.paging import all_pages
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import DEPTH, ORIGIN, is_reserved, origin_of, recipient_of

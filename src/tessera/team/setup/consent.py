@@ -14,11 +14,11 @@ from typing import Any, Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from tessera.changes.names import TEAM_QUEUE
 from tessera.core.documents import lenient
 from tessera.core.errors import InvalidRequest
 from tessera.core.grouping import group_by
 from tessera.core.locations.repository_store import repository_of
+from tessera.core.names import TEAM_QUEUE
 from tessera.core.system.atomic_write import write_atomically
 from tessera.repository import config
 from tessera.repository.config import DEFAULT_DAY_TOKENS, DEFAULT_DAY_USD, FILE, Budget, TeamConfig

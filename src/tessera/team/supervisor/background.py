@@ -13,12 +13,13 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from tessera.changes.calls import call_in
-from tessera.changes.names import TEAM_QUEUE, TEAM_QUEUES
+from tessera.changes.names import TEAM_QUEUES
 from tessera.changes.rounds import UNFINISHED
 from tessera.core.credentials.redaction import redact
 from tessera.core.errors import Forbidden, InvalidRequest, ScopeDenied
 from tessera.core.limits import SECOND_US
 from tessera.core.locations import checkout_update
+from tessera.core.names import TEAM_QUEUE
 from tessera.core.runtime import Runtime
 from tessera.core.system.supervised_process import SupervisedProcess
 from tessera.core.task_addresses import recipient_of

@@ -13,10 +13,11 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from tessera.changes.names import LIMITS_QUEUE, TEAM_LANDINGS, TEAM_QUEUE, TEAM_QUEUES
+from tessera.changes.names import LIMITS_QUEUE, TEAM_LANDINGS, TEAM_QUEUES
 from tessera.changes.rounds import UNFINISHED
 from tessera.core.errors import Forbidden, NotFound, TesseraError
 from tessera.core.grouping import group_by
+from tessera.core.names import TEAM_QUEUE
 from tessera.core.runtime import Runtime
 from tessera.core.task_addresses import recipient_of, team_of
 from tessera.core.times.timestamps import rfc3339

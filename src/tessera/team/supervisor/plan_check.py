@@ -8,6 +8,7 @@ from functools import partial
 
 from tessera.changes import chains
 from tessera.changes.chains import UNFINISHED, Status
+from tessera.changes.git_history.landed import TaskIds
 from tessera.changes.lookups import LookupsWithRemoved, Removed
 from tessera.changes.stored import Landed
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
@@ -17,7 +18,7 @@ from tessera.landing.lifecycle.work import stored_output
 from tessera.library import Tessera
 from tessera.plans import lookup, matching
 from tessera.plans.model import DONE, Item, Plan
-from tessera.team.supervisor.target_check import Target, TaskIds
+from tessera.team.supervisor.target_check import Target
 
 
 @dataclass(frozen=True)

@@ -14,15 +14,16 @@ from typing import Final
 from msgspec import Struct, structs
 
 from tessera.changes import acceptance
-from tessera.changes.calls import CALL_KIND
 from tessera.changes.chains import STOPPED, UNFINISHED, Status
-from tessera.changes.names import TEAM_QUEUE, TEAM_QUEUES
+from tessera.changes.git_history.landed import Verdict
+from tessera.changes.names import TEAM_QUEUES
 from tessera.changes.problems import kind_of
 from tessera.changes.reviews import questions as review_questions
 from tessera.changes.stored import Excerpt
 from tessera.core.credentials.redaction import redact
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
+from tessera.core.names import CALL_KIND, TEAM_QUEUE
 from tessera.core.needs import RUN
 from tessera.core.operations.paging import all_pages
 from tessera.landing.dependencies import blocked, task_status
@@ -39,7 +40,7 @@ from tessera.repository.permissions.rules import ALLOW
 from tessera.team.agents.task_costs import spent_on
 from tessera.team.supervisor import plan_record
 from tessera.team.supervisor.advice import Advice
-from tessera.team.supervisor.target_check import Target, Verdict
+from tessera.team.supervisor.target_check import Target
 
 RUN_AGAIN: Final = "To run it again"
 _READ_SINGLY_MAX: Final = 50  # for more tasks, listing all jobs takes fewer requests

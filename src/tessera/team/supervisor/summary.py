@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple, TextIO
 
 from tessera.changes.chains import Status
+from tessera.changes.git_history.landed import COMMIT_CHARS
 from tessera.changes.state import tally
 from tessera.core.grouping import group_by
 from tessera.core.text.money import amount_text, total_text
@@ -15,7 +16,6 @@ from tessera.core.text.safe_text import shortened, visible
 from tessera.team.supervisor.advice import LINES_MAX, Advice, abridged
 from tessera.team.supervisor.plan_record import PlanEdit
 from tessera.team.supervisor.report import Report, Row, Totals
-from tessera.team.supervisor.target_check import COMMIT_CHARS
 
 LANDED_ROWS_MAX: Final = 30
 MISSING_ROWS_MAX: Final = 3  # one rewrite of the branch can affect hundreds of tasks

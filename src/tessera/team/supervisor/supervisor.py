@@ -15,9 +15,10 @@ from enum import Enum, auto
 from pathlib import Path
 from typing import Any, ClassVar, Final
 
-from tessera.changes.names import TEAM_LANDINGS, TEAM_QUEUE
+from tessera.changes.names import TEAM_LANDINGS
 from tessera.core.errors import Forbidden, InvalidRequest, RateLimited, ScopeDenied, Unavailable
 from tessera.core.locations import repository_store
+from tessera.core.names import TEAM_QUEUE
 from tessera.core.runtime import Runtime
 from tessera.core.system.file_lock import locked
 from tessera.core.system.supervised_process import SupervisedProcess

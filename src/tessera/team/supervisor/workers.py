@@ -8,7 +8,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final, Protocol
 
-from tessera.changes.names import JOIN_KIND, TEAM_QUEUE
+from tessera.changes.names import JOIN_KIND
+from tessera.core.names import TEAM_QUEUE
 from tessera.core.runtime import Runtime
 from tessera.landing.dependencies import blocked
 from tessera.landing.lifecycle import tasks as landing_tasks

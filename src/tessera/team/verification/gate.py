@@ -15,8 +15,8 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from tessera.changes.calls import Change, call_in
-from tessera.changes.names import TEAM_QUEUE
 from tessera.core.locations.repository_store import repository_of
+from tessera.core.names import TEAM_QUEUE
 from tessera.core.runtime import Runtime
 from tessera.core.system.file_lock import locked
 from tessera.core.system.retrying import retried

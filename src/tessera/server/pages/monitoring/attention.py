@@ -13,11 +13,12 @@ from tessera import models
 from tessera.access import grants
 from tessera.access.guard import Guarded
 from tessera.changes.destinations import Destinations, destinations
-from tessera.changes.names import TEAM_QUEUE, with_landings
+from tessera.changes.names import with_landings
 from tessera.core.documents.decoding_errors import nearest
 from tessera.core.errors import NotFound, TesseraError
 from tessera.core.limits import PARKED_SHOWN_MAX, SECOND_US
 from tessera.core.models import Nothing
+from tessera.core.names import TEAM_QUEUE
 from tessera.core.states import STATES
 from tessera.core.times.timestamps import rfc3339
 from tessera.monitoring import attention

@@ -11,14 +11,14 @@ from msgspec.json import decode
 
 from tessera import models
 from tessera.access.guard import Guarded
-from tessera.changes.names import LANDING_KIND, LANDING_QUEUE_SUFFIX, original_id
+from tessera.changes.names import LANDING_QUEUE_SUFFIX, original_id
 from tessera.changes.transcripts import Recent
 from tessera.core import text_tasks
 from tessera.core.credentials.redaction import MARK
 from tessera.core.credentials.secret_names import holds_secret
 from tessera.core.errors import Forbidden, NotFound
 from tessera.core.limits import MESSAGES_PER_PAGE_MAX, NOTES_SHOWN_MAX
-from tessera.core.names import DEFAULT_MAILBOX, ERROR_CAUSE, LITE, STOP_MAILBOX
+from tessera.core.names import DEFAULT_MAILBOX, ERROR_CAUSE, LANDING_KIND, LITE, STOP_MAILBOX
 from tessera.core.step_endings import interruption
 from tessera.core.task_addresses import sender_of
 from tessera.data.recall.rows import NamedFileRow

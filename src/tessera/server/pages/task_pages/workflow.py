@@ -13,6 +13,7 @@ from typing import Any, Final
 from tessera import models
 from tessera.access.guard import Guarded
 from tessera.changes.git_history import jobs
+from tessera.changes.git_history.landed import MISSING
 from tessera.core.errors import InvalidRequest, InvalidState, NotFound
 from tessera.core.failures.causes import error_summary
 from tessera.core.limits import SECOND_US, TASKS_PER_CHANGE_MAX
@@ -77,11 +78,11 @@ class WorkflowPage(RetryHandlers):
 
     async def _job(self, request: PageRequest, flow: Workflow) -> Response:
         stage = request.fields.get("stage") or None
-        if stage not in (None, jobs.MISSING, *STAGES):
+        if stage not in (None, MISSING, *STAGES):
             raise InvalidRequest(f"stage: must be one of {', '.join(STAGES)}")
         more = request.fields.get("all")
         sizes = JOB_TASKS[bool(stage) or more == "tasks"], JOB_MESSAGES[more == "messages"]
-        ask = AskJob(flow, *sizes, "landed" if stage == jobs.MISSING else stage)
+        ask = AskJob(flow, *sizes, "landed" if stage == MISSING else stage)
         found: JobPage = await self._actions.read(request, _JOB, ask)
         found = found._replace(job=await asyncio.to_thread(jobs.checked, found.job, self._actions.git))
         return await self._attention.page(

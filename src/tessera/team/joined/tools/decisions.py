@@ -11,9 +11,10 @@ import asyncio
 from contextlib import suppress
 from typing import Any
 
-from tessera.changes.names import LIMITS_QUEUE, TEAM_QUEUE, helper_queues, with_landings
+from tessera.changes.names import LIMITS_QUEUE, helper_queues, with_landings
 from tessera.core.errors import Forbidden, InvalidState, NotFound
 from tessera.core.limits import PAGE_MAX
+from tessera.core.names import TEAM_QUEUE
 from tessera.core.purposes import is_for_person
 from tessera.core.task_addresses import sender_of
 from tessera.library import Tessera
