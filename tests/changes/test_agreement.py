@@ -36,36 +36,34 @@ TASK = f"{QUEUE}-1"
 LANDING = f"land:{QUEUE}-1"
 SETUP: dict[str, Any] = {"purpose": "problem", "subject": {"kind": "setup"}}
 EVENTS: dict[str, Callable[[SampleTeam], object]] = {
-    "start": lambda workers: workers.start(TASK),
-    "ask": lambda workers: workers.ask(TASK, "Which one?"),
-    "block": lambda workers: (
-        workers.store.ask(TASK, 1, "No disk", **SETUP),
-        workers.store.release(TASK, 1),
+    "start": lambda team: team.start(TASK),
+    "ask": lambda team: team.ask(TASK, "Which one?"),
+    "block": lambda team: (
+        team.store.ask(TASK, 1, "No disk", **SETUP),
+        team.store.release(TASK, 1),
     ),
-    "fail": lambda workers: workers.fail(TASK, "It broke."),
-    "cancel": lambda workers: workers.store.cancel(TASK, "No."),
-    "dismiss": lambda workers: workers.store.dismiss_tasks([TASK]),
-    "retry": lambda workers: workers.store.requeue(TASK),
-    "close-issue": lambda workers: workers.store.note("Closed.", TASK, kind="issue_closed"),
-    "change-nothing": lambda workers: workers.submit(TASK, {"answer": "", "branch": None}),
-    "finish": lambda workers: workers.finish(TASK),
-    "land": lambda workers: workers.land(TASK),
-    "send-back": lambda workers: workers.send_back(TASK, "It conflicts."),
-    "await-review": lambda workers: workers.ask_for_review(TASK),
-    "await-acceptance": lambda workers: workers.ask_for_acceptance(TASK),
-    "publish": lambda workers: workers.publish(TASK, Awaited.REVIEW),
-    "await-ci": lambda workers: workers.publish(TASK, Awaited.CI),
-    "accept": lambda workers: workers.submit(LANDING, Accepted("maintainer")),
-    "refuse": lambda workers: workers.submit(LANDING, Refused("branch", "A long reason. " * 2_000)),
-    "fail-landing": lambda workers: workers.fail(LANDING, "It broke."),
-    "cancel-landing": lambda workers: workers.store.cancel(LANDING, "No."),
-    "retry-landing": lambda workers: workers.store.requeue(LANDING),
-    "redo": lambda workers: workers.store.enqueue(
-        queue=QUEUE, kind="code", brief={}, task_id=f"again1:{TASK}"
-    ),
-    "reject-review": lambda workers: workers.end_review(LANDING, Refused("branch", "No.")),
-    "rework-nothing": lambda workers: workers.change_nothing(workers.start(f"again1:{TASK}")),
-    "land-rework": lambda workers: workers.land(workers.start(f"again1:{TASK}")),
+    "fail": lambda team: team.fail(TASK, "It broke."),
+    "cancel": lambda team: team.store.cancel(TASK, "No."),
+    "dismiss": lambda team: team.store.dismiss_tasks([TASK]),
+    "retry": lambda team: team.store.requeue(TASK),
+    "close-issue": lambda team: team.store.note("Closed.", TASK, kind="issue_closed"),
+    "change-nothing": lambda team: team.submit(TASK, {"answer": "", "branch": None}),
+    "finish": lambda team: team.finish(TASK),
+    "land": lambda team: team.land(TASK),
+    "send-back": lambda team: team.send_back(TASK, "It conflicts."),
+    "await-review": lambda team: team.ask_for_review(TASK),
+    "await-acceptance": lambda team: team.ask_for_acceptance(TASK),
+    "publish": lambda team: team.publish(TASK, Awaited.REVIEW),
+    "await-ci": lambda team: team.publish(TASK, Awaited.CI),
+    "accept": lambda team: team.submit(LANDING, Accepted("maintainer")),
+    "refuse": lambda team: team.submit(LANDING, Refused("branch", "A long reason. " * 2_000)),
+    "fail-landing": lambda team: team.fail(LANDING, "It broke."),
+    "cancel-landing": lambda team: team.store.cancel(LANDING, "No."),
+    "retry-landing": lambda team: team.store.requeue(LANDING),
+    "redo": lambda team: team.store.enqueue(queue=QUEUE, kind="code", brief={}, task_id=f"again1:{TASK}"),
+    "reject-review": lambda team: team.end_review(LANDING, Refused("branch", "No.")),
+    "rework-nothing": lambda team: team.change_nothing(team.start(f"again1:{TASK}")),
+    "land-rework": lambda team: team.land(team.start(f"again1:{TASK}")),
 }
 # The events, the board's column, the status, the state as a dependency, and the exit code.
 STATES = [
@@ -119,10 +117,10 @@ def test_every_state_is_covered() -> None:
 @pytest.mark.costly
 @pytest.mark.parametrize(("events", "stage", "status", "state", "code"), STATES)
 def test_all_views_agree(store: Tessera, events: str, stage: str, status: str, state: str, code: int) -> None:
-    workers = SampleTeam(store, QUEUE)
-    workers.add("Fix it")
+    team = SampleTeam(store, QUEUE)
+    team.add("Fix it")
     for event in events.split():
-        EVENTS[event](workers)
+        EVENTS[event](team)
 
     board = read(store, cards.board, cards.AskBoard(1))
     tasks = report.tasks_of(store, QUEUE)
@@ -159,8 +157,8 @@ def assert_lead_agrees(store: Tessera, state: State) -> None:
 
 
 def test_a_rejection_fails_only_the_run_in_which_it_happens(store: Tessera) -> None:
-    workers = SampleTeam(store, QUEUE)
-    workers.submit(workers.finish(workers.start(workers.add("Fix it"))), Refused("branch", "Not needed."))
+    team = SampleTeam(store, QUEUE)
+    team.submit(team.finish(team.start(team.add("Fix it"))), Refused("branch", "Not needed."))
 
     assert is_success(report.tasks_of(store, QUEUE), [TASK], since="9999")
     assert figures(store) == "0 running, 0 queued, 0 failed"
@@ -168,11 +166,11 @@ def test_a_rejection_fails_only_the_run_in_which_it_happens(store: Tessera) -> N
 
 
 def test_a_follow_up_that_changes_nothing_keeps_the_commit_and_the_diff(store: Tessera) -> None:
-    workers = SampleTeam(store, QUEUE)
-    workers.land(workers.start(workers.add("Fix it")))
+    team = SampleTeam(store, QUEUE)
+    team.land(team.start(team.add("Fix it")))
     before = Delegation(store, [QUEUE], is_running=True).progress(TASK)
-    EVENTS["redo"](workers)
-    EVENTS["rework-nothing"](workers)
+    EVENTS["redo"](team)
+    EVENTS["rework-nothing"](team)
 
     found = read(store, cards.details, TaskRef(TASK))
     after = Delegation(store, [QUEUE], is_running=True).progress(TASK)
@@ -183,9 +181,9 @@ def test_a_follow_up_that_changes_nothing_keeps_the_commit_and_the_diff(store: T
 
 
 def test_a_dependent_of_unlanded_work_and_the_poller_are_not_counted_as_ready(store: Tessera) -> None:
-    workers = SampleTeam(store, QUEUE)
-    workers.publish(workers.start(workers.add("First")), Awaited.REVIEW)
-    workers.add("Second", [TASK])
+    team = SampleTeam(store, QUEUE)
+    team.publish(team.start(team.add("First")), Awaited.REVIEW)
+    team.add("Second", [TASK])
     store.define_queue(f"{QUEUE}.forge")
     store.enqueue(queue=f"{QUEUE}.forge", kind="poll", brief={})
     headline = read_dashboard(store).headline
@@ -209,8 +207,8 @@ def test_status_and_top_fit_80_columns(store: Tessera, monkeypatch: pytest.Monke
 
 
 def test_only_a_persons_answer_counts_as_a_retry(store: Tessera) -> None:
-    workers = SampleTeam(store, QUEUE)
-    workers.start(workers.add("Fix it"))
+    team = SampleTeam(store, QUEUE)
+    team.start(team.add("Fix it"))
 
     def context() -> mock.Mock:
         return mock.Mock(store=store, handover=store.handover(TASK), lease=mock.Mock(task_id=TASK))

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
+
 import pytest
 
 from tessera.changes import cards, loading
@@ -97,3 +100,11 @@ def test_a_truncated_board_says_so_and_has_whole_cards(
     assert stages(store) == {"working": ["Old"], "landed": ["Latest"]}
     board = read(store, cards.board, cards.AskBoard(1))
     assert (board.is_complete, board.cards["working"][0].last_id) == (False, again)
+
+
+def test_a_claim_loads_only_what_it_needs_to_follow_a_change() -> None:
+    program = "import sys, tessera.queue.claiming.needed_work; print(*sys.modules)"
+    loaded = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
+    assert not {"tessera.library", "tessera.changes.state", "tessera.changes.lookups"} & {
+        *loaded.stdout.split()
+    }

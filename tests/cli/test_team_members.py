@@ -16,7 +16,7 @@ from tessera.cli.monitoring.dashboard import read_dashboard
 from tessera.core.errors import NotFound
 from tessera.core.locations.default_catalog import default_catalog
 from tessera.messages import Mail
-from tessera.monitoring import attention as team_report
+from tessera.monitoring.attention import read_team
 from tessera.team.joined.mailbox import Mailbox, ReadMail, SendMail
 from tessera.wake.reporting.presence import Problem, Process
 from tessera.wake.system import processes
@@ -165,15 +165,15 @@ def test_a_running_sender_is_reported_unless_it_awaits_running_tasks(store, here
     here.join(LEAD)
     finish(store, "Two bugs.")
     later = replace(store.health(), time="2100-01-01T00:00:00.000000Z")
-    (unread,) = team_report.read_team(store, here.roster().agents(), later, ()).unread
+    (unread,) = read_team(store, here.roster().agents(), later, ()).unread
     assert unread.summary == f"{LEAD} has not read 1 result"
     store.enqueue("q", "Another", sender=LEAD)
     store.claim("q", CODEX)
-    assert not team_report.read_team(store, here.roster().agents(), later, ()).unread
+    assert not read_team(store, here.roster().agents(), later, ()).unread
 
 
 def test_results_beyond_the_first_page_are_not_hidden(cli, store, monkeypatch):
-    monkeypatch.setattr(team_report, "PAGE_MAX", 1)
+    monkeypatch.setattr("tessera.monitoring.attention.PAGE_MAX", 1)
     store.enqueue("q", "Later", sender=LEAD, delay_seconds=600)
     finish(store, "Two bugs.")
     assert "Two bugs." in follow(cli, attention(cli)[0]).stdout

@@ -14,7 +14,6 @@ from typing import Any, Final
 from msgspec import Struct
 
 from tessera.core.documents import lenient
-from tessera.core.names import CALL_KIND as CALL_KIND
 
 CHECK_KIND: Final = "tessera.check"  # in a landing queue: runs the check on the commit in its brief
 CALL: Final = "tessera_call"  # the key of `Call` in a brief

@@ -145,11 +145,11 @@ def board(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBoard) 
         raise NotFound(f"no team uses the queue {request.queue}; check the queue's name")
     queues = [request.queue] if request.queue else loader.queues
     is_complete = not queues or loader.add_queues(queues)
-    stages = Positions(loader)
+    positions = Positions(loader)
     columns: dict[Stage, list[tuple[Chain[CardTask], Position]]] = {stage: [] for stage in Stage}
-    chains = [chain for chain in stages.chains if chain.tasks[0].queue in queues]
+    chains = [chain for chain in positions.chains if chain.tasks[0].queue in queues]
     for chain in chains:
-        position = stages.position(chain)
+        position = positions.of(chain)
         columns[position.stage].append((chain, position))
     columns[Stage.QUEUED].sort(key=lambda entry: _claim_order(entry[0].last))
     for stage in FINAL_STAGES:
@@ -159,12 +159,12 @@ def board(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBoard) 
         for stage in ([request.stage] if request.stage else Stage)
         for entry in columns[stage][request.offset : request.offset + request.limit]
     ]
-    maker = CardMaker(loader, stages, chains if request.limit else [])
+    maker = CardMaker(loader, positions, chains if request.limit else [])
     cards: dict[Stage, list[Card]] = {stage: [] for stage in Stage}
     for card in maker.cards(shown):
         cards[card.position.stage].append(card)
     counts = {stage: len(entries) for stage, entries in columns.items()}
-    newest = max(loader.steps, default=0)
+    newest = max(loader.tasks, default=0)
     reviews_asked = sum(position.ask is not None for _, position in columns[Stage.IN_REVIEW])
     states = Counter(position.state.counted_as for entries in columns.values() for _, position in entries)
     return Board(
@@ -183,11 +183,11 @@ def board(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBoard) 
 class CardMaker:
     """Builds the task cards of the team's kanban board, reading each task's title, agent and cost."""
 
-    def __init__(self, loader: Loader, stages: Positions, chains: Sequence[Chain[CardTask]]) -> None:
+    def __init__(self, loader: Loader, positions: Positions, chains: Sequence[Chain[CardTask]]) -> None:
         self._loader = loader
-        self._stages = stages
-        steps = (step for chain in chains for step in (*chain.tasks, *chain.landings) if step.row.attempts)
-        self._spending = by_serial(loader.tx, "spending_of_tasks", steps)
+        self._positions = positions
+        loaded = (task for chain in chains for task in (*chain.tasks, *chain.landings) if task.row.attempts)
+        self._spending = by_serial(loader.tx, "spending_of_tasks", loaded)
         self.cost_usd: float = sum(row.cost_usd for row in self._spending.values())
         self.unpriced: int = sum(row.unpriced for row in self._spending.values())
         self._briefs: dict[int, bytes] = {}  # by serial
@@ -204,7 +204,7 @@ class CardMaker:
         rows = by_serial(tx, "short_briefs_of_tasks", described, chars=_BRIEF_CHARS_MAX)
         self._briefs = {serial: row.text for serial, row in rows.items()}
         titles = self._titles(firsts)
-        started = [step for chain in chains for step in (*chain.tasks, *chain.landings) if step.row.attempts]
+        started = [task for chain in chains for task in (*chain.tasks, *chain.landings) if task.row.attempts]
         workers = {serial: row.worker for serial, row in by_serial(tx, "last_workers", started).items()}
         self.progress = by_serial(tx, "progress_of_tasks", started)
         for serial, row in self.progress.items():
@@ -217,30 +217,30 @@ class CardMaker:
     ) -> Card:
         first = chain.tasks[0]
         last = chain.last
-        rounds = max(round_of(step.task_id)[0] for step in chain.tasks)
+        rounds = max(round_of(task.task_id)[0] for task in chain.tasks)
         agent = ""
         model = ""
         name = ""
         causes = reversed(self._brief(chain.tasks[-1]).returned.causes)
         resumed = {rounds - age for age, cause in enumerate(causes) if cause == Cause.RESUMED}
-        worked = (step for step in chain.tasks if round_of(step.task_id)[0] not in resumed)
-        for step in () if position.waits_for else sorted(worked, key=lambda step: step.row.serial):
-            serial = step.row.serial
+        worked = (task for task in chain.tasks if round_of(task.task_id)[0] not in resumed)
+        for task in () if position.waits_for else sorted(worked, key=lambda task: task.row.serial):
+            serial = task.row.serial
             saved = self.checkpoints.get(serial, stored.Checkpoint())
             spent = self._spending.get(serial)
-            own = step.row.worker or workers.get(serial, "")
-            started = agent_name(own, step.task_id, step.queue)
+            own = task.row.worker or workers.get(serial, "")
+            started = agent_name(own, task.task_id, task.queue)
             name = started or name
             worker = own.partition("@")[0]
             if saved.program or worker:
                 agent = started if started != own else saved.program or worker
                 model = saved.model or (spent.model if spent else "")
-        spending = [self._spending.get(step.row.serial) for step in (*chain.tasks, *chain.landings)]
+        spending = [self._spending.get(task.row.serial) for task in (*chain.tasks, *chain.landings)]
         paid = [
-            step for step in chain.tasks if step.row.attempts and round_of(step.task_id)[0] not in resumed
+            task for task in chain.tasks if task.row.attempts and round_of(task.task_id)[0] not in resumed
         ]
         paid = paid[: -1 if position.waits_for else None] + [
-            step for step in chain.landings if self._is_reviewed(step)
+            task for task in chain.landings if self._is_reviewed(task)
         ]
         return Card(
             task_id=first.task_id,
@@ -249,9 +249,7 @@ class CardMaker:
             title=titles[first.task_id],
             position=position,
             waits_for=[
-                Dependency(
-                    task_id := each.tasks[0].task_id, titles[task_id], self._stages.position(each).stage
-                )
+                Dependency(task_id := each.tasks[0].task_id, titles[task_id], self._positions.of(each).stage)
                 for each in position.waits_for[:AWAITED_MAX]
             ],
             agent=agent,
@@ -265,7 +263,7 @@ class CardMaker:
             can_cancel=last.row.state not in ENDED,
             landed=chain.landed,
             worker=name,
-            is_unmeasured=any(step.row.serial not in self._spending for step in paid)
+            is_unmeasured=any(task.row.serial not in self._spending for task in paid)
             or any(spent.unpriced for spent in spending if spent),
             is_delegated=ORIGIN in (first.row.labels or ""),
         )
@@ -273,7 +271,7 @@ class CardMaker:
     def has_prices(self, chain: Chain[CardTask]) -> bool:
         """Return True if a task has a cost, or all its model calls were recorded as free."""
         spending = [
-            row for step in (*chain.tasks, *chain.landings) if (row := self._spending.get(step.row.serial))
+            row for task in (*chain.tasks, *chain.landings) if (row := self._spending.get(task.row.serial))
         ]
         return any(row.cost_usd or not row.unpriced for row in spending)
 
@@ -281,8 +279,8 @@ class CardMaker:
         saved = self.checkpoints.get(landing.row.serial)
         return bool(saved and saved.review and saved.review.verdict)
 
-    def _brief(self, step: CardTask) -> _Brief:
-        return lenient.decode(self._briefs.get(step.row.serial), _Brief) or _Brief()
+    def _brief(self, task: CardTask) -> _Brief:
+        return lenient.decode(self._briefs.get(task.row.serial), _Brief) or _Brief()
 
     def _pull_request(self, chain: Chain[CardTask]) -> stored.Record | None:
         for landing in reversed(chain.landings):
@@ -295,19 +293,19 @@ class CardMaker:
                     return stored.Record("", url=outcome.pull_request)
         return None
 
-    def _titles(self, steps: Sequence[CardTask]) -> dict[str, str]:
+    def _titles(self, loaded: Sequence[CardTask]) -> dict[str, str]:
         tx = self._loader.tx
-        full = handover.titles_of(tx, sorted({step.row.serial for step in steps})) if steps else {}
+        full = handover.titles_of(tx, sorted({task.row.serial for task in loaded})) if loaded else {}
         briefs = {serial: lenient.decode(text, object) for serial, text in self._briefs.items()}
         return {
-            step.task_id: short_title(full.get(step.row.serial, ""), briefs.get(step.row.serial))
-            or step.task_id
-            for step in steps
+            task.task_id: short_title(full.get(task.row.serial, ""), briefs.get(task.row.serial))
+            or task.task_id
+            for task in loaded
         }
 
 
-def _claim_order(step: CardTask) -> tuple[int, int, str]:
-    return -step.row.priority, step.row.created_at, step.task_id
+def _claim_order(task: CardTask) -> tuple[int, int, str]:
+    return -task.row.priority, task.row.created_at, task.task_id
 
 
 class Landing(Struct, frozen=True):
@@ -341,11 +339,15 @@ def details(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef)
     loader = Loader(tx, caller)
     row = tasks.readable_task(tx, caller, request.task_id)
     loader.add([row])
-    stages = Positions(loader)
-    step = loader.steps.get(row.serial)
-    ids = {step.task_id, step.requeued_as} if step else set()
+    positions = Positions(loader)
+    task = loader.tasks.get(row.serial)
+    ids = {task.task_id, task.requeued_as} if task else set()
     chain = next(
-        (each for each in stages.chains if any(one.task_id in ids for one in (*each.tasks, *each.landings))),
+        (
+            each
+            for each in positions.chains
+            if any(one.task_id in ids for one in (*each.tasks, *each.landings))
+        ),
         None,
     )
     if chain is None:
@@ -353,9 +355,9 @@ def details(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef)
             "this task is not on the team board, which shows only the tasks that `tessera up` runs. "
             "Look for it on its queue's page instead"
         )
-    maker = CardMaker(loader, stages, [chain])
+    maker = CardMaker(loader, positions, [chain])
     first = chain.tasks[0]
-    (card,) = maker.cards([(chain, stages.position(chain))])
+    (card,) = maker.cards([(chain, positions.of(chain))])
     briefs = by_serial(tx, "short_briefs_of_tasks", [first], chars=10 * SHOWN_CHARS_MAX)
     brief = next((lenient.decode(each.text, dict) for each in briefs.values()), None) or {}
     return Details(
@@ -370,7 +372,7 @@ def details(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef)
     )
 
 
-def positions(
+def changes_of(
     tx: Transaction, runtime: Runtime, caller: Caller, request: Sequence[str]
 ) -> dict[str, tuple[Chain[CardTask], Position]]:
     """Return the change of each requested task, for the pages that would otherwise show it as done.
@@ -379,10 +381,10 @@ def positions(
     """
     loader = Loader(tx, caller)
     loader.add(tasks.tasks_by_id(tx, list(request)).values())
-    stages = Positions(loader)
+    positions = Positions(loader)
     return {
-        task.task_id: (chain, stages.position(chain))
-        for chain in stages.chains
+        task.task_id: (chain, positions.of(chain))
+        for chain in positions.chains
         if not chain.is_only_answer
         for task in (*chain.tasks, *chain.landings)
         if task.task_id in request

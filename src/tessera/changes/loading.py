@@ -55,7 +55,7 @@ _LINKS_MAX: Final = 10 * TASKS_MAX
 class CardTask(Struct, eq=False):
     """A stored task that belongs to a card on the kanban board: an agent's task or a merge task.
 
-    This is unrelated to durable steps. `row` is the task's database row.
+    `row` is the task's database row.
     """
 
     row: TaskRow
@@ -79,12 +79,12 @@ def coding_queues(tx: Transaction, caller: Caller) -> list[str]:
     )
 
 
-def by_serial(tx: Transaction, statement: str, steps: Iterable[CardTask], **params: Any) -> dict[int, Any]:
-    """Run a SQL statement for the tasks in `steps`, and return its rows by `serial` (internal task id).
+def by_serial(tx: Transaction, statement: str, loaded: Iterable[CardTask], **params: Any) -> dict[int, Any]:
+    """Run a SQL statement for the tasks in `loaded`, and return its rows by `serial` (internal task id).
 
     The statement must return at most one row per task.
     """
-    serials = sorted({step.row.serial for step in steps})
+    serials = sorted({task.row.serial for task in loaded})
     rows = tx.all(statement, serials=json_text(serials), **params) if serials else []
     return {row.serial: row for row in rows}
 
@@ -102,7 +102,7 @@ class Loader:
         known = {*self.queues, *helper_queues(self.queues)}
         visible = tasks.visible_queues(tx, caller)
         self.queues += [row.name for row in visible if row.queue in others and row.name not in known]
-        self.steps: dict[int, CardTask] = {}  # by serial
+        self.tasks: dict[int, CardTask] = {}  # by serial
         self.outcomes: dict[str, stored.Outcome] = {}  # by the landing's id
         self._caller = caller
         names = {*self.queues, *(name + LANDING_QUEUE_SUFFIX for name in self.queues)}
@@ -144,13 +144,13 @@ class Loader:
     def add(self, rows: Iterable[TaskRow]) -> None:
         """Load the tasks in `rows` and all related tasks: earlier tries, retries and merge tasks."""
         while new := self._keep(rows):
-            requeued = [step.row.serial for step in new if step.row.state in FAILED or step.row.requeued_from]
+            requeued = [task.row.serial for task in new if task.row.state in FAILED or task.row.requeued_from]
             self._lineages.load(requeued)
             serials = {each for serial in requeued for each in self._lineages.serials(serial)}
             ids = sorted(self._linked_ids(new) - self._known)
             self._known.update(ids)
             rows = [
-                *tasks.numbered(self.tx, serials - self.steps.keys()).values(),
+                *tasks.numbered(self.tx, serials - self.tasks.keys()).values(),
                 *(tasks.tasks_by_id(self.tx, ids).values() if ids else ()),
             ]
 
@@ -160,14 +160,14 @@ class Loader:
         The oldest group comes first. A group is left out if the caller's API key does not permit the original
         task's kind.
         """
-        for serial, step in self.steps.items():
-            current = self.steps.get(self._lineages.current(serial), step)
-            step.requeued_as = None if current is step else current.task_id
-        members = {step.task_id: step for _, step in sorted(self.steps.items())}
-        unresolved = {name for name, step in members.items() if step.row.cancel_reason is None}
-        replaced = {name for name, step in members.items() if step.row.cancel_reason in LEFT_PLAN}
+        for serial, task in self.tasks.items():
+            current = self.tasks.get(self._lineages.current(serial), task)
+            task.requeued_as = None if current is task else current.task_id
+        members = {task.task_id: task for _, task in sorted(self.tasks.items())}
+        unresolved = {name for name, task in members.items() if task.row.cancel_reason is None}
+        replaced = {name for name, task in members.items() if task.row.cancel_reason in LEFT_PLAN}
         snapshot = Snapshot(
-            [(step, step.requeued_as) for step in members.values()], self.outcomes, unresolved
+            [(task, task.requeued_as) for task in members.values()], self.outcomes, unresolved
         )
         found = snapshot.chains(self.queues, replaced)
         kinds = self._caller.kinds
@@ -177,22 +177,22 @@ class Loader:
         new = {
             row.serial: CardTask(row, row.task_id, name, row.kind, STATES[row.state], row.last_error)
             for row in rows
-            if row.serial not in self.steps and (name := self._names.get(row.queue))
+            if row.serial not in self.tasks and (name := self._names.get(row.queue))
         }
-        self.steps |= new
-        self._known.update(step.task_id for step in new.values())
+        self.tasks |= new
+        self._known.update(task.task_id for task in new.values())
         return list(new.values())
 
-    def _linked_ids(self, steps: list[CardTask]) -> set[str]:
-        done = [step for step in steps if step.row.state == DONE]
-        ids = {derived_id("land", step.task_id) for step in done if step.queue in self.queues}
-        ids.update(next_round_id(step.task_id) for step in steps if step.queue in self.queues)
-        ids.update(original_id(step.task_id) for step in steps if ":" in step.task_id)
-        ids.update(step.task_id.removeprefix("land:") for step in steps)
-        landings = (step for step in done if step.queue not in self.queues)
+    def _linked_ids(self, loaded: list[CardTask]) -> set[str]:
+        done = [task for task in loaded if task.row.state == DONE]
+        ids = {derived_id("land", task.task_id) for task in done if task.queue in self.queues}
+        ids.update(next_round_id(task.task_id) for task in loaded if task.queue in self.queues)
+        ids.update(original_id(task.task_id) for task in loaded if ":" in task.task_id)
+        ids.update(task.task_id.removeprefix("land:") for task in loaded)
+        landings = (task for task in done if task.queue not in self.queues)
         for serial, output in by_serial(self.tx, "last_outputs", landings).items():
             if outcome := stored.outcome_in(lenient.decode(output.text, object)):
-                self.outcomes[self.steps[serial].task_id] = outcome
+                self.outcomes[self.tasks[serial].task_id] = outcome
                 if isinstance(outcome, stored.SentBack):
                     ids.add(outcome.sent_back_as)
         return ids
@@ -245,10 +245,10 @@ class Positions:
         self._needs: dict[int, list[int]] = {}  # the serials of dependencies, by the dependent's serial
         self._load_dependencies()
         self.chains = loader.chains()
-        self._chain_of = {step.task_id: chain for chain in self.chains for step in chain.tasks}
+        self._chain_of = {task.task_id: chain for chain in self.chains for task in chain.tasks}
         unfinished = [chain.last for chain in self.chains if chain.last.row.state not in ENDED]
         self._progress: dict[int, ProgressRow] = by_serial(
-            tx, "progress_of_tasks", (step for step in unfinished if step.row.attempts)
+            tx, "progress_of_tasks", (task for task in unfinished if task.row.attempts)
         )
         stopped = [chain.tasks[-1] for chain in self.chains if chain.status in STOPPED]
         self._withdrawn = {
@@ -256,7 +256,7 @@ class Positions:
             for serial, row in by_serial(tx, "overview_of", stopped).items()
             if row.note_kind == "issue_closed"
         }
-        queues = json_text(sorted({step.row.queue for step in unfinished}))
+        queues = json_text(sorted({task.row.queue for task in unfinished}))
         numbers = tx.all(
             "open_question_numbers_page_of",
             queues=queues,
@@ -269,7 +269,7 @@ class Positions:
         for row in handover.question_rows(tx, [number.value for number in numbers]) if numbers else ():
             self._questions.setdefault(row.serial, []).append(handover.question(row, tx.now))
 
-    def position(self, chain: Chain[CardTask]) -> Position:
+    def of(self, chain: Chain[CardTask]) -> Position:
         """Return a change's state, with a note on what it is doing or waiting for."""
         row = chain.last.row
         progress = self._progress.get(row.serial)
@@ -338,11 +338,11 @@ class Positions:
         A join task, which exists only to bundle many dependencies, is replaced by the tasks that it bundles.
         """
         for number in self._needs.get(serial, ()):
-            if number not in seen and (step := self._loader.steps.get(number)):
+            if number not in seen and (task := self._loader.tasks.get(number)):
                 seen.add(number)
-                if step.kind == JOIN_KIND:
+                if task.kind == JOIN_KIND:
                     yield from self._awaited(number, seen)
-                elif (chain := self._chain_of.get(step.task_id)) and not chain.has_ended:
+                elif (chain := self._chain_of.get(task.task_id)) and not chain.has_ended:
                     yield chain
 
     def _load_dependencies(self) -> None:
@@ -355,17 +355,17 @@ class Positions:
         for only_joins in (False, True):
             serials = [
                 serial
-                for serial, step in loader.steps.items()
-                if step.row.dependencies
-                and step.row.state not in ENDED
-                and step.queue in loader.queues
-                and only_joins == (step.kind == JOIN_KIND)
+                for serial, task in loader.tasks.items()
+                if task.row.dependencies
+                and task.row.state not in ENDED
+                and task.queue in loader.queues
+                and only_joins == (task.kind == JOIN_KIND)
             ]
             if serials:
                 links = self._tx.all("prerequisites_of_tasks", serials=json_text(serials), limit=_LINKS_MAX)
                 for link in links:
                     self._needs.setdefault(link.dependent, []).append(link.dependency)
-                missing = {link.dependency for link in links} - loader.steps.keys()
+                missing = {link.dependency for link in links} - loader.tasks.keys()
                 loader.add(tasks.numbered(self._tx, missing).values())
 
 

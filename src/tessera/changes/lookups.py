@@ -1,10 +1,12 @@
 """Read changes through the API of a local or remote store.
 
-Follow-ups are requeues, and tasks whose ids derive from an earlier task's id:
+A change consists of the user's task and its follow-ups. Those are requeues, and tasks with derived ids:
 
 - `land:ID` merges the agent's branch. This is called a "landing".
 - `tick:ID` ticks off the task in its plan file.
 - `againN:ID` returns the branch to the agent for the Nth round of changes ("rework").
+
+Retention may have removed any of them. `LookupsWithRemoved` reads what it has left of their endings.
 """
 
 from __future__ import annotations

@@ -8,10 +8,8 @@ from collections.abc import Collection, Iterable
 from enum import StrEnum
 from typing import Any, Final
 
-from tessera.core.agent_names import STARTED_WORKER as STARTED_WORKER
-from tessera.core.names import DELEGATED_PREFIX
-from tessera.core.names import LANDING_KIND as LANDING_KIND
-from tessera.core.names import TEAM_QUEUE as TEAM_QUEUE
+from tessera.core.agent_names import STARTED_WORKER
+from tessera.core.names import DELEGATED_PREFIX, TEAM_QUEUE
 
 RETURNED: Final = "not_landed"  # the key of `Returned` in a brief
 WORK_FIELDS: Final = ("branch", "commit", "base", "other_bases", "includes")  # of an output, to build on it
@@ -100,8 +98,8 @@ def original_id(task_id: str) -> str:
 def with_landings(queues: Collection[str]) -> list[str]:
     """Return the names in `queues` that have a matching merge queue, sorted.
 
-    For example, "work" is returned if "work.landing" is also present. These are the queues of `tessera
-    team`.
+    For example, "work" is returned if "work.landing" is also present. These are the queues of coding
+    agents.
     """
     return sorted(name for name in queues if name + LANDING_QUEUE_SUFFIX in queues)
 

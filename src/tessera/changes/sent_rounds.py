@@ -1,4 +1,4 @@
-"""Follow a delegated task that a team has taken. Its first result is not its end.
+"""Give the tasks on a sender's list the state of their whole change. A first result is not the end.
 
 The work may still have to land, may go back to an agent, or may be continued with a message.
 """

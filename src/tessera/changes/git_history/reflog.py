@@ -1,6 +1,7 @@
 """Read from a branch's reflog how it was renamed, and whether Tessera has created it.
 
-Git keeps that entry through a rename, and deletes it with the branch.
+Git records `git branch --move` there. The first entry shows who created the branch. It survives a rename,
+and is deleted with the branch.
 """
 
 from __future__ import annotations

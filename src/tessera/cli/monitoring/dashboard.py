@@ -152,12 +152,13 @@ def read_dashboard(
         dead_tasks=store.find_tasks(state="dead", unresolved=True, limit=ROWS_MAX).tasks if failures else (),
         limit=ROWS_MAX,
     )
+
     findings = needs.problems
-    settings = TeamState()
+    team = TeamState()
     if root or with_landings(totals) or LIMITS_QUEUE in totals or kinds[Kind.DEPENDENCY]:
         from tessera.cli.monitoring import change_rows
 
-        settings = change_rows.read(
+        team = change_rows.read(
             store,
             root,
             totals,
@@ -169,32 +170,34 @@ def read_dashboard(
             with_report=with_report,
             for_people=for_people,
         )
-        findings = [change_rows.with_title(store, each, settings.states) for each in findings]
-    names = OwnNames(settings.states, settings.own_ids)
-    blocked_count = settings.blocked_tasks + sum(
+        findings = [change_rows.with_title(store, each, team.states) for each in findings]
+    names = OwnNames(team.states, team.own_ids)
+    blocked_count = team.blocked_tasks + sum(
         count for kind, count in kinds.items() if kind not in (None, Kind.DEPENDENCY, Kind.IDLE)
     )
-    findings = [*findings, *settings.findings, *(_unread_mail() if url else ())]
+    findings = [*findings, *team.findings, *(_unread_mail() if url else ())]
     findings.sort(key=lambda each: _ORDER.index("question" if each.type == "review" else each.type))
     findings = [*stalls, *findings]
+
     problems = [_problem_row(each, now_us) for each in findings]
-    polling = {name + POLLING_QUEUE_SUFFIX for name in settings.states}
+    polling = {name + POLLING_QUEUE_SUFFIX for name in team.states}
     at_work = (names.row(row) for row in _running(store, workers.workers, now_us, polling))
-    running = [*islice(at_work, ROWS_MAX), *settings.idle]
+    running = [*islice(at_work, ROWS_MAX), *team.idle]
     if root is not None:
         suffix = f"@{host_name(per_boot=True)}:{root}"  # of the names of this repository's workers
         problems, running = ([_without_suffix(row, suffix) for row in rows] for rows in (problems, running))
-    jobs = job_rows.read(store, JOB_TASKS_MAX) if for_people else []
-    is_fresh = bool(jobs) and instant_us(jobs[0].updated_at) > now_us - COST_SECONDS * SECOND_US
-    current_jobs = [job for job in jobs if not job.is_finished or (is_fresh and job is jobs[0])]
+
     time = f"{counts.as_of[11:19]} UTC"
+    figures = (
+        _figures(totals, team.states),
+        f"{blocked_count} blocked" if blocked_count else "",
+        f"{kinds[None]}{'+' if has_more else ''} to answer",
+        f"{total_text(f'{amount_text(costs.total_usd)} USD', costs.unpriced)} in 24 h",
+        time,
+    )
     return Dashboard(
         time=time,
-        headline=f"{_figures(totals, settings.states)}, "
-        f"{f'{blocked_count} blocked, ' if blocked_count else ''}"
-        f"{kinds[None]}{'+' if has_more else ''} to answer, "
-        f"{total_text(f'{amount_text(costs.total_usd)} USD', costs.unpriced)} in 24 h, {time}"
-        + settings.tallies,
+        headline=", ".join(filter(None, figures)) + team.tallies,
         sections=(
             Section(
                 "Needs attention",
@@ -208,19 +211,19 @@ def read_dashboard(
                 running,
                 "No tasks are running.",
             ),
-            *map(job_rows.section, current_jobs),
+            *(map(job_rows.section, _current_jobs(store, now_us)) if for_people else ()),
             *_agent_sections(joined, needs.team),
-            *settings.sections,
+            *team.sections,
             Section(
                 "Queues",
                 ("queue", "", "running", "queued", "waiting", "failed", "done", "USD in 24 h"),
-                _queues(totals, costs, paused, settings.states)[:ROWS_MAX],
+                _queues(totals, costs, paused, team.states)[:ROWS_MAX],
                 f"No queues yet. {ADD_A_TASK}",
             ),
         ),
         paused=paused,
         names=names,
-        reviews=settings.reviews,
+        reviews=team.reviews,
         status=Status(
             counts.as_of,
             [each.as_problem() for each in findings if each.type not in ("doubt", "worker")],
@@ -230,11 +233,18 @@ def read_dashboard(
             costs.unpriced,
             suspended,
             joined,
-            settings.report,
+            team.report,
             [each.as_problem() for each in findings if each.type == "doubt"],
             [each.as_problem() for each in findings if each.type == "worker"],
         ),
     )
+
+
+def _current_jobs(store: Tessera, now_us: int) -> list[models.TeamJob]:
+    """Return the unfinished jobs, and the latest one if it has ended recently."""
+    jobs = job_rows.read(store, JOB_TASKS_MAX)
+    is_fresh = bool(jobs) and instant_us(jobs[0].updated_at) > now_us - COST_SECONDS * SECOND_US
+    return [job for job in jobs if not job.is_finished or (is_fresh and job is jobs[0])]
 
 
 def _without_suffix(row: Row, suffix: str) -> Row:

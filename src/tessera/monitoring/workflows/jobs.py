@@ -59,25 +59,25 @@ class Job:
         self._flow = flow
         self.loader = Loader(tx, caller, {member.queue for member in flow.members})
         self.loader.add(tasks.numbered(tx, {member.serial for member in flow.members}).values())
-        stages = Positions(self.loader)
-        chain_of = {step.task_id: chain for chain in stages.chains for step in chain.tasks}
+        positions = Positions(self.loader)
+        chain_of = {task.task_id: chain for chain in positions.chains for task in chain.tasks}
         firsts = {id(chain_of.get(member.task_id)): member for member in reversed(flow.members)}
         self.chains = {each: chain_of[each.task_id] for each in firsts.values() if each.task_id in chain_of}
-        self.maker = CardMaker(self.loader, stages, [*self.chains.values()])
-        cards = self.maker.cards([(chain, stages.position(chain)) for chain in self.chains.values()])
+        self.maker = CardMaker(self.loader, positions, [*self.chains.values()])
+        cards = self.maker.cards([(chain, positions.of(chain)) for chain in self.chains.values()])
         self.cards = dict(zip(self.chains, cards, strict=True))
         teams = with_landings({row.name for row in tx.all("all_queues")})
         self._unreadable = {*teams} - {*coding_queues(tx, caller)}  # the key cannot read their landings
-        senders = [value_of(step.row.labels, SENDER) for _, step in sorted(self.loader.steps.items())]
+        senders = [value_of(task.row.labels, SENDER) for _, task in sorted(self.loader.tasks.items())]
         self.lead = next(filter(None, senders), "")
         names = {*filter(None, senders), *(card.worker for card in cards)}
         self._namesakes = Counter(found[1] for name in names if (found := _JOINED_NAME.fullmatch(name)))
-        self._queues = {step.task_id: step.queue for step in self.loader.steps.values()}
+        self._queues = {task.task_id: task.queue for task in self.loader.tasks.values()}
 
     def short_name(self, name: str | None, task_id: str = "") -> str:
         """Return an agent's name without its machine and directory, unless that would be ambiguous."""
         name = agent_name(name, task_id, self._queues.get(task_id))
-        if started := STARTED_WORKER.fullmatch(name):  # a team has taken a part, or a retry
+        if started := STARTED_WORKER.fullmatch(name):  # a worker of `tessera up` has taken a part or a retry
             return f"{started[1]} (started)"
         found = _JOINED_NAME.fullmatch(name)
         if found and self._namesakes[found[1]] <= 1:
@@ -104,7 +104,7 @@ class Job:
             title=first.title if first else start.kind,
             lead=self.short_name(self.lead),
             created_at=rfc3339(min(member.first_created_at for member in self._flow.members)),
-            updated_at=rfc3339(max(step.row.updated_at for step in self.loader.steps.values())),
+            updated_at=rfc3339(max(task.row.updated_at for task in self.loader.tasks.values())),
             counts={name: counts[name] for name in STAGES if name in counts},
             is_finished=counts.keys().isdisjoint(UNFINISHED),
             cost_usd=self._cost_usd(nodes.values()),
@@ -224,17 +224,17 @@ class _Round(Struct, frozen=True):
 def job_page(tx: Transaction, runtime: Runtime, caller: Caller, request: AskJob) -> JobPage:
     """Return a job's tree, and its latest delegations, notes, questions, answers, reviews and results."""
     job = Job(tx, caller, request.flow)
-    members = {step.task_id: member for member, c in job.chains.items() for step in (*c.tasks, *c.landings)}
-    steps = [step for _, step in sorted(job.loader.steps.items()) if step.task_id in members]
-    page = {"serials": json_text([step.row.serial for step in steps]), "limit": request.messages + 1}
-    sent = [step for step in steps if step.queue in job.loader.queues and not step.row.requeued_from]
+    members = {task.task_id: member for member, c in job.chains.items() for task in (*c.tasks, *c.landings)}
+    loaded = [task for _, task in sorted(job.loader.tasks.items()) if task.task_id in members]
+    page = {"serials": json_text([task.row.serial for task in loaded]), "limit": request.messages + 1}
+    sent = [task for task in loaded if task.queue in job.loader.queues and not task.row.requeued_from]
     questions = handover.questions(tx, [row.value for row in tx.all("question_numbers_of_task", **page)])
     said = [
         *_requests(job, sent[-request.messages - 1 :]),
         *_notes(tx, page),
         *_questions(questions),
         *_results(job, page),
-        *(each for step in steps for each in _endings(job, step, questions)),
+        *(each for task in loaded for each in _endings(job, task, questions)),
     ]
     said.sort(key=lambda each: each[0])
     messages = [
@@ -253,23 +253,23 @@ def job_page(tx: Transaction, runtime: Runtime, caller: Caller, request: AskJob)
     return JobPage(job.view(request.tasks, stage=request.stage), messages, len(said) > len(messages))
 
 
-def _requests(job: Job, steps: list[CardTask]) -> Iterator[_Said]:
+def _requests(job: Job, loaded: list[CardTask]) -> Iterator[_Said]:
     """Yield each task's input, and the reason for each further round unless a review already gives it."""
-    briefs = by_serial(job.loader.tx, "short_briefs_of_tasks", steps, chars=DOCUMENT_CHARS_MAX)
-    for step in steps:
-        row = briefs.get(step.row.serial)
+    briefs = by_serial(job.loader.tx, "short_briefs_of_tasks", loaded, chars=DOCUMENT_CHARS_MAX)
+    for task in loaded:
+        row = briefs.get(task.row.serial)
         brief = lenient.decode(row.text if row else None, dict) or {}
-        at = step.row.created_at
-        if not round_of(step.task_id)[0]:
-            sender = value_of(step.row.labels, SENDER)
+        at = task.row.created_at
+        if not round_of(task.task_id)[0]:
+            sender = value_of(task.row.labels, SENDER)
             words = without_warning(str(brief.get(text_tasks.WORDS, "")), sender)
-            yield at, step.task_id, "delegated" if sender else "added", sender, words
+            yield at, task.task_id, "delegated" if sender else "added", sender, words
         elif (again := lenient.convert(brief, _Round, key=RETURNED)) and again.causes:
             words = without_warning(again.why, job.lead)
             if words != again.why:
-                yield at, step.task_id, "followed up on", job.lead, words
+                yield at, task.task_id, "followed up on", job.lead, words
             elif again.causes[-1] not in (Cause.REVIEWER, Cause.PERSON):
-                yield at, step.task_id, "sent back", None, words
+                yield at, task.task_id, "sent back", None, words
 
 
 def _notes(tx: Transaction, page: dict[str, Any]) -> Iterator[_Said]:
@@ -291,29 +291,29 @@ def _questions(questions: list[Question]) -> Iterator[_Said]:
 
 def _results(job: Job, page: dict[str, Any]) -> Iterator[_Said]:
     for row in job.loader.tx.all("newest_results", chars=DOCUMENT_CHARS_MAX, **page):
-        step = job.loader.steps[row.serial]
+        task = job.loader.tasks[row.serial]
         if not row.ok:
-            yield row.submitted_at, step.task_id, "failed at", row.worker, row.error or ""
-        elif step.queue in job.loader.queues:
+            yield row.submitted_at, task.task_id, "failed at", row.worker, row.error or ""
+        elif task.queue in job.loader.queues:
             words = _words(row.output) if row.output else "(The result is too long to show here.)"
-            yield row.submitted_at, step.task_id, "finished", row.worker, words
+            yield row.submitted_at, task.task_id, "finished", row.worker, words
 
 
-def _endings(job: Job, step: CardTask, questions: list[Question]) -> Iterator[_Said]:
+def _endings(job: Job, task: CardTask, questions: list[Question]) -> Iterator[_Said]:
     """Yield a reviewer agent's findings, a landing and a cancellation."""
-    review = job.maker.checkpoints.get(step.row.serial, stored.Checkpoint()).review
-    outcome = job.loader.outcomes.get(step.task_id)
+    review = job.maker.checkpoints.get(task.row.serial, stored.Checkpoint()).review
+    outcome = job.loader.outcomes.get(task.task_id)
     if review and review.verdict:
         verb, words = _findings(review.verdict)
         # A verdict has no time of its own. It is saved before a person is asked, and before the merge.
-        asked = (instant_us(each.asked_at) for each in questions if each.task_id == step.task_id)
-        at = min([job.maker.progress[step.row.serial].saved_at or step.row.updated_at, *asked])
-        yield at, step.task_id, verb, review.reviewer, words
+        asked = (instant_us(each.asked_at) for each in questions if each.task_id == task.task_id)
+        at = min([job.maker.progress[task.row.serial].saved_at or task.row.updated_at, *asked])
+        yield at, task.task_id, verb, review.reviewer, words
     if isinstance(outcome, stored.Landed):
         words = f"Commit `{outcome.landed[:12]}` in `{outcome.into}`"
-        yield step.row.updated_at, step.task_id, "landed", None, words
-    if step.state == "cancelled":
-        yield step.row.updated_at, step.task_id, "cancelled", None, step.row.cancel_reason or ""
+        yield task.row.updated_at, task.task_id, "landed", None, words
+    if task.state == "cancelled":
+        yield task.row.updated_at, task.task_id, "cancelled", None, task.row.cancel_reason or ""
 
 
 def _findings(verdict: Verdict) -> tuple[str, str]:

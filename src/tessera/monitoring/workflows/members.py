@@ -2,8 +2,9 @@
 
 Requeuing a task replaces it with a new task. Only the new task is listed.
 
-The label is a digest of a task's id or of a conversation's. A task's parts are therefore in the label index,
-but the task that a part belongs to has to be recognised among likely candidates.
+The label `tessera:origin` links a delegated task (a part) to what its sender was working on. It is a digest
+of a task's id or of a conversation's. A task's parts are therefore in the label index, but the task that a
+part belongs to has to be recognised among likely candidates.
 
 Why: docs/decisions/web-ui.md#a-job-is-a-workflow
 """

@@ -1,6 +1,6 @@
 """The MCP tools with which a user's own agent gives tasks to a team: their arguments and descriptions.
 
-`delegation` implements them. It is a separate module so that listing the tools does not load the store.
+`blocking_delegation` implements them. It is separate so that listing the tools does not load the store.
 """
 
 from __future__ import annotations
@@ -84,27 +84,27 @@ TOOLS: Final = by_name(
     _tool(
         "delegate",
         Delegate,
-        lambda settings, request: settings.delegate(request),
+        lambda delegation, request: delegation.delegate(request),
         "Delegate a task to a background coding agent. It works in its own git worktree, and its changes are "
         "checked and merged. Repeating a call returns the same task.",
     ),
     _tool(
         "status",
         Status,
-        lambda settings, request: settings.progress(request.task_id, request.answer_offset),
+        lambda delegation, request: delegation.progress(request.task_id, request.answer_offset),
         "Wait until a delegated task finishes or needs the user. Return its status, the agent's answer, the "
         "changed files, the merged commit or pull request, and what it waits for.",
     ),
     _tool(
         "tell",
         Tell,
-        lambda settings, request: settings.tell(request),
+        lambda delegation, request: delegation.tell(request),
         "Send a message to the agent that works on a delegated task. A message approves nothing.",
     ),
     _tool(
         "cancel",
         Cancel,
-        lambda settings, request: settings.cancel(request),
+        lambda delegation, request: delegation.cancel(request),
         "Cancel a delegated task, or withdraw its branch from the merge queue. Merged work stays.",
     ),
 )

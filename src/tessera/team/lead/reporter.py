@@ -1,5 +1,6 @@
 """Report to a sender on its tasks, through `status` or a wake, and remember what it has seen.
 
+A wake contains what `status` would show, which saves the sender a model request.
 A result counts as read only once the agent's transcript has the wake, so a lost wake loses nothing.
 """
 

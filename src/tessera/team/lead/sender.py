@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
 from tessera.api.briefing.untrusted import attributed, quote_note
 from tessera.changes import steering
+from tessera.changes.calls import Call
 from tessera.changes.cancelling import Canceller
 from tessera.changes.lookups import chain_of
 from tessera.changes.names import attempt_ids
@@ -19,7 +21,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import ORIGIN, PART_CANCELLED, origin_of, sender_of
 from tessera.mcp.declarations import Declaration
-from tessera.models import TaskView
+from tessera.models import Lease, TaskView
 from tessera.monitoring.agent_reasons import unseen_note
 from tessera.queue.state import removed_tasks
 from tessera.team.joined.joined_session import JoinedSession
@@ -36,6 +38,18 @@ _CANCELLED: Final = (
     "Cancelled. Any task that was to run after it still runs, without its result. One that needs it waits"
     " for your decision."
 )
+
+
+class _NewTask(NamedTuple):
+    """A task that is about to be delegated."""
+
+    fields: dict[str, Any]  # the arguments of `enqueue`
+    identity: list[Any]  # from which its id is derived, so that a repeated call adds nothing
+    call: Call | None  # set if an agent is started for it
+    agents: list[tuple[str | None, str]]  # the recipient and the model of each attempt
+    origin: str
+    parent: Lease | None  # the held task of which it is a part
+    waiter: Lease | None  # the same task, unless waiting could cause a deadlock
 
 
 class Sender:
@@ -75,7 +89,7 @@ class Sender:
     def cancel_parts(self, task_id: str) -> None:
         """Cancel what is left of the parts of a task that was cancelled while the agent held it.
 
-        The store leaves a part that was added during the cancellation, and a team's later rounds and
+        The store leaves a part that was added during the cancellation, and a change's later rounds and
         landings.
         """
         canceller = Canceller(self._session.store(), PART_CANCELLED.format(task_id))
@@ -85,6 +99,24 @@ class Sender:
 
     def delegate(self, request: Delegate, held: Held) -> str:
         """Add a task or its attempts, unless the agent still waits for identical ones."""
+        new = self._build(request, held)
+        self.reporter.move_on()
+        task_ids = self._ids_for(new.identity, len(new.agents))
+        is_known = not self._list.tasks.keys().isdisjoint(task_ids)
+        if not is_known:
+            self._enqueue(new, task_ids)
+
+        lines = [f"{'Already delegated' if is_known else 'Delegated'} as {', '.join(task_ids)}."]
+        if new.call:
+            lines += [*new_tasks.remarks_on_files(new.call), *filter(None, [self._session.starter.notice])]
+        if request.attempts:
+            lines.append(attempts.PICKING)
+        if not request.worktree:
+            lines += self._warn_of_absence(new, task_ids[0], held)
+        return "\n".join([*lines, *self._advice(new, held)])
+
+    def _build(self, request: Delegate, held: Held) -> _NewTask:
+        """Check the arguments of `delegate`, and turn them into a task."""
         session = self._session
         agents = [self._recipient(each, held) for each in attempts.requests_in(request)]
         recipient, model = agents[0]
@@ -92,65 +124,62 @@ class Sender:
         parent = new_tasks.parent_among(held, request.part_of)
         waiter = parent if parent and new_tasks.may_wait(session.store(), parent, after) else None
         origin = origin_of(waiter.task_id if waiter else session.conversation() or self._run_id)
+
         fields: dict[str, Any] = {
             "queue": session.member.queues[0],
             "recipient": recipient,
             "depends_on": after,
         }
         fields |= new_tasks.task_fields(session.store(), request.text, session.name, origin, parent)
-        identity = [
-            origin if waiter else session.name,
-            fields["queue"],
-            request.text.strip(),
-            recipient,
-            after,
-        ]
+        owner = origin if waiter else session.name
+        identity = [owner, fields["queue"], request.text.strip(), recipient, after]
+
         call = new_tasks.call_for(session, request, model)
         new_tasks.require_order(session, after, call)
-        remarks = []
         if call:
             fields |= new_tasks.started_fields(fields["brief"], call)
             identity.append(new_tasks.identity_of(call))
-            remarks = [*new_tasks.remarks_on_files(call), *filter(None, [session.starter.notice])]
         elif request.needs:
             fields["needs"] = fields.pop("depends_on")
             identity.append("needs")
-        self.reporter.move_on()
-        task_ids = self._ids_for([*identity, *agents[1:]], len(agents))
-        task_id = task_ids[0]
-        if request.attempts:
-            remarks.append(attempts.PICKING)
-        if not self._list.tasks.keys().isdisjoint(task_ids):
-            lines = [f"Already delegated as {', '.join(task_ids)}.", *remarks]
+        return _NewTask(fields, [*identity, *agents[1:]], call, agents, origin, parent, waiter)
+
+    def _enqueue(self, new: _NewTask, task_ids: list[str]) -> None:
+        session = self._session
+        new_tasks.require_room(session.store(), new.origin, is_task=new.waiter is not None)
+        if not new.call:
+            session.checkouts.note(task_ids[0], session.name, "sent")
+        if new.call and len(new.agents) > 1:
+            session.store().enqueue_batch(attempts.tasks_for(new.fields, new.call, task_ids, new.agents))
         else:
-            new_tasks.require_room(session.store(), origin, is_task=waiter is not None)
-            if not call:
-                session.checkouts.note(task_id, session.name, "sent")
-            if call and request.attempts:
-                session.store().enqueue_batch(attempts.tasks_for(fields, call, task_ids, agents))
-            else:
-                session.store().enqueue(task_id=task_id, **fields)
-            self.reporter.refresh()
-            lines = [f"Delegated as {', '.join(task_ids)}.", *remarks]
-        absence = (
-            None if request.worktree else session.roster.absence(fields["queue"], recipient, session.name)
-        )
-        if absence:
-            set_up = missing_tools(Path(session.member.directory), recipient)
-            lines.append(f"{absence}{set_up} Tell the user, or cancel the task.")
-            self.reporter.note_stall(task_id)
-        if absence and not held:
+            session.store().enqueue(task_id=task_ids[0], **new.fields)
+        self.reporter.refresh()
+
+    def _warn_of_absence(self, new: _NewTask, task_id: str, held: Held) -> list[str]:
+        """Return what to do if no running agent can take a new task. That stall then causes no wake."""
+        session = self._session
+        recipient = new.fields["recipient"]
+        absence = session.roster.absence(new.fields["queue"], recipient, session.name)
+        if not absence:
+            return []
+        set_up = missing_tools(Path(session.member.directory), recipient)
+        self.reporter.note_stall(task_id)
+        lines = [f"{absence}{set_up} Tell the user, or cancel the task."]
+        if not held:
             lines.append(f"{session.starter.offer()} In that case, cancel this task.")
-        live = [task for task in self._list.tasks.values() if not new_tasks.is_started(task)]
-        if not held and sum(task.state in ("ready", "leased") for task in live) > 1:
-            lines += filter(None, [self._neighbours.advice(fields["queue"])])
-        if parent and not waiter:
-            lines.append(f"It may have to wait for your task {parent.task_id}, so finish that without it.")
+        return lines
+
+    def _advice(self, new: _NewTask, held: Held) -> Iterator[str]:
+        """Yield how the agent should continue after it has delegated."""
+        for_joined = [task for task in self._list.tasks.values() if not new_tasks.is_started(task)]
+        if not held and sum(task.state in ("ready", "leased") for task in for_joined) > 1:
+            yield from filter(None, [self._neighbours.advice(new.fields["queue"])])
+        if new.parent and not new.waiter:
+            yield f"It may have to wait for your task {new.parent.task_id}, so finish that without it."
         else:
-            lines.append(self.reporter.how_to_wait())
-        if waiter:
-            lines.append(f"You keep your task {waiter.task_id} meanwhile.")
-        return "\n".join(lines)
+            yield self.reporter.how_to_wait()
+        if new.waiter:
+            yield f"You keep your task {new.waiter.task_id} meanwhile."
 
     def _recipient(self, request: Delegate, held: Held) -> tuple[str | None, str]:
         """Return a new task's recipient, and the model that it must select, if any."""
@@ -202,7 +231,7 @@ class Sender:
                 next="Cancel it, and delegate it again.",
             )
         task_id = self._unfinished(task.task_id).task_id
-        if steering.is_coding_task(store, task_id):  # a team shares the queue
+        if steering.is_coding_task(store, task_id):  # `tessera up` serves the same queue
             try:
                 return steering.tell(
                     store, task_id, attributed("message", text, f"The AI agent {name}"), name

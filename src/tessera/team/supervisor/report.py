@@ -1,6 +1,6 @@
 """The report of a run of `tessera up` as data: one row for each of the user's tasks, checked against git.
 
-These details cost extra queries per task, so the frequently polled `task_status` module leaves them out.
+`status`, `top` and `tasks list` use the same rows. `summary` lays them out.
 """
 
 from __future__ import annotations
@@ -239,7 +239,8 @@ def tasks_of(store: Tessera, queue: str) -> list[UserTask]:
     """Return the status of the tasks in `queue`, each with its open pull request, if any.
 
     A failed or cancelled task whose issue no longer needs work is reported as `CANCELLED`. If that issue has
-    a newer task, the old task is reported as `REPLACED` instead.
+    a newer task, the old task is reported as `REPLACED` instead. These details cost extra requests, so the
+    frequently polled `task_status.of_queue` leaves them out.
     """
     tasks = task_status.of_queue(store, queue)
     newest = dict(sorted(filter(None, (generation_of(task.task_ids[0]) for task in tasks))))
@@ -278,7 +279,7 @@ class NextStep(Struct, frozen=True):
 
 
 class NextSteps:
-    """Works out the `NextStep` of many tasks, without a request for each."""
+    """Explains why tasks have not landed, and chooses the commands with which the user can continue them."""
 
     def __init__(self, store: Tessera, advice: Advice) -> None:
         self._store = store

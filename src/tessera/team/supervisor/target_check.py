@@ -8,9 +8,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from tessera.changes.git_history import landed
-from tessera.changes.git_history.landed import COMMIT_CHARS as COMMIT_CHARS
-from tessera.changes.git_history.landed import TaskIds as TaskIds
-from tessera.changes.git_history.landed import Verdict as Verdict
+from tessera.changes.git_history.landed import TaskIds, Verdict
 from tessera.changes.git_history.reader import Reader
 from tessera.changes.stored import Landed
 from tessera.repository.git.checkout import Checkout

@@ -38,7 +38,7 @@ PAGE_CARDS_MAX: Final = 100  # on the page of one stage
 _PAGE: Final = re.compile(r"[1-9][0-9]{0,5}")
 _BOARD = Guarded(cards.board, None)
 _DETAILS = Guarded(cards.details, None)
-_POSITIONS = Guarded(cards.positions, None)
+_CHANGES = Guarded(cards.changes_of, None)
 
 
 class ChangeState(NamedTuple):
@@ -62,7 +62,7 @@ async def change_states(
     actions: PageActions, request: PageRequest, task_ids: list[str]
 ) -> dict[str, ChangeState]:
     """Return the state of the change that each task belongs to, if any, checked against git."""
-    found = await actions.read(request, _POSITIONS, task_ids) if task_ids else {}
+    found = await actions.read(request, _CHANGES, task_ids) if task_ids else {}
     landings: dict[landed.TaskIds, Landed] = {
         (chain.tasks[0].task_id,): chain.landed for chain, _ in found.values() if chain.landed
     }
