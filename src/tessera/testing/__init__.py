@@ -36,11 +36,15 @@ __all__ = [
 ]  # fmt: skip
 
 _MODULE_OF = {
-    "TIMEOUT": "answers",
+    "TIMEOUT": "simulation",
     "TaskRun": "simulation",
-    "CapturedTasks": "capture",
-    "capture_tasks": "capture",
-} | dict.fromkeys(("run_task", "run_task_async", "run_handler", "run_handler_async"), "runs")
+    "CapturedTasks": "runs",
+    "capture_tasks": "runs",
+    "run_handler": "runs",
+    "run_handler_async": "runs",
+    "run_task": "runs",
+    "run_task_async": "runs",
+}
 
 
 def __getattr__(name: str) -> Any:
