@@ -23,6 +23,7 @@ from tessera.claims.configured_log import lazy_log, open_local_log
 from tessera.core.credentials import key_files
 from tessera.core.errors import InvalidRequest, ScopeDenied, Unauthorized, Unavailable
 from tessera.core.limits import SECOND_US
+from tessera.core.locations.store_paths import path_of
 from tessera.core.locations.store_urls import (
     TASK_SCHEME,
     Where,
@@ -30,7 +31,6 @@ from tessera.core.locations.store_urls import (
     is_d1,
     is_database,
     is_service,
-    path_of,
     resolve_store_url,
 )
 from tessera.core.locations.worktree_owner import is_agents_process

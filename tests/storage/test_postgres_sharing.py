@@ -15,11 +15,11 @@ from conformance.backends.pgbouncer import pgbouncer
 from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.core.runtime import real_runtime
 from tessera.storage.port import CommitSummary
-from tessera.storage.postgres.connection import connect
+from tessera.storage.postgres.connection import ADVISORY_CLASS, connect
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.listener import Listener
-from tessera.storage.postgres.migrate import ADVISORY_CLASS, migrate
+from tessera.storage.postgres.migrate import migrate
 from tessera.storage.postgres.pool import Pool
 from tessera.testing.postgres import Server
 from tests.storage.server_state import sql

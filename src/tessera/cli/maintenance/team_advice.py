@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 import tessera
 from tessera.core.errors import InvalidRequest, TesseraError
-from tessera.core.locations.store_urls import DEFAULT_STORE
+from tessera.core.locations.store_paths import DEFAULT_STORE
 from tessera.landing.dependencies import blocked
 from tessera.landing.lifecycle.tasks import queue_for
 from tessera.maintenance.models import Advice, Diagnosis

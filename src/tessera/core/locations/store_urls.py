@@ -6,8 +6,8 @@ import os
 import re
 
 from tessera.core.errors import InvalidRequest
-from tessera.core.locations.store_paths import DEFAULT_STORE as DEFAULT_STORE
-from tessera.core.locations.store_paths import path_of as path_of
+from tessera.core.locations.store_paths import DEFAULT_STORE
+from tessera.core.locations.store_paths import path_of
 from tessera.core.text.text_decoding import setting
 
 TASK_SCHEME = "task://"  # followed by the socket on which a worker serves one task

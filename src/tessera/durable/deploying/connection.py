@@ -11,7 +11,8 @@ from urllib.parse import urlsplit
 
 from tessera.access.api_keys import digest
 from tessera.core.errors import Unavailable
-from tessera.core.locations.store_urls import Where, is_database, path_of, resolve_store_url
+from tessera.core.locations.store_paths import path_of
+from tessera.core.locations.store_urls import Where, is_database, resolve_store_url
 from tessera.core.runtime import Runtime, runtime_of
 from tessera.core.system.fork_detection import after_fork, notice_fork
 from tessera.library import Tessera

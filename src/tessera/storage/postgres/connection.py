@@ -31,7 +31,6 @@ from tessera.storage.port import LostRace
 from tessera.storage.postgres.array_parameters import for_one_row
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.locks.attempts import without_waiting
-from tessera.storage.postgres.migrate import ADVISORY_CLASS, PLANS
 from tessera.storage.postgres.rows import Session
 from tessera.storage.sqlite.migrate import UPGRADED
 
@@ -49,6 +48,19 @@ ENCODING: Final = "UTF8"  # other database encodings cannot store every characte
 ENGINE: Final = catalogue.load(("storage/postgres", "storage/postgres/locks"), dialects.POSTGRES)
 
 POLL_SECONDS: Final = 0.1  # how often a waiting thread checks for a timeout
+ADVISORY_CLASS: Final = 0x54455353  # "TESS": the default class of a store's advisory locks
+# Planner settings for write connections. They keep the plans that the statements were written for, whatever
+# the statistics say: joins in written order, index scans, and one generic plan per statement.
+PLANS: Final[dict[str, str]] = {
+    "join_collapse_limit": "1",
+    "from_collapse_limit": "1",
+    "enable_seqscan": "off",
+    "enable_bitmapscan": "off",
+    "enable_hashjoin": "off",
+    "enable_mergejoin": "off",
+    "plan_cache_mode": "force_generic_plan",
+    "jit": "off",
+}
 # Every connection has the settings for writes, whose plans must not depend on statistics. Timeouts are in ms.
 SESSION: Final = {
     "lock_timeout": f"{LOCK_SECONDS_MAX * 1_000}",

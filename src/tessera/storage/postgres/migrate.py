@@ -17,24 +17,12 @@ import psycopg
 from tessera.core.errors import Unavailable
 from tessera.core.runtime import Runtime
 from tessera.storage.migration_dialects import for_postgres
+from tessera.storage.postgres.connection import ADVISORY_CLASS
 from tessera.storage.postgres.upgrade import MIGRATING, Upgrade
 from tessera.storage.sqlite import migrate as migrate_files
 
 SCHEMA = migrate_files.SCHEMA.with_name("schema_postgres.sql")
 MIGRATIONS = migrate_files.MIGRATIONS / "postgres"
-ADVISORY_CLASS: Final = 0x54455353  # "TESS": the default class of a store's advisory locks
-# Planner settings for write connections. They keep the plans that the statements were written for, whatever
-# the statistics say: joins in written order, index scans, and one generic plan per statement.
-PLANS: Final[dict[str, str]] = {
-    "join_collapse_limit": "1",
-    "from_collapse_limit": "1",
-    "enable_seqscan": "off",
-    "enable_bitmapscan": "off",
-    "enable_hashjoin": "off",
-    "enable_mergejoin": "off",
-    "plan_cache_mode": "force_generic_plan",
-    "jit": "off",
-}
 MOVE_IN_PROGRESS: Final = "a store is being moved to this database"
 FINISH_MOVE_HINT: Final = "run `tessera migrate-store` again to finish the move"
 _BEGUN_WITH = 4  # the version of the first PostgreSQL migration

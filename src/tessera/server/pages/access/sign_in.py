@@ -11,7 +11,8 @@ from tessera.access import sign_in
 from tessera.access.grants import Caller
 from tessera.core.errors import InvalidRequest, TesseraError, Unauthorized
 from tessera.core.limits import SESSION_SECONDS
-from tessera.core.locations.store_urls import DEFAULT_STORE, default_store_path
+from tessera.core.locations.store_paths import DEFAULT_STORE
+from tessera.core.locations.store_urls import default_store_path
 from tessera.server.http.exchange import Pairs
 from tessera.server.http.responses import Response
 from tessera.server.pages.access import local_peers
