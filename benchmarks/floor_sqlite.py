@@ -20,7 +20,7 @@ import apsw
 
 import tessera
 from benchmarks.peers.product import payload
-from tessera.core.system.disk_sync import fdatasync
+from tessera.core.system.disk_writes import fdatasync
 from tessera.storage.sqlite.checkpoints import CHECKPOINT_COMMITS
 from tessera.storage.sqlite.connection import connect
 

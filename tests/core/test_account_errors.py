@@ -6,7 +6,7 @@ from datetime import UTC
 
 import pytest
 
-from tessera.core.failures.account_errors import Signal, diagnose, diagnose_output
+from tessera.core.account_errors import Signal, diagnose, diagnose_output
 from tessera.core.failures.usage_limits import reset_of
 from tessera.core.times.timestamps import instant_us
 

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tessera.core.documents.json_editing import edited
+from tessera.core.documents.json_editing import edited_json
 
 VALUES = st.recursive(
     st.none() | st.booleans() | st.integers(2, 99) | st.text(max_size=4),
@@ -23,7 +23,7 @@ OBJECTS = st.dictionaries(st.text(max_size=2), VALUES, max_size=4)
 @given(OBJECTS, OBJECTS, st.sampled_from([None, 1, 2, "\t"]))
 def test_the_text_says_what_it_should(before: dict[str, Any], after: dict[str, Any], indent: Any) -> None:
     """Whatever changes, the new text holds exactly the new document."""
-    assert json.loads(edited(json.dumps(before, indent=indent), after)) == after
+    assert json.loads(edited_json(json.dumps(before, indent=indent), after)) == after
 
 
 @pytest.mark.parametrize(
@@ -39,7 +39,7 @@ def test_what_was_added_goes_without_a_trace(text: str) -> None:
     after = json.loads(text)
     after.setdefault("g", {})["ours"] = {"command": "c", "args": [1]}
 
-    longer = edited(text, after)
+    longer = edited_json(text, after)
 
     assert json.loads(longer) == after
-    assert edited(longer, before) == text
+    assert edited_json(longer, before) == text

@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tessera.core.names import KEY_PATTERN
-from tessera.core.operations.key_prefixes import beyond
+from tessera.core.operations.key_prefixes import prefix_end
 
 KEYS = st.from_regex(KEY_PATTERN, fullmatch=True)
 
@@ -16,9 +16,9 @@ def test_a_range_holds_exactly_the_keys_with_the_prefix(key: str, prefix: str) -
     """A key is in the range of a prefix, by bytes, if and only if it begins with the prefix."""
     try:
         first = prefix.encode()
-        after = beyond(prefix).encode()
+        after = prefix_end(prefix).encode()
     except UnicodeEncodeError:  # no text of the database's
         return
     assert (first <= key.encode() < after) == key.startswith(prefix)
     half = key[: len(key) // 2]
-    assert half <= key < beyond(half)
+    assert half <= key < prefix_end(half)

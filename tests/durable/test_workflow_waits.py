@@ -7,7 +7,7 @@ from contextlib import suppress
 import pytest
 
 import tessera
-from tessera.core.operations.paging import all_pages
+from tessera.core.paging import all_pages
 from tessera.durable import record_cost
 from tessera.errors import NotFound
 from tests.support.simulation.cluster import sleep

@@ -13,7 +13,7 @@ from tessera.changes.rounds import UNFINISHED, Round
 from tessera.core.errors import Forbidden, InvalidState, NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX
 from tessera.core.names import LANDING_KIND
-from tessera.core.operations.paging import all_pages
+from tessera.core.paging import all_pages
 from tessera.core.states import state_word
 from tessera.models import CancelledTasks, FoundTask, TaskView
 from tessera.queue import cancel

@@ -24,7 +24,7 @@ from tessera.changes.state import Facts
 from tessera.core.documents import lenient
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX
-from tessera.core.operations.paging import all_items
+from tessera.core.paging import all_items
 from tessera.queue.models import TaskView
 from tessera.queue.state import removed_tasks
 from tessera.queue.state.removed_tasks import Ending, was_removed

@@ -15,7 +15,7 @@ from tessera.changes.names import TEAM_QUEUES, Cause
 from tessera.changes.rounds import UNFINISHED, Round
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, ScopeDenied, TesseraError
 from tessera.core.limits import NOTE_BYTES_MAX, PAGE_MAX
-from tessera.core.operations.paging import all_items
+from tessera.core.paging import all_items
 from tessera.core.task_addresses import sender_of
 from tessera.core.text import text_sizes
 

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import PAGE_MAX
-from tessera.core.operations.paging import all_items
+from tessera.core.paging import all_items
 from tessera.core.text.money import amount_text, total_text
 from tessera.queue.state.stored_jobs import tokens_in
 

@@ -27,7 +27,7 @@ from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.core.limits import CONTESTS_PER_CLAIM, PAGE_MAX, SECOND_US
 from tessera.core.loggers import get_logger
 from tessera.core.network.proxies import proxy_for
-from tessera.core.network.retry_after import delay_seconds
+from tessera.core.network.retry_after import retry_after_seconds
 from tessera.core.rows import Text
 from tessera.core.runtime import Runtime
 from tessera.storage.operations import Answer, Operation, ReadStep, VerbStep, Work
@@ -280,7 +280,7 @@ class MirrorBackoff:
     def _pause_after(self, error: MirrorError) -> Pause:
         with self._lock:
             now_us = self._now_us()
-            asked = delay_seconds(error.retry_header, now_us // SECOND_US) or 0
+            asked = retry_after_seconds(error.retry_header, now_us // SECOND_US) or 0
             # Requests that fail together count as one failure.
             backoff = self._pause.seconds_left(now_us) or min(2 * self._pause.seconds, BACKOFF_SECONDS_MAX)
             self._pause = Pause(now_us, max(1, backoff, min(asked, RETRY_AFTER_SECONDS_MAX)), error.failure)

@@ -44,7 +44,7 @@ from tessera.core.errors import IdempotencyConflict, InvalidRequest, InvalidStat
 from tessera.core.limits import BRIEF_BYTES_MAX
 from tessera.core.models import ListNames
 from tessera.core.names import EFFECT_RANK, LITE
-from tessera.core.operations.paging import page_of
+from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED
 from tessera.core.times.timestamps import rfc3339, rfc3339_or_none

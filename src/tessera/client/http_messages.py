@@ -231,7 +231,9 @@ class Wire:
         return error
 
     def _retry_after(self, headers: Mapping[str, str]) -> int | None:
-        return retry_after.delay_seconds(headers.get("retry-after", ""), self._runtime.now_us() // SECOND_US)
+        return retry_after.retry_after_seconds(
+            headers.get("retry-after", ""), self._runtime.now_us() // SECOND_US
+        )
 
     def _headers(self, row: Row, document: bytes, fields: dict[str, Raw]) -> dict[str, str]:
         headers = self.endpoint.headers.copy()

@@ -3,9 +3,9 @@
 from typing import Final
 
 # How the `detail` of these entries begins (see durable/history/entries.py).
-_ENDINGS: Final = {'{"type":"stopped"': "stopped", '{"type":"abandoned"': "cancelled"}
+_STEP_ENDINGS: Final = {'{"type":"stopped"': "stopped", '{"type":"abandoned"': "cancelled"}
 
 
-def interruption(detail: str) -> str:
+def step_interruption(detail: str) -> str:
     """Return "stopped", "cancelled" or an empty string, given at least the start of a step's `detail`."""
-    return _ENDINGS.get(detail.partition(",")[0], "")
+    return _STEP_ENDINGS.get(detail.partition(",")[0], "")

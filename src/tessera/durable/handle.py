@@ -17,7 +17,7 @@ from tessera.core.documents.plain_json import plain_json
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.names import DEFAULT_MAILBOX, STOP_MAILBOX
-from tessera.core.operations.paging import all_items
+from tessera.core.paging import all_items
 from tessera.core.states import ENDED_STATES, state_word
 from tessera.durable.base_app import BaseApp
 from tessera.durable.costs.usage import running_step

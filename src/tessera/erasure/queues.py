@@ -94,7 +94,7 @@ def _retire(tx: Transaction, caller: Caller, queue: QueueRow) -> None:
 
 
 def _dead_ends(tx: Transaction, queue: QueueRow) -> list[str]:
-    every_key = key_prefixes.page("", None)
+    every_key = key_prefixes.prefix_page("", None)
     rows = tx.all("dead_ends_page", queues=json_text([queue.name]), limit=ERASED_VERSIONS_PAGE, **every_key)
     return [row.key for row in rows]
 

@@ -61,7 +61,7 @@ class KeyRange(Struct, frozen=True):
         if request.key:
             return cls(kind, place, request.key, f"{request.key} ")  # a space precedes every key character
         prefix = request.prefix or ""
-        return cls(kind, place, prefix, key_prefixes.beyond(prefix))
+        return cls(kind, place, prefix, key_prefixes.prefix_end(prefix))
 
     @property
     def bounds(self) -> dict[str, str]:

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Final
 
-from tessera.core.system.disk_sync import flush_drive
+from tessera.core.system.disk_writes import flush_drive
 from tessera.messages.errors import LedgerDamaged
 
 MESSAGE_FILE_BYTES_MAX: Final = 64 << 20  # any file that the mail system reads

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from tessera import models
 from tessera.core.limits import PAGE_MAX
-from tessera.core.operations.paging import all_items
+from tessera.core.paging import all_items
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

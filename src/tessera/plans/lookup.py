@@ -9,7 +9,7 @@ from typing import Final
 from tessera.changes.names import original_id
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
-from tessera.core.operations.paging import all_pages
+from tessera.core.paging import all_pages
 from tessera.library import Tessera
 from tessera.plans import numbering
 from tessera.plans.identity import ID_PREFIX, number_in, source_in

@@ -24,7 +24,7 @@ from msgspec import structs
 
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
-from tessera.core.operations.paging import all_items
+from tessera.core.paging import all_items
 from tessera.core.states import ENDED_STATES
 from tessera.library import Tessera
 from tessera.plans import identity, legacy_ids, tasks

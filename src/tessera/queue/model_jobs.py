@@ -21,7 +21,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.errors import IdempotencyConflict, InvalidRequest, InvalidState, NotFound
 from tessera.core.limits import SECOND_US, USAGE_BYTES_MAX
 from tessera.core.models import optional_document, raw
-from tessera.core.operations.paging import page_of
+from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.states import CANCEL_REQUESTED, JOB_ENDED, LEASED
 from tessera.core.times.timestamps import rfc3339

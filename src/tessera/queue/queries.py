@@ -14,7 +14,7 @@ from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX, SECOND_US, WORKER_GONE_SECONDS
 from tessera.core.models import NULL, ListNames, Nothing, raw
 from tessera.core.names import EVENT_TYPES, VERSION
-from tessera.core.operations.paging import page_of
+from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.states import STATE_NUMBER, STATES
 from tessera.core.text import label_text

@@ -12,9 +12,9 @@ from typing import Final
 
 from tessera.core.errors import InvalidRequest, NotFound, Unavailable
 from tessera.core.runtime import Runtime
-from tessera.core.system import disk_sync
+from tessera.core.system import disk_writes
 
-fsync = disk_sync.fsync  # a module attribute, so that tests can replace it
+fsync = disk_writes.fsync  # a module attribute, so that tests can replace it
 SIDECARS = ("-wal", "-shm", "-journal")  # suffixes of the files that SQLite keeps next to a database
 
 

@@ -28,8 +28,8 @@ import psycopg
 from psycopg import sql
 from psycopg.conninfo import conninfo_to_dict
 
+from tessera.core.retries import retried
 from tessera.core.runtime import real_runtime
-from tessera.core.system.retrying import retried
 from tessera.core.system.temporary_directories import TemporaryDirectory, sweep
 
 START_SECONDS_MAX = 60

@@ -13,7 +13,7 @@ from tessera import models
 from tessera.core.documents.plain_json import plain_json
 from tessera.core.limits import PAGE_MAX
 from tessera.core.names import DEFAULT_MAILBOX
-from tessera.core.operations.paging import all_pages
+from tessera.core.paging import all_pages
 from tessera.core.runtime import runtime_of
 from tessera.core.states import ENDED_STATES
 from tessera.durable.app import App, Task

@@ -16,7 +16,7 @@ from tessera import models
 from tessera.core.documents.plain_json import plain_json
 from tessera.core.errors import InvalidRequest, TaskFailed, TesseraError
 from tessera.core.limits import PAGE_MAX, SECOND_US
-from tessera.core.operations.paging import all_items
+from tessera.core.paging import all_items
 from tessera.core.states import ENDED_STATES
 from tessera.core.times.timestamps import instant_us
 from tessera.durable.running.interception import interceptor

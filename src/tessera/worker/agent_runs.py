@@ -13,8 +13,8 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from tessera.core.account_errors import AccountError, Signal, diagnose
 from tessera.core.errors import IdempotencyConflict
-from tessera.core.failures.account_errors import AccountError, Signal, diagnose
 from tessera.library import Tessera
 from tessera.queue.models import Lease
 

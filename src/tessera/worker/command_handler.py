@@ -15,8 +15,8 @@ from typing import IO, Any, Final, NamedTuple
 import msgspec
 
 from tessera.core import text_tasks
+from tessera.core.account_errors import AccountError
 from tessera.core.errors import InvalidRequest, StaleLease, TesseraError
-from tessera.core.failures.account_errors import AccountError
 from tessera.core.limits import TRANSCRIPT_ENTRY_BYTES_MAX
 from tessera.core.system.child_process import ChildProcess
 from tessera.core.system.temporary_directories import sweep

@@ -13,7 +13,7 @@ from tessera.agent_programs import program_of
 from tessera.api.briefing.sections import indented, section
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX, QUESTIONS_WITH_LEASE_MAX
-from tessera.core.operations.paging import all_items
+from tessera.core.paging import all_items
 from tessera.library import Tessera
 from tessera.queue.lifecycle.handover import NOTES_WITH_LEASE_MAX
 from tessera.queue.models import Instructions, Lease, Note, Outcome, Question

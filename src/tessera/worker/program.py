@@ -14,9 +14,9 @@ from typing import IO, Any, Final, Protocol
 
 import msgspec
 
+from tessera.core.account_errors import AccountError, diagnose_output
 from tessera.core.canonical_json import canonical
 from tessera.core.errors import InvalidRequest, TesseraError
-from tessera.core.failures.account_errors import AccountError, diagnose_output
 from tessera.core.failures.causes import ANALYZED_BYTES_MAX, truncate_error
 from tessera.core.limits import OUTPUT_BYTES_MAX, PAGE_MAX, SECOND_US
 from tessera.core.system.atomic_write import atomic_write

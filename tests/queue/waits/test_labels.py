@@ -8,7 +8,7 @@ import pytest
 
 import tessera
 from tessera.core.limits import DAY_SECONDS
-from tessera.core.operations.paging import all_pages
+from tessera.core.paging import all_pages
 from tessera.errors import Forbidden, InvalidRequest
 from tessera.testing import World, temporary_store
 from tests.queue.waits.family import Family

@@ -18,7 +18,7 @@ def service(tmp_path_factory):
     with tessera.open(str(directory / "store.db")) as store:
         store.define_queue("q")
         store.announce_agent(
-            "lead", ["q"], "claude", "idle", machine_id.of_directory(directory), pid=UNUSED_PID
+            "lead", ["q"], "claude", "idle", machine_id.machine_id(directory), pid=UNUSED_PID
         )
         store.announce_agent("ann", ["q"], "claude", "busy", "far", pid=UNUSED_PID)
         store.announce_agent("bob", ["q"], "claude", "idle", "far", problem="cannot be <woken>")

@@ -1,6 +1,6 @@
 """The real programs' reports of limits, outages, logins and balances are recognized, and use no attempt.
 
-When a new version of a program fails here, add its code or wording to `core/failures/account_errors.py`.
+When a new version of a program fails here, add its code or wording to `core/account_errors.py`.
 """
 
 from __future__ import annotations

@@ -23,7 +23,7 @@ def reported(*, in_log: bool = False) -> AbstractContextManager[None]:
     def on_created(path: str) -> None:
         if repository := _repository_around(path):
             with suppress(OSError):  # the git directory may be read-only
-                ignored_stores.add(repository.root, repository.state.parent, Path(path))
+                ignored_stores.ignore_store(repository.root, repository.state.parent, Path(path))
         (_log if in_log else report)(path)
 
     return store_creation.listening(on_created)

@@ -12,7 +12,7 @@ import click
 from tessera.cli.common import options
 from tessera.cli.maintenance.commands import progress
 from tessera.core.limits import PAGE_MAX
-from tessera.core.operations.paging import all_items
+from tessera.core.paging import all_items
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

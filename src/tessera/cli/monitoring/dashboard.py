@@ -32,9 +32,9 @@ from tessera.core.agent_names import agent_name
 from tessera.core.credentials.redaction import redact
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.locations.default_catalog import default_catalog
-from tessera.core.operations.paging import all_items
+from tessera.core.paging import all_items
 from tessera.core.states import STATES, state_word
-from tessera.core.system.host_name import host_name
+from tessera.core.system.machine_identity import host_name
 from tessera.core.text.money import amount_text, total_text
 from tessera.core.text.safe_text import visible
 from tessera.core.times.timestamps import instant_us, rfc3339

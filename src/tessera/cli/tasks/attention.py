@@ -11,7 +11,7 @@ import click
 from tessera.cli.common import byte_streams, options
 from tessera.cli.common.command_lines import repeated
 from tessera.core.limits import PAGE_MAX
-from tessera.core.operations.paging import all_pages
+from tessera.core.paging import all_pages
 from tessera.core.states import ENDED_STATES
 from tessera.core.text.safe_text import visible
 

@@ -19,7 +19,7 @@ from tessera.cli.tasks.search import filter_options, worker_named
 from tessera.core import text_tasks
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX, TASKS_PER_CHANGE_MAX
-from tessera.core.operations.paging import all_items, all_pages
+from tessera.core.paging import all_items, all_pages
 from tessera.core.text.safe_text import visible
 
 if TYPE_CHECKING:

@@ -19,7 +19,7 @@ from tessera.cli.maintenance.commands import progress
 from tessera.cli.tasks import result_formats, retries
 from tessera.cli.tasks.file_options import Reading
 from tessera.core.limits import PAGE_MAX
-from tessera.core.operations.paging import all_pages
+from tessera.core.paging import all_pages
 from tessera.core.states import ENDED_STATES, state_word
 from tessera.core.text import terminal_text
 from tessera.core.text.text_decoding import TextReader

@@ -16,7 +16,7 @@ from tessera.core.credentials.redaction import MARGIN_CHARS, redact
 from tessera.core.errors import Forbidden, NotFound
 from tessera.core.limits import MESSAGES_PER_PAGE_MAX, PAGE_MAX
 from tessera.core.names import DOUBT_PREFIX, STOP_MAILBOX
-from tessera.core.step_endings import interruption
+from tessera.core.step_endings import step_interruption
 from tessera.core.text.money import total_text
 from tessera.core.text.safe_text import shortened, visible
 from tessera.core.text.terminal_text import reveal_controls
@@ -237,7 +237,7 @@ def _duration(seconds: float | None) -> str | None:
 
 
 def _interruption(step: Step) -> str:
-    return interruption(msgspec.json.encode(step.detail).decode())
+    return step_interruption(msgspec.json.encode(step.detail).decode())
 
 
 def _error(step: Step) -> str:

@@ -16,7 +16,7 @@ from tessera.core.agent_names import agent_name
 from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX
 from tessera.core.names import LITE
-from tessera.core.operations.paging import all_pages
+from tessera.core.paging import all_pages
 from tessera.core.task_addresses import barred_agent, recipient_of, sender_of
 from tessera.core.text.safe_text import shortened, visible
 

@@ -13,7 +13,7 @@ from typing import Final
 
 import msgspec
 
-from tessera.core.credentials.plain_words import is_word
+from tessera.core.credentials.plain_words import is_plain_word
 from tessera.core.credentials.secret_names import NAME_CHARS_MAX, STEMS, classify, holds_secret
 
 Span = tuple[int, int]
@@ -113,7 +113,7 @@ def _is_other_meaning(content: str, label: re.Match[str]) -> bool:
     before = label.string[max(0, label.start() - NAME_CHARS_MAX) : label.start()].lower()
     if label["sign"] == ":" and _PORT.fullmatch(content) and re.search(r"(?://|@)[\w.-]*\Z", before):
         return True
-    if name == "token" and before.endswith(_PARSER_WORDS) and is_word(content):
+    if name == "token" and before.endswith(_PARSER_WORDS) and is_plain_word(content):
         return True
     return name.endswith(("auth", "authorization", "token")) and _STATUS.fullmatch(content) is not None
 

@@ -30,12 +30,12 @@ _LEADS: Final = (
 _SYNTAX: Final = rf"(?:{'|'.join(_LEADS)})\Z"
 
 
-def is_word(secret: str) -> bool:
+def is_plain_word(secret: str) -> bool:
     """Return True if a secret could be one word of ordinary text, unlike a phrase or random letters."""
     return re.fullmatch(_WORD, secret) is not None and not re.search(_RANDOM_LETTERS, secret)
 
 
-def is_credential(text: str, start: int, end: int) -> bool:
+def is_used_as_credential(text: str, start: int, end: int) -> bool:
     """Return True if `text[start:end]` is a whole word after a credential's name, a user's name or `-p`."""
     before = text[max(0, start - _CONTEXT_CHARS) : start]
     after = text[end : end + 2]

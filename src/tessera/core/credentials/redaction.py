@@ -170,7 +170,7 @@ def for_process() -> Redactor:
             for name, value in variables.items()
             if "://" in value or not secret_names.is_ordinary(name)
         }
-        redactor = Redactor(secret_variables.in_variables(candidates), by_context=True)
+        redactor = Redactor(secret_variables.secrets_in_variables(candidates), by_context=True)
         known = _Environment.latest = snapshot, redactor
     return known[1]
 
@@ -257,8 +257,10 @@ def _spellings(secret: str) -> tuple[str, ...]:
 def _as_credential(text: str, secret: str) -> Iterator[Span]:
     """Yield the occurrences of `secret` in `text`, except those where it is an ordinary word."""
     spans = _occurrences(text, secret)
-    if plain_words.is_word(secret):
-        yield from (span for span in islice(spans, WORD_CHECKS_MAX) if plain_words.is_credential(text, *span))
+    if plain_words.is_plain_word(secret):
+        yield from (
+            span for span in islice(spans, WORD_CHECKS_MAX) if plain_words.is_used_as_credential(text, *span)
+        )
     yield from spans
 
 

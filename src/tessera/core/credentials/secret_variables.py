@@ -16,19 +16,19 @@ _PLACEHOLDER: Final = re.compile(
 _URL_PASSWORD: Final = re.compile(r"://[^\s/:@]*:([^\s/]+)@")
 
 
-def in_variables(env: Mapping[str, str]) -> Iterator[str]:
+def secrets_in_variables(env: Mapping[str, str]) -> Iterator[str]:
     """Yield the values of the variables whose names suggest a secret, and the passwords in URLs."""
     for name, value in env.items():
-        found = [value] if is_secret_variable(name) and not is_path(value) else []
+        found = [value] if is_secret_variable(name) and not is_existing_path(value) else []
         found += [form for password in _URL_PASSWORD.findall(value) for form in (password, unquote(password))]
         yield from (secret for secret in found if not _PLACEHOLDER.fullmatch(secret))
 
 
-def with_password(text: str, password: str) -> str:
+def with_url_password(text: str, password: str) -> str:
     """Replace the password of each URL in a text."""
     return _URL_PASSWORD.sub(lambda url: f"{text[url.start() : url.start(1)]}{password}@", text)
 
 
-def is_path(value: str) -> bool:
+def is_existing_path(value: str) -> bool:
     """Return True if a value is the absolute path of an existing file."""
     return value.startswith("/") and os.path.exists(value)

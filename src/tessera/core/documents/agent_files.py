@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from tessera.core.documents.exact_json import document
-from tessera.core.documents.json_editing import edited
+from tessera.core.documents.json_editing import edited_json
 from tessera.core.errors import InvalidRequest
 from tessera.core.system.atomic_write import write_atomically
 from tessera.core.text.text_decoding import NotText, decoded, encoded_like
@@ -55,7 +55,7 @@ def with_json(path: Path, after: dict[str, Any]) -> str:
 
     Unchanged values keep their formatting. The file itself is not written.
     """
-    return text_of(path) if json_object(path) == after else edited(text_of(path), after)
+    return text_of(path) if json_object(path) == after else edited_json(text_of(path), after)
 
 
 def difference(path: Path, after: str) -> str:

@@ -24,7 +24,7 @@ class _Part(NamedTuple):
     end: int
 
 
-def edited(text: str, after: Any) -> str:
+def edited_json(text: str, after: Any) -> str:
     """Make the minimal edits to JSON `text` so that it parses to the value `after`, and return the result.
 
     If `text` is blank or an empty document such as `{}`, `after` is formatted from scratch.

@@ -11,7 +11,7 @@ import re
 from typing import Final
 
 from tessera.core.credentials.redaction import redact
-from tessera.core.failures.error_lines import key_lines
+from tessera.core.error_causes import key_lines
 from tessera.core.failures.error_signature import signature
 from tessera.core.limits import ERROR_BYTES_MAX
 

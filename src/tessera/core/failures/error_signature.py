@@ -11,7 +11,7 @@ import re
 from http import HTTPStatus
 from typing import Final
 
-from tessera.core.failures.error_lines import PYTEST_RESULT, UNITTEST_RESULT
+from tessera.core.error_causes import PYTEST_RESULT, UNITTEST_RESULT
 
 _NUMBER: Final = "<n>"
 _FILE_TYPES: Final = (

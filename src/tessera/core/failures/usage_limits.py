@@ -7,8 +7,8 @@ from datetime import UTC, datetime, timedelta, tzinfo
 from typing import Final
 from zoneinfo import ZoneInfo
 
-UNKNOWN_SECONDS: Final = 600.0  # the pause if the message has no reset time
-LONGEST: Final = timedelta(days=8)  # a weekly limit, and a day for time zones
+UNKNOWN_RESET_SECONDS: Final = 600.0  # the pause if the message has no reset time
+_LONGEST_LIMIT: Final = timedelta(days=8)  # a weekly limit, and a day for time zones
 _SHORTEST: Final = timedelta(seconds=1)
 _JUST_PASSED: Final = timedelta(minutes=5)  # a reset time is rounded down, and clocks differ
 _EPOCH: Final = re.compile(r"\|(\d{10})\b")
@@ -42,7 +42,7 @@ def reset_of(message: str, now_us: int, local_zone: tzinfo | None = None) -> int
     """
     now = (_UNIX_EPOCH + timedelta(microseconds=now_us)).astimezone(local_zone)
     reset = _epoch(message) or _after(message, now) or _at(message, now)
-    if reset is None or not now < reset <= now + LONGEST:
+    if reset is None or not now < reset <= now + _LONGEST_LIMIT:
         return None
     return (reset - _UNIX_EPOCH) // timedelta(microseconds=1)
 
@@ -57,7 +57,11 @@ def _after(message: str, now: datetime) -> datetime | None:
     if found is None:
         return None
     seconds = sum(float(number) * _SECONDS[unit.lower()] for number, unit in _PART.findall(found[1]))
-    return now + max(_SHORTEST, timedelta(seconds=seconds)) if seconds <= LONGEST.total_seconds() else None
+    return (
+        now + max(_SHORTEST, timedelta(seconds=seconds))
+        if seconds <= _LONGEST_LIMIT.total_seconds()
+        else None
+    )
 
 
 def _at(message: str, now: datetime) -> datetime | None:

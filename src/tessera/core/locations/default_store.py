@@ -13,7 +13,7 @@ from tessera.core.locations.worktree_owner import git_directory_of_owner, is_tri
 _TEAM_FILE: Final = "swarm.toml"
 
 
-def of_repository() -> str | None:
+def store_of_current_repository() -> str | None:
     """Return the store to use in place of `./tessera.db`, in a repository that has recorded one.
 
     Return None anywhere else, and if `./tessera.db` exists. A `tessera.db` next to `swarm.toml` takes
@@ -37,7 +37,7 @@ def of_repository() -> str | None:
     return location
 
 
-def of_team(path: str) -> str:
+def find_team_store(path: str) -> str:
     """Locate the default store file, whose relative path is `path`.
 
     Look in the current directory first. Inside a git repository that has a `swarm.toml`, look next in the

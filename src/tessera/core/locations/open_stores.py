@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import psutil
 
-from tessera.core.system.open_files import open_paths
+from tessera.core.system.processes import open_paths
 
 
 def open_stores() -> list[str]:

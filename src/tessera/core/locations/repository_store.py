@@ -83,7 +83,7 @@ def record(repository: Repository, location: str) -> None:
     """
     # imported lazily: commands that only read the record do not need them
     from tessera.core.system.atomic_write import write_atomically
-    from tessera.core.system.disk_sync import sync_directory
+    from tessera.core.system.disk_writes import sync_directory
 
     line = _portable(repository, Path(path_of(location))) if is_file(location) else location
     if not location or not _is_line(line):

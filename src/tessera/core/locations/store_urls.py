@@ -6,8 +6,7 @@ import os
 import re
 
 from tessera.core.errors import InvalidRequest
-from tessera.core.locations.store_paths import DEFAULT_STORE
-from tessera.core.locations.store_paths import path_of
+from tessera.core.locations.store_paths import DEFAULT_STORE, path_of
 from tessera.core.text.text_decoding import setting
 
 TASK_SCHEME = "task://"  # followed by the socket on which a worker serves one task
@@ -48,7 +47,7 @@ def resolve_store_url(given: Where | None) -> str:
         return named
     from tessera.core.locations import default_store  # imported lazily: a named store does not need it
 
-    return default_store.of_repository() or DEFAULT_STORE
+    return default_store.store_of_current_repository() or DEFAULT_STORE
 
 
 def default_store_path(path: str) -> str:
@@ -58,7 +57,7 @@ def default_store_path(path: str) -> str:
     """
     from tessera.core.locations import default_store
 
-    return default_store.of_repository() or default_store.of_team(path)
+    return default_store.store_of_current_repository() or default_store.find_team_store(path)
 
 
 def file_of(url: Where | None) -> str:

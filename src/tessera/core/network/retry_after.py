@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 
-def delay_seconds(header: str, now_seconds: int) -> int | None:
+def retry_after_seconds(header: str, now_seconds: int) -> int | None:
     """Return the delay in a header that holds seconds or an HTTP date, or None if it is invalid."""
     try:
         if len(header.split()) <= 1:

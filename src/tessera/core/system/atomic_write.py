@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO
 
-from tessera.core.system.disk_sync import fsync
+from tessera.core.system.disk_writes import fsync
 
 
 @contextmanager

@@ -8,10 +8,10 @@ from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
-from tessera.core.system.host_name import host_name, system_id
+from tessera.core.system.machine_identity import host_name, system_id
 
 
-def of_directory(state_directory: Path) -> str:
+def machine_id(state_directory: Path) -> str:
     """Return the id that the processes with this state directory on this system have in common."""
     return f"{_system()}.{_digest(os.fsencode(state_directory.resolve()))}"
 

@@ -55,7 +55,9 @@ def page(tx: Transaction, caller: Caller, request: ListRecords) -> tuple[list[Re
 def _visible(
     tx: Transaction, caller: Caller, prefix: str, after: str | None, limit: int
 ) -> list[RecordSizeRow]:
-    return tx.all("dead_ends_page", queues=queues_of(caller), limit=limit, **key_prefixes.page(prefix, after))
+    return tx.all(
+        "dead_ends_page", queues=queues_of(caller), limit=limit, **key_prefixes.prefix_page(prefix, after)
+    )
 
 
 def find(tx: Transaction, task_ids: Sequence[str]) -> list[str]:

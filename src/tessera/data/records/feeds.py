@@ -12,7 +12,7 @@ from tessera.access.grants import Caller, require_store_scope
 from tessera.core.canonical_json import canonical
 from tessera.core.limits import PAGE_BYTES_MAX, PAYLOAD_BYTES_MAX
 from tessera.core.models import ListNames, raw
-from tessera.core.operations.paging import page_of
+from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes
 from tessera.core.times.timestamps import rfc3339

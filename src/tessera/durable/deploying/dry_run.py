@@ -22,7 +22,7 @@ from tessera.core.credentials.redaction import MARK
 from tessera.core.documents.plain_json import InvalidValue
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
-from tessera.core.operations.paging import all_items
+from tessera.core.paging import all_items
 from tessera.durable.app import App
 from tessera.durable.declaration import Declaration
 from tessera.durable.errors import CodeChanged, Suspended

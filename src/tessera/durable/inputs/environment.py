@@ -63,7 +63,9 @@ def _secrets(variables: _Variables) -> dict[str, str]:
     """Return the variables that hold a secret. The longest comes first, because it may contain another."""
     decoded = {os.fsdecode(name): os.fsdecode(value).strip() for name, value in sorted(variables)}
     found = [
-        (k, v) for k, v in decoded.items() if is_simple(k + v) and any(secret_variables.in_variables({k: v}))
+        (k, v)
+        for k, v in decoded.items()
+        if is_simple(k + v) and any(secret_variables.secrets_in_variables({k: v}))
     ]
     return dict(sorted(found, key=lambda pair: -len(pair[1])))
 
@@ -74,7 +76,7 @@ def _references(variables: _Variables) -> dict[str, str]:
     found = {}
     for name, value in _secrets(variables).items():
         reference = _REFERENCE.format(name)
-        url = secret_variables.with_password(value, reference)
+        url = secret_variables.with_url_password(value, reference)
         if url != value or _CREDENTIAL_NAME.search(name):
             found[value] = reference if url == value else url
     return found

@@ -20,7 +20,7 @@ from tessera.changes.names import LANDING_QUEUE_SUFFIX, original_id
 from tessera.changes.state import Facts, State, state_of
 from tessera.core.grouping import group_by
 from tessera.core.limits import PAGE_MAX
-from tessera.core.operations.paging import all_items
+from tessera.core.paging import all_items
 from tessera.landing.dependencies import blocked
 from tessera.landing.lifecycle import pull_request_state as pull_requests
 from tessera.library import Tessera

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from tessera.core.limits import PAGE_MAX
-from tessera.core.operations.paging import all_pages
+from tessera.core.paging import all_pages
 from tessera.landing.lifecycle import agent_checkpoint, tasks
 from tessera.library import Tessera
 from tessera.queue.models import Note, TaskView

@@ -23,7 +23,7 @@ from tessera.changes.stored import Refused
 from tessera.core.errors import Forbidden, InvalidState, ScopeDenied, TesseraError
 from tessera.core.limits import PAGE_MAX, PRIORITY_MAX, TITLE_CHARS_MAX
 from tessera.core.names import CALL_KIND, LANDING_KIND, LAPSED, TEAM_QUEUE
-from tessera.core.operations.paging import all_items
+from tessera.core.paging import all_items
 from tessera.core.text.safe_text import shortened
 from tessera.landing.lifecycle.work import Returned, returned_in, split_brief, stored_output, title_of
 from tessera.library import Tessera

@@ -27,7 +27,7 @@ import httpx
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.names import VERSION
 from tessera.core.network.proxies import is_loopback, proxy_for
-from tessera.core.network.retry_after import delay_seconds
+from tessera.core.network.retry_after import retry_after_seconds
 from tessera.core.system.install_hints import HOW_TO_GET_APPRISE
 from tessera.monitoring.alerts.messages import Message, Section, combine
 from tessera.monitoring.alerts.rules_file import Channel
@@ -166,7 +166,7 @@ class WebhookTransport:
                 is_gone=True,
             )
         if not 200 <= status < 300:
-            delay = min(delay_seconds(retry_after, now_seconds) or 0, RETRY_AFTER_SECONDS_MAX)
+            delay = min(retry_after_seconds(retry_after, now_seconds) or 0, RETRY_AFTER_SECONDS_MAX)
             raise NotDelivered(f"the receiver returned {status}", retry_after_seconds=delay)
 
     async def _status(self, body: bytes, headers: dict[str, str]) -> tuple[int, str]:

@@ -12,7 +12,7 @@ from tessera.access.grants import Caller, require_admin
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import NotFound
 from tessera.core.grouping import group_by
-from tessera.core.operations.paging import page_of
+from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
 from tessera.monitoring.alerts import details

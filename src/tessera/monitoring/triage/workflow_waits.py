@@ -8,7 +8,7 @@ from functools import partial
 from tessera.access.grants import Caller, sees_queue
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import DELAY_SECONDS_MAX, SECOND_US
-from tessera.core.operations.paging import page_of
+from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.states import DEPENDENCIES, LEASED, READY
 from tessera.core.times.timestamps import rfc3339

@@ -77,7 +77,7 @@ class StepOutline(Row, frozen=True):
     @property
     def state(self) -> str:
         """`done`, `dead`, or `cancelled` if the step was ended on purpose."""
-        if step_endings.interruption(self.detail_start):
+        if step_endings.step_interruption(self.detail_start):
             return "cancelled"
         return "done" if self.error is None else "dead"
 

@@ -6,7 +6,7 @@ from tessera.access.grants import Caller, require_admin, require_task_access
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.limits import INSTRUCTIONS_BYTES_MAX, NOTE_BYTES_MAX, NOTES_SHOWN_MAX, WORKER_CHARS_MAX
-from tessera.core.operations.paging import page_of
+from tessera.core.paging import page_of
 from tessera.core.purposes import PERSON_LABEL
 from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED

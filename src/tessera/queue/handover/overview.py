@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from tessera.access.grants import Caller, require_queue_access, require_task_access
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
-from tessera.core.operations.paging import page_of
+from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.states import CANCELLED, DONE, ENDED, LEASED, READY, STATES
 from tessera.core.task_addresses import SENDER

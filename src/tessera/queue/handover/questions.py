@@ -13,7 +13,7 @@ from tessera.core.limits import (
     REASON_BYTES_MAX,
 )
 from tessera.core.models import NULL, raw
-from tessera.core.operations.paging import page_of
+from tessera.core.paging import page_of
 from tessera.core.purposes import INTERRUPTED_AT, WITHDRAWER
 from tessera.core.runtime import Runtime
 from tessera.core.states import INPUT, WAITING

@@ -29,7 +29,7 @@ from tessera.access.grants import (
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DAY_SECONDS, INTEGER_MAX, SECOND_US
-from tessera.core.operations.paging import page_of
+from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.times.timestamps import instant_us, rfc3339
 from tessera.queue.lifecycle import handover

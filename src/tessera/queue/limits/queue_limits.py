@@ -21,7 +21,7 @@ from tessera.access.grants import (
 )
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, ScopeDenied
 from tessera.core.limits import REASON_BYTES_MAX, SECOND_US, WORKER_PAUSE_SECONDS_MAX
-from tessera.core.operations.paging import page_of
+from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes
 from tessera.core.times.timestamps import rfc3339

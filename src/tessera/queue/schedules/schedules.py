@@ -26,7 +26,7 @@ from tessera.core.errors import InvalidRequest, NotFound, TesseraError
 from tessera.core.initial_values import initial_values
 from tessera.core.limits import BRIEF_BYTES_MAX, OVERDUE_BATCH_MAX
 from tessera.core.models import NULL, ListNames, decode
-from tessera.core.operations.paging import page_of
+from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED
 from tessera.core.text import label_text

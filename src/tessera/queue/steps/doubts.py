@@ -19,7 +19,7 @@ from tessera.core.credentials.redaction import redact
 from tessera.core.limits import INTEGER_MAX, PAGE_DEFAULT
 from tessera.core.models import Nothing
 from tessera.core.names import DOUBT_PREFIX
-from tessera.core.operations.paging import page_of
+from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.states import STATES
 from tessera.core.times.request_times import parse_time

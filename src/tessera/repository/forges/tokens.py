@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlsplit
 
-from tessera.core.credentials.secret_variables import in_variables
+from tessera.core.credentials.secret_variables import secrets_in_variables
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
@@ -102,7 +102,7 @@ def variables(settings: config.Forge) -> tuple[str, ...]:
     They include the secrets that `token_command` names, such as `$APP_PRIVATE_KEY`.
     """
     named = re.findall(r"\$\{?(\w+)", settings.token_command or "")
-    secrets = (name for name in named if any(in_variables({name: "value"})))
+    secrets = (name for name in named if any(secrets_in_variables({name: "value"})))
     return tuple(dict.fromkeys(filter(None, (settings.token_env, *secrets, *USUAL_VARIABLES))))
 
 

@@ -143,11 +143,11 @@ class Checkout:
 
     def ignore_store(self, path: str) -> None:
         """Make git ignore a store's files if they are in the checkout, without editing `.gitignore`."""
-        ignored_stores.add(self.root, self.common_dir, Path(path))
+        ignored_stores.ignore_store(self.root, self.common_dir, Path(path))
 
     def unignore_store(self, path: str) -> None:
         """Remove the git ignore rule that `ignore_store` added for a store's files."""
-        ignored_stores.remove(self.root, self.common_dir, Path(path))
+        ignored_stores.unignore_store(self.root, self.common_dir, Path(path))
 
 
 def _identity(git: Git, config: dict[str, str]) -> dict[str, str]:

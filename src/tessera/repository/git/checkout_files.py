@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from tessera.changes.problems import Kind
-from tessera.core.system.disk_sync import sync_directory
+from tessera.core.system.disk_writes import sync_directory
 from tessera.repository.blockers import Blocked
 from tessera.repository.git.checkout import HEADS
 from tessera.repository.git.clone import content_of

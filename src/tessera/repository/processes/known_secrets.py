@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from tessera.agent_programs import PROGRAMS, opencode
-from tessera.core.credentials.secret_variables import in_variables, is_path
+from tessera.core.credentials.secret_variables import is_existing_path, secrets_in_variables
 from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import Runtime
 from tessera.repository.forges import tokens
@@ -39,9 +39,9 @@ def of_worker(
     Call this again for each task, because agent programs refresh their login tokens.
     """
     env = {**os.environ, **(store_env or {})}
-    yield from in_variables(env)
+    yield from secrets_in_variables(env)
     env |= {name: environment.expand(value, env) for name, value in spec.workspace.env.items()}
-    yield from in_variables(env)
+    yield from secrets_in_variables(env)
     if spec.forge is not None:
         yield from (env[name] for name in tokens.variables(spec.forge) if name in env)
         if spec.forge.token_command:
@@ -79,7 +79,7 @@ def in_env_files(root: Path, names: Iterable[str]) -> Iterator[str]:
             text = file.read(FILE_BYTES_MAX)
         for variable, double, single, bare in _ASSIGNMENT.findall(text):
             value = double.replace("\\n", "\n").replace('\\"', '"') or single or bare.split(" #")[0].strip()
-            yield from in_variables({variable: value})
+            yield from secrets_in_variables({variable: value})
             if len(value) >= ENV_VALUE_CHARS_MIN and not _is_ordinary(variable, value):
                 yield value
 
@@ -95,7 +95,7 @@ def _in_settings(settings: Mapping[str, object]) -> Iterator[str]:
         if isinstance(value, dict):
             yield from _in_settings(value)
         elif isinstance(value, str):
-            yield from [value] if name in _OAUTH_NAMES else in_variables({name: value})
+            yield from [value] if name in _OAUTH_NAMES else secrets_in_variables({name: value})
 
 
 def _is_ordinary(name: str, value: str) -> bool:
@@ -106,4 +106,4 @@ def _is_ordinary(name: str, value: str) -> bool:
     if name.upper().endswith(("NAME", "TITLE")):  # elsewhere, words with spaces may be a passphrase
         value = value.replace(" ", "-")
     words = filter(None, _BETWEEN_WORDS.split(value))
-    return all(map(_WORD.fullmatch, words)) or bool(_ORDINARY.fullmatch(value)) or is_path(value)
+    return all(map(_WORD.fullmatch, words)) or bool(_ORDINARY.fullmatch(value)) or is_existing_path(value)

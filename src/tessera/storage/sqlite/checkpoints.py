@@ -19,7 +19,7 @@ import apsw
 
 from tessera.core.limits import CHECKPOINT_PAGES, WAL_BYTES_LARGE
 from tessera.core.loggers import logger
-from tessera.core.system import disk_sync
+from tessera.core.system import disk_writes
 from tessera.storage.disk_state import trouble
 from tessera.storage.sqlite.connection import connect
 from tessera.storage.sqlite.lasting_locks import CheckpointLock, has_read_mark, hold, release_locks
@@ -150,7 +150,7 @@ class Checkpointer:
         """
         for _ in range(_CATCH_UPS):
             try:
-                disk_sync.fdatasync(self._locks.fileno())
+                disk_writes.fdatasync(self._locks.fileno())
             except OSError:
                 self._sync_failed()
                 raise

@@ -18,8 +18,8 @@ import apsw
 
 from tessera.core.errors import Unavailable
 from tessera.core.limits import BUSY_SECONDS_MAX
-from tessera.core.system import disk_sync
-from tessera.core.system.retrying import retried
+from tessera.core.retries import retried
+from tessera.core.system import disk_writes
 from tessera.storage.sqlite.connection import HELD, connect, translate_error
 from tessera.storage.sqlite.lasting_locks import LastingLocks, block_checkpoints, hold, release_locks
 from tessera.storage.store_files import translate_os_errors
@@ -90,7 +90,7 @@ def _truncate_wal(connection: apsw.Connection, locks: LastingLocks) -> None:
         with _writing(connection, locks, _READER_WAIT_MS):
             connection.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_TRUNCATE)
     with translate_os_errors(), open(connection.filename_wal, "rb") as wal:  # no locks are held on this file
-        disk_sync.fsync(wal.fileno())
+        disk_writes.fsync(wal.fileno())
 
 
 @contextmanager

@@ -17,13 +17,13 @@ from pathlib import Path
 from tessera.core.errors import Unavailable
 from tessera.core.loggers import logger
 from tessera.core.runtime import Runtime
-from tessera.core.system import disk_sync
+from tessera.core.system import disk_writes
 from tessera.storage.engine_metrics import EngineMetrics
 from tessera.storage.sqlite.lasting_locks import opened
 
 log = logger("tessera.storage")
 SYNC_FAILED = 74  # process exit code (EX_IOERR)
-fdatasync = disk_sync.fdatasync  # a module attribute, so that tests can replace it
+fdatasync = disk_writes.fdatasync  # a module attribute, so that tests can replace it
 
 
 class Wal:
@@ -41,7 +41,7 @@ class Wal:
         self.synced = 0
         directory = os.open(Path(path).parent, os.O_RDONLY)
         try:
-            disk_sync.fsync(directory)
+            disk_writes.fsync(directory)
         except OSError as error:
             if error.errno != errno.EROFS:  # a read-only file system has nothing to sync
                 raise

@@ -13,11 +13,11 @@ from typing import IO, Any, Final, cast
 
 from tessera.agent_programs import PROGRAMS
 from tessera.changes.usage import total_of
+from tessera.core.account_errors import AccountError, ProgramError
 from tessera.core.errors import TesseraError
-from tessera.core.failures.account_errors import AccountError, ProgramError
 from tessera.core.limits import PAGE_MAX
 from tessera.core.names import CALL_KIND
-from tessera.core.operations.paging import all_items
+from tessera.core.paging import all_items
 from tessera.core.system.child_process import ChildProcess, Stream
 from tessera.core.system.temporary_directories import TemporaryDirectory
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Report

@@ -17,8 +17,8 @@ from tessera.changes.names import Cause
 from tessera.changes.problems import Kind
 from tessera.changes.rounds import AUTHOR
 from tessera.changes.usage import used_by
+from tessera.core.account_errors import ProgramError
 from tessera.core.errors import InvalidRequest, NotFound, StaleLease, TesseraError
-from tessera.core.failures.account_errors import ProgramError
 from tessera.core.names import CALL_KIND
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES

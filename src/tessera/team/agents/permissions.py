@@ -24,7 +24,7 @@ from typing import Final
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, ScopeDenied, TesseraError
 from tessera.core.limits import PAGE_MAX, REASON_BYTES_MAX
-from tessera.core.operations.paging import all_pages
+from tessera.core.paging import all_pages
 from tessera.core.purposes import Subject
 from tessera.landing.lifecycle.tasks import is_held
 from tessera.library import Tessera

@@ -87,7 +87,7 @@ class JoinedSession(Conversation):
         self._task_wakes = TaskWakes(host, self.store, team.source, self.roster.agents)
         self._led = set[str]()  # the conversations that have delegated tasks of their own
         state = host.presence.directory
-        machine = machine_id.of_directory(state)
+        machine = machine_id.machine_id(state)
         self.checkouts = Checkouts(team.directory, machine, state / "checkouts" / host.store_id, self.roster)
         unnamed = Member(
             "",

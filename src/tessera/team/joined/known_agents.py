@@ -25,7 +25,7 @@ def read(presence: Presence, store_id: str, store: Callable[[], Tessera] | None)
     with suppress(TesseraError):
         found = store().agents_and_workers() if store else found
     reported = found.agents
-    machine = machine_id.of_directory(presence.directory)
+    machine = machine_id.machine_id(presence.directory)
     remote = [agent for agent in reported if agent.machine != machine]
     # They may reach the same store under another URL, such as that of its service.
     processes = {(agent.name, agent.pid) for agent in reported if agent.machine == machine}

@@ -113,7 +113,7 @@ class Roster:
         is_another = (holder.process, holder.thread) != (member.process, member.thread)
         if is_another and presence.is_running(holder.process):
             return  # it has taken over the name, and reports for itself
-        machine = machine_id.of_directory(presence.directory)
+        machine = machine_id.machine_id(presence.directory)
         agent = known_agents.view_of(member, presence, machine)
         directory = shortened(agent.directory, AGENT_TEXT_CHARS_MAX)
         problem = agent.problem and shortened(agent.problem, AGENT_TEXT_CHARS_MAX)

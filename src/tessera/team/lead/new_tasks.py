@@ -21,7 +21,7 @@ from tessera.changes.rounds import Round
 from tessera.core import text_tasks
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound
 from tessera.core.names import TEAM_QUEUE
-from tessera.core.operations.paging import all_pages
+from tessera.core.paging import all_pages
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import DEPTH, ORIGIN, is_reserved, origin_of, recipient_of
 from tessera.core.text import label_text

@@ -13,7 +13,7 @@ from typing import Final
 from tessera.changes.sent_rounds import Rounds
 from tessera.core.errors import Forbidden, InvalidState
 from tessera.core.limits import PAGE_MAX
-from tessera.core.operations.paging import all_items
+from tessera.core.paging import all_items
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import DEPTH, ORIGIN, recipient_of, sender_of, team_of
 from tessera.models import SentTask, TaskView

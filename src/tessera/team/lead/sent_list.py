@@ -18,7 +18,7 @@ import msgspec
 from tessera.changes.calls import call_in
 from tessera.changes.sent_rounds import Rounds
 from tessera.core.errors import Forbidden, NotFound
-from tessera.core.operations.paging import all_items
+from tessera.core.paging import all_items
 from tessera.core.task_addresses import ORIGIN, origin_of
 from tessera.models import SentTask
 from tessera.team.joined.joined_session import JoinedSession

@@ -18,7 +18,7 @@ from tessera.agent_programs.claude import CLAUDE
 from tessera.agent_programs.opencode import OPENCODE
 from tessera.agent_programs.record import table
 from tessera.core.documents.agent_files import json_object, text_of, with_json
-from tessera.core.documents.json_editing import edited
+from tessera.core.documents.json_editing import edited_json
 from tessera.core.errors import InvalidRequest
 from tessera.core.locations.repository_store import Repository, repository_of
 from tessera.team.setup.set_up_record import CHECKOUT_FILES, Before
@@ -113,7 +113,7 @@ def opencode_text_with(text: str) -> str:
     permission = settings.get("permission", {})
     rules = permission if isinstance(permission, dict) else {"*": permission}
     own = {shell: table(rules, shell) | _OPENCODE_ASKS for shell in OPENCODE_SHELLS}
-    return edited(text, settings | {"permission": rules | own})
+    return edited_json(text, settings | {"permission": rules | own})
 
 
 def opencode_text_without(text: str) -> str:
@@ -128,4 +128,4 @@ def opencode_text_without(text: str) -> str:
     settings["permission"] = kept
     if not settings["permission"]:
         del settings["permission"]
-    return edited(text, settings) if settings.keys() - {"$schema"} else "{}\n"  # opencode adds that key
+    return edited_json(text, settings) if settings.keys() - {"$schema"} else "{}\n"  # opencode adds that key

@@ -21,7 +21,7 @@ from tessera.changes.calls import Call
 from tessera.core.documents import lenient
 from tessera.core.locations.repository_store import TEAM_CONSENT, Repository, repository_of
 from tessera.core.system.atomic_write import write_atomically
-from tessera.core.system.host_name import host_name
+from tessera.core.system.machine_identity import host_name
 from tessera.core.task_addresses import reserved_address
 from tessera.team.started import unsafe_settings
 from tessera.wake.reporting.presence import Process

@@ -25,7 +25,7 @@ from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
 from tessera.core.names import CALL_KIND, TEAM_QUEUE
 from tessera.core.needs import RUN
-from tessera.core.operations.paging import all_pages
+from tessera.core.paging import all_pages
 from tessera.landing.dependencies import blocked, task_status
 from tessera.landing.dependencies.task_status import UserTask
 from tessera.landing.issues.tasks import is_withdrawn

@@ -17,9 +17,9 @@ from msgspec.structs import replace
 from tessera.changes.calls import Change, call_in
 from tessera.core.locations.repository_store import repository_of
 from tessera.core.names import TEAM_QUEUE
+from tessera.core.retries import retried
 from tessera.core.runtime import Runtime
 from tessera.core.system.file_lock import locked
-from tessera.core.system.retrying import retried
 from tessera.landing.lifecycle.work import split_brief
 from tessera.library import Tessera
 from tessera.queue.models import Lease, Question

@@ -31,7 +31,7 @@ import psutil
 
 from tessera.agent_programs.opencode import OPENCODE
 from tessera.agent_programs.record import table
-from tessera.core.failures.account_errors import is_limit
+from tessera.core.account_errors import is_limit
 from tessera.core.system.process_errors import PROCESS_ERRORS
 from tessera.wake import states
 from tessera.wake.limits import HOOK_SECONDS_MAX

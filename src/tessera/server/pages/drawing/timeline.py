@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from tessera.core.failures.causes import error_summary
 from tessera.core.limits import SECOND_US
-from tessera.core.step_endings import interruption
+from tessera.core.step_endings import step_interruption
 from tessera.monitoring.workflows.details import Details, History, Phase
 from tessera.monitoring.workflows.folding import Node
 from tessera.monitoring.workflows.members import FINISHED, Member
@@ -227,7 +227,7 @@ def step_row(task_id: str, step: StepOutline, depth: int = 0) -> Row:
         [_step_bar(step)],
         step.duration_seconds or 0,
         *_cost([step]),
-        note="inherited" if step.is_inherited else interruption(step.detail_start),
+        note="inherited" if step.is_inherited else step_interruption(step.detail_start),
         error=(step.error or "") if step.state == "dead" else "",
         href=path_of("admin", "tasks", task_id, "steps", str(step.number)),
         state=step.state,

@@ -14,7 +14,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.limits import INTEGER_MAX, QUERY_CHARS_MAX
 from tessera.core.models import Model
 from tessera.core.names import APP_DECLARATIONS, APP_SIGNATURES, REFLEXES, TOMBSTONES
-from tessera.core.operations.paging import page_of
+from tessera.core.paging import page_of
 from tessera.data import browsing
 from tessera.monitoring.triage.task_details import word_pattern
 from tessera.server.http.responses import Response

@@ -11,7 +11,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
-from tessera.core.failures.account_errors import ProgramError, Signal, code_of, diagnose
+from tessera.core.account_errors import ProgramError, Signal, code_of, diagnose
 from tessera.core.times import awake_time
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.sandbox.policy import NO_ACCESS, Access

@@ -12,7 +12,7 @@ from typing import Any, Final, cast
 from msgspec import Struct
 
 from tessera.agent_programs.opencode import OPENCODE
-from tessera.core.failures.account_errors import ProgramError
+from tessera.core.account_errors import ProgramError
 from tessera.core.names import VERSION
 from tessera.core.times import awake_time
 from tessera.repository.permissions.rules import ALLOW, REFUSE, TOOL_SERVER, Request

@@ -16,8 +16,8 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct, structs
 
+from tessera.core.account_errors import NO_SIGNAL, ProgramError, Signal, diagnose
 from tessera.core.documents import lenient
-from tessera.core.failures.account_errors import NO_SIGNAL, ProgramError, Signal, diagnose
 from tessera.repository.permissions.rules import Request
 from tessera.team.agents.launching.programs import Program
 from tessera.worker.agent_runs import AgentRun

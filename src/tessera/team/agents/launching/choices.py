@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from tessera.core.failures.account_errors import AccountError
+from tessera.core.account_errors import AccountError
 from tessera.repository.config import Agents
 
 if TYPE_CHECKING:

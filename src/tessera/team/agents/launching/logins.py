@@ -10,7 +10,7 @@ from tessera.agent_programs.claude import CLAUDE
 from tessera.agent_programs.codex import CODEX
 from tessera.agent_programs.record import Settings, is_on, table
 from tessera.changes.problems import Kind, kind_of
-from tessera.core.failures.account_errors import AccountError
+from tessera.core.account_errors import AccountError
 from tessera.core.names import TEAM_QUEUE
 from tessera.repository import blockers
 from tessera.repository.processes import program_settings

@@ -12,8 +12,8 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from typing import Any, Final
 
+from tessera.core.account_errors import ProgramError, Signal, diagnose
 from tessera.core.errors import InvalidRequest, TesseraError
-from tessera.core.failures.account_errors import ProgramError, Signal, diagnose
 from tessera.core.limits import SECOND_US
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Report
 from tessera.landing.lifecycle.tasks import is_held

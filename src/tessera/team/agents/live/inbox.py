@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from tessera.agent_programs.record import table
-from tessera.core.failures.account_errors import code_of
+from tessera.core.account_errors import code_of
 from tessera.queue.state.stored_jobs import TOKENS
 from tessera.queue.transcripts.models import EntryKind
 from tessera.repository.transcript.tool_calls import text_of

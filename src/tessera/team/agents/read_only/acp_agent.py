@@ -9,8 +9,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from tessera.core.account_errors import ProgramError
 from tessera.core.errors import InvalidRequest
-from tessera.core.failures.account_errors import ProgramError
 from tessera.core.text.safe_text import shortened
 from tessera.queue.limits.models import Budget
 from tessera.repository.git.worktree import Worktree

@@ -7,7 +7,7 @@ import tempfile
 from collections.abc import Mapping
 from typing import Final, Protocol
 
-from tessera.core.failures.account_errors import ProgramError, diagnose_output
+from tessera.core.account_errors import ProgramError, diagnose_output
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.processes import strays
 from tessera.repository.sandbox.sandbox import denial_hint

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import ClassVar, Final, Literal, NamedTuple
 
 from tessera.agent_programs.record import Settings, table
-from tessera.core.failures.account_errors import is_limit
+from tessera.core.account_errors import is_limit
 from tessera.core.limits import SECOND_US
 from tessera.core.times.timestamps import instant_us
 from tessera.wake.sessions import recorded_modes

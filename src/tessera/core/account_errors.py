@@ -178,7 +178,10 @@ class AccountError(NamedTuple):
         """Return when a limit ends, in microseconds since the epoch, if the program gave a plausible time."""
         if self.kind != "limit":
             return None
-        if self.resets_at and 0 < self.resets_at - now_us / SECOND_US <= usage_limits.LONGEST.total_seconds():
+        if (
+            self.resets_at
+            and 0 < self.resets_at - now_us / SECOND_US <= usage_limits._LONGEST_LIMIT.total_seconds()
+        ):
             return round(self.resets_at * SECOND_US)
         return usage_limits.reset_of(self.message, now_us)
 
