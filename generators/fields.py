@@ -6,8 +6,8 @@ from dataclasses import dataclass
 
 from msgspec import NODEFAULT, Struct, inspect
 
-from tessera.core.initial_values import initial_values
 from tessera.core.limits import INTEGER_MAX
+from tessera.core.models import initial_values
 from tessera.server.openapi.field_texts import text_of
 
 DAY_SECONDS = 86_400

@@ -14,7 +14,7 @@ from generators.writing import NOTE, table
 from tessera import models
 from tessera.api.operations import SURFACE, Row
 from tessera.core import names
-from tessera.core.initial_values import initial_values
+from tessera.core.models import initial_values
 from tessera.library import Tessera
 from tessera.server.openapi.field_texts import FIELDS, text_of
 

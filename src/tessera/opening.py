@@ -23,6 +23,7 @@ from tessera.claims.configured_log import lazy_log, open_local_log
 from tessera.core.credentials import key_files
 from tessera.core.errors import InvalidRequest, ScopeDenied, Unauthorized, Unavailable
 from tessera.core.limits import SECOND_US
+from tessera.core.locations.git_layout import is_agents_process
 from tessera.core.locations.store_paths import path_of
 from tessera.core.locations.store_urls import (
     TASK_SCHEME,
@@ -33,7 +34,6 @@ from tessera.core.locations.store_urls import (
     is_service,
     resolve_store_url,
 )
-from tessera.core.locations.worktree_owner import is_agents_process
 from tessera.core.network import trace_context
 from tessera.core.operations.progress import ProgressCallback, ignore_progress
 from tessera.core.runtime import Runtime, real_runtime

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tessera.core.documents import json_documents
+from tessera.core.documents import exact_json
 from tests.cli.hints import suggested
 from tests.support.terminal import run_on_terminal
 
@@ -112,7 +112,7 @@ def test_a_long_list_shows_progress_and_resumes_without_duplicates(cli, store):
 @pytest.mark.parametrize("command", [["enqueue-batch"], ["records", "put-batch"]])
 @pytest.mark.parametrize("value", ["x" * 3_000_000, [True] * 500_000], ids=["string", "array"])
 def test_an_oversized_document_is_not_called_invalid(cli, monkeypatch, command, value):
-    monkeypatch.setattr(json_documents, "DOCUMENT_FILE_BYTES_MAX", 1_000)
+    monkeypatch.setattr(exact_json, "DOCUMENT_FILE_BYTES_MAX", 1_000)
     text = json.dumps({"items": value})
     refused = cli(*command, "-", input=text, code=2).stderr
     assert "too large" in refused

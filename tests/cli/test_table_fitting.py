@@ -10,7 +10,7 @@ import pytest
 from rich.cells import cell_len
 
 from tessera.cli.common import text_layout
-from tessera.core.text.terminal_text import strip_escapes
+from tessera.core.text.safe_text import strip_escapes
 from tests.support.terminal import run_on_terminal
 
 TITLE = "報告書を要約 and then list the risks " * 3 + "last"

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from tessera.client import AsyncTessera
-from tessera.core.failures import provider_outages
+from tessera.core import retries
 from tessera.worker import circuit_breaker, link, program
 from tests.cli.scripts import script
 from tests.wake.conftest import until
@@ -192,7 +192,7 @@ def test_the_command_that_a_pause_names_ends_it(cli, store) -> None:
 
 def test_an_outage_uses_no_attempt_until_it_has_lasted_for_hours(cli, store, monkeypatch) -> None:
     monkeypatch.setattr(circuit_breaker, "FIRST_PAUSE_SECONDS", 0)
-    monkeypatch.setattr(provider_outages, "OUTAGE_PAUSES_SECONDS", (0.01,) * 4)
+    monkeypatch.setattr(retries, "OUTAGE_PAUSES_SECONDS", (0.01,) * 4)
     for words in ("4", "5"):
         store.enqueue("q", words)
     body = "n=$(cat); echo >> $n; test $(wc -l < $n) -gt $n || { echo 'API Error: 529 Overloaded'; exit 1; }"

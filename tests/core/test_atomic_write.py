@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tessera.core.system import atomic_write as module
-from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system import disk_writes as module
+from tessera.core.system.disk_writes import atomic_write
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tessera.core.documents.json_editing import edited_json
+from tessera.core.documents.agent_files import edited_json
 
 VALUES = st.recursive(
     st.none() | st.booleans() | st.integers(2, 99) | st.text(max_size=4),

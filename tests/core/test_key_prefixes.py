@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tessera.core.names import KEY_PATTERN
-from tessera.core.operations.key_prefixes import prefix_end
+from tessera.core.paging import prefix_end
 
 KEYS = st.from_regex(KEY_PATTERN, fullmatch=True)
 

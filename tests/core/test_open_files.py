@@ -10,7 +10,7 @@ from tests.support.rights import WITHOUT_ROOTS_RIGHT
 PROGRAM = """
 import math, os, psutil, tessera
 from pathlib import Path
-from tessera.core.locations.open_stores import open_stores
+from tessera.core.system.processes import open_stores
 from tessera.repository.git import stale_locks
 from tessera.wake.sessions import running_programs
 

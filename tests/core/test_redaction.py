@@ -11,7 +11,7 @@ import tessera
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import MARK, Redactor, for_process, redact
 from tessera.core.credentials.secret_names import holds_secret
-from tessera.core.failures.causes import error_summary
+from tessera.core.error_causes import error_summary
 from tessera.core.loggers import get_logger
 
 VALUE = "q7Zr81mWx04Lp2"

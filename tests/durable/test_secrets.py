@@ -13,7 +13,7 @@ import httpx
 import pytest
 
 from tessera import TaskFailed
-from tessera.core.failures.causes import cause_of
+from tessera.core.error_causes import cause_of
 from tessera.core.names import TOMBSTONES
 from tessera.durable.deploying import dry_run
 from tessera.worker import Failed, Worker

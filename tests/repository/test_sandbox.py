@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tessera.core.locations.open_stores import open_stores
+from tessera.core.system.processes import open_stores
 from tessera.repository.sandbox.landlock_entry import kernel
 from tests.repository.sandbox_base import base  # noqa: F401
 from tests.support.long_runs import LONG

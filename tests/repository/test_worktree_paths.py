@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tessera.core.locations.worktree_owner import git_directory_of_owner
+from tessera.core.locations.git_layout import git_directory_of_owner
 from tessera.core.runtime import real_runtime
 from tessera.repository import config
 from tessera.repository.checks.checker import Checker

@@ -37,8 +37,7 @@ from tessera.api.transcripts import TranscriptMethods
 from tessera.api.triage import TriageMethods
 from tessera.api.typed_arguments import QueueSettings, TaskFields
 from tessera.core import limits
-from tessera.core.canonical_json import request_json
-from tessera.core.documents.model_documents import encode_with_models
+from tessera.core.canonical_json import encode_with_models, request_json
 from tessera.core.errors import NotFound, TaskFailed, TesseraError, from_problem
 from tessera.core.loggers import logger
 from tessera.core.purposes import Purpose, Subject

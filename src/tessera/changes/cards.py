@@ -17,13 +17,12 @@ from tessera.changes.names import RETURNED, Cause, round_of, short_title
 from tessera.changes.reviews.verdicts import Review
 from tessera.changes.state import FINAL_STAGES, Stage
 from tessera.changes.work import Work, work_in
-from tessera.core.agent_names import agent_name
 from tessera.core.documents import lenient
 from tessera.core.errors import NotFound
 from tessera.core.limits import SHOWN_CHARS_MAX
 from tessera.core.runtime import Runtime
 from tessera.core.states import DONE, ENDED, FAILED
-from tessera.core.task_addresses import ORIGIN
+from tessera.core.task_addresses import ORIGIN, agent_name
 from tessera.queue.lifecycle import handover
 from tessera.queue.models import TaskRef
 from tessera.queue.rows import ProgressRow

@@ -8,8 +8,8 @@ from collections.abc import Collection, Iterable
 from enum import StrEnum
 from typing import Any, Final
 
-from tessera.core.agent_names import STARTED_WORKER
 from tessera.core.names import DELEGATED_PREFIX, TEAM_QUEUE
+from tessera.core.task_addresses import STARTED_WORKER
 
 RETURNED: Final = "not_landed"  # the key of `Returned` in a brief
 WORK_FIELDS: Final = ("branch", "commit", "base", "other_bases", "includes")  # of an output, to build on it

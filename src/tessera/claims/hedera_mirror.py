@@ -27,7 +27,7 @@ from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.core.limits import CONTESTS_PER_CLAIM, PAGE_MAX, SECOND_US
 from tessera.core.loggers import get_logger
 from tessera.core.network.proxies import proxy_for
-from tessera.core.network.retry_after import retry_after_seconds
+from tessera.core.retries import retry_after_seconds
 from tessera.core.rows import Text
 from tessera.core.runtime import Runtime
 from tessera.storage.operations import Answer, Operation, ReadStep, VerbStep, Work

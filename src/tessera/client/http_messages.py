@@ -26,12 +26,13 @@ from tessera.api.operations import SURFACE, Row
 from tessera.client import error_responses
 from tessera.client.endpoint import Endpoint
 from tessera.client.retries import repeatable
+from tessera.core import retries
 from tessera.core.credentials import key_files
 from tessera.core.errors import InvalidRequest, TesseraError, Unauthorized, Unavailable
 from tessera.core.limits import BLOB_BYTES_MAX, SECOND_US
 from tessera.core.models import NULL, Model
 from tessera.core.names import API_VERSION, OTHER_BRIEFS
-from tessera.core.network import retry_after, trace_context
+from tessera.core.network import trace_context
 from tessera.core.runtime import Runtime
 from tessera.core.text.text_decoding import NotText, setting
 
@@ -231,7 +232,7 @@ class Wire:
         return error
 
     def _retry_after(self, headers: Mapping[str, str]) -> int | None:
-        return retry_after.retry_after_seconds(
+        return retries.retry_after_seconds(
             headers.get("retry-after", ""), self._runtime.now_us() // SECOND_US
         )
 

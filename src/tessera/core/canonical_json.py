@@ -25,16 +25,14 @@ from tessera.core.limits import DETAIL_CHARS_MAX, INTEGER_MAX
 
 # Half of Python's recursion limit, so that the result never depends on the depth of the caller's stack.
 LEVELS_MAX: Final = 500
-
 Result = TypeVar("Result")
-
 _UNSAFE_INTEGER = "integer exceeds 2^53 - 1: send it as a string"
 _OVERFLOW = "number is too large for a double"
 _NOT_FINITE = "NaN and infinity are not valid JSON numbers"
 _LONE_SURROGATE = "a lone surrogate is not valid Unicode"
 _TOO_DEEP = f"nested too deeply: more than {LEVELS_MAX} levels"
-
 _PATH_BYTES_MAX: Final = 128 << 10  # larger documents take too long to search for an error's path
+_SCALAR_MODULES: Final = frozenset({"datetime", "decimal", "enum", "uuid"})
 
 
 def _reject_unsupported(value: object) -> object:
@@ -420,3 +418,50 @@ def _error_at(where: str, fault: _Fault) -> InvalidRequest:
     if len(path) > room:
         path = path[: room - 1] + "…"
     return InvalidRequest(f"{path}: {reason}")
+
+
+def encode_with_models(fields: Any) -> bytes:
+    """Encode a request as JSON, converting typed values such as dataclasses to plain JSON.
+
+    Dataclasses, msgspec structs, Pydantic models, dates, times, UUIDs, decimals and enums are converted.
+
+    JSON cannot represent sets, bytes or non-string keys. These are allowed only inside a dataclass, struct or
+    model, whose field types say how to restore them.
+
+    Raises:
+        InvalidRequest: A value cannot be stored as JSON.
+    """
+    try:
+        return strict_json(fields)
+    except InvalidRequest as rejection:
+        try:
+            converted = _converted(fields, "")
+        except RecursionError:
+            raise rejection from None
+    return strict_json(converted)
+
+
+def _converted(value: Any, path: str) -> Any:
+    if value is None or isinstance(value, str | int | float):
+        return value
+    if isinstance(value, dict):
+        return {key: _converted(item, f"{path}.{key}") for key, item in value.items()}
+    if isinstance(value, list | tuple):
+        return [_converted(item, f"{path}[{index}]") for index, item in enumerate(value)]
+    return _converted_object(value, path)
+
+
+def _converted_object(value: object, path: str) -> Any:
+    from tessera.core.documents.plain_json import (  # most requests are plain JSON
+        InvalidValue,
+        fields_of,
+        plain_json,
+    )
+
+    is_scalar = any(kind.__module__ in _SCALAR_MODULES for kind in type(value).__mro__)
+    if not is_scalar and fields_of(value) is None:
+        return value
+    try:
+        return plain_json(value)
+    except InvalidValue as error:
+        raise InvalidRequest(f"{path.lstrip('.')}{error.path}: {error.reason}") from None

@@ -1,18 +1,40 @@
-"""Find the lines of an error text that say what went wrong.
+"""Summarize the error texts of failed tasks, and recognize those with the same cause.
+
+The id is computed in three steps. `error_lines` picks the lines that say what went wrong, `error_signature`
+removes their variable parts, and the result is hashed.
 
 An error may be one message, a Python traceback, the output of a test run or a whole log. Logs can be large,
 so keep the regular expressions here linear in the length of the text.
+
+The running time is linear in the line's length, because every regular expression starts matching only at the
+start of a token and never rescans a token. Keep the time linear: any worker that holds a lease can submit
+arbitrary error text.
 """
 
 from __future__ import annotations
 
+import hashlib
 import re
 from collections import defaultdict, deque
+from http import HTTPStatus
 from itertools import takewhile
 from typing import Final
 
-from tessera.core.text.terminal_text import strip_escapes
+from tessera.core.credentials.redaction import redact
+from tessera.core.limits import ERROR_BYTES_MAX
+from tessera.core.text.safe_text import strip_escapes
 
+ERROR_SHOWN_CHARS_MAX: Final = 500  # an error shown in a list
+NO_ERROR: Final = "no error was given"
+ANALYZED_BYTES_MAX: Final = 256 << 10  # of an error before it is truncated
+_TRUNCATED: Final = re.compile(r"([^\n]*+)\n\[truncated; cause ([0-9a-f]{12})\]\n")
+HEADLINE_CHARS_MAX: Final = 200
+# Pydantic's quotation of the input, and Tessera's advice for one task.
+_DETAILS: Final = re.compile(r" \[type=\w+, input_value=|\. A later step has run in response")
+_CACHED_MAX: Final = 20_000
+# Causes by the error's hash. The web UI groups the same errors every few seconds.
+_cached: Final[dict[bytes, str]] = {}
+_FAILED_TASK: Final = re.compile(r"TaskFailed: task (\S+) is dead: ")
 # A test's id in pytest's short summary. Parameters may contain anything, even the " - " before the message.
 PYTEST_RESULT: Final = re.compile(r"(FAILED|ERROR) ([^\s\[]++(?:\[.*?\](?= - |$))?)(?: - (.*))?$")
 UNITTEST_RESULT: Final = re.compile(r"(?:FAIL|ERROR): \w++ \([\w.]++\)")
@@ -26,6 +48,148 @@ _MENTIONS_ERROR: Final = re.compile(
 )
 _CONTINUES: Final = re.compile(r"[:{\[]$|validation errors? for ")
 _CONTINUATION_LINES_MAX: Final = 20
+_NUMBER: Final = "<n>"
+_FILE_TYPES: Final = (
+    "csv|tsv|txt|jsonl?|ya?ml|toml|xml|html?|md|pdf|png|jpe?g|log|zip|gz|db|py|[jt]sx?|parquet"
+)
+# Repeated groups are atomic, not possessive, because Python before 3.11.5 matches those wrongly.
+_TIME_OF_DAY: Final = r"\d\d?:\d\d(?::\d\d(?:[.,]\d++)?)?"
+_LOCATIONS: Final = (
+    (re.compile(r"(?<![\w+.-])[a-z][a-z0-9+.-]*+://[^\s'\"<>)]++", re.IGNORECASE), "<address>"),
+    (re.compile(r"(?<![\d.])\d{1,3}(?:\.\d{1,3}){3}:\d++"), f"{_NUMBER}:{_NUMBER}"),
+    (re.compile(r"(?<=localhost:)\d++"), _NUMBER),
+    (re.compile(rf"\b\d{{4}}-\d\d-\d\d(?:[T ]{_TIME_OF_DAY}(?:Z|[+-]\d\d:?\d\d)?)?"), "<time>"),
+    (re.compile(rf"\b{_TIME_OF_DAY}\b"), "<time>"),
+    (re.compile(r"(?<=['\"])(?:[~.]{0,2}/|[A-Za-z]:\\)[^'\"]*+(?=['\"])"), "<path>"),  # may contain spaces
+    (re.compile(r"(?:\b[A-Za-z]:)?(?<![\w.@~<-])[\w.@~-]*+[\\/][\w.@~\\/-]++(?>(?::\d++)*)"), "<path>"),
+    (re.compile(rf"(?<=['\"])[\w-]++\.(?:{_FILE_TYPES})(?=['\"])"), "<path>"),
+)  # fmt: skip
+_IDS: Final = re.compile(
+    r"""(?<![A-Za-z0-9])(?:
+        [0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}
+        | sk-[\w*-]{8,}+                                       # an API key, usually masked
+        | tmp[a-z0-9_]{8}\b                                    # from Python's tempfile
+        | \d++e[-+]\d++                                        # the end of a float, not a hash
+        | (?:0x)?[0-9a-fA-F]{7,}+(?![A-Za-z0-9])
+        | (?P<word>[A-Za-z0-9]{8,}+)
+    )""",
+    re.VERBOSE,
+)
+_LABELED_ID: Final = re.compile(
+    r"((?:request|trace|correlation|session)[ _-]?id['\":= ]{1,5}+)[\w<>=+-]++", re.I
+)
+_DIGITS: Final = re.compile(r"\d++")
+_WORDS: Final = re.compile(r"[a-z]*+(?>(?:[A-Z]++[a-z]{2,}+|[A-Z][a-z])+)[A-Z]*+")  # CamelCase
+_NUMBERS: Final = re.compile(r"[-+]?\d++(?>(?:[.,_]\d++)*)")
+_DURATIONS: Final = re.compile(r"(?:<n>[hm]){0,2}<n> ?(?:[mµun]?s|sec|seconds?|m|min|minutes?|h|hours?)\b")
+_STATUSES: Final = {
+    *(str(status.value) for status in HTTPStatus if status >= 300),
+    *map(str, range(520, 531)),
+}
+_REASONS: Final = "|".join(re.escape(status.phrase) for status in HTTPStatus if status >= 400)
+_END_OF_CODE: Final = r"(?![\w%]|[.,]\d| ?(?:m?s|sec|seconds)\b)"
+_STATUS: Final = re.compile(
+    rf"(?:^|\(|(?:error|http(?:/[\d.]{{1,3}})?|response|returned|got|received)\W{{1,4}}+)(\d{{3}}){_END_OF_CODE}"
+    rf"|(?<![\w.])(\d{{3}})[: ]{{1,2}}(?:\{{|client error|server error|overloaded|{_REASONS})",
+    re.IGNORECASE,
+)
+_CODE: Final = re.compile(
+    rf"(?:code|status|errno|winerror|signal|\bexit(?:ed)?(?: with)?)['\":= ]{{1,4}}+"
+    rf"(-?\d{{1,5}}+){_END_OF_CODE}",
+    re.IGNORECASE,
+)
+_DIAGNOSTIC: Final = re.compile(r"(?i:error)[ :\[]{1,2}([A-Z]{1,5}-?\d{3,5})\b")  # TS2345, E0308
+_NAME: Final = re.compile(r"(?:KeyError:|No module named|has no attribute|\bname) '([^']*+)'")
+
+
+def error_summary(error: str | None) -> str:
+    """Summarize an error in one line: its exception, its first failed test or its first error message.
+
+    Secrets are redacted.
+    """
+    if truncated := _TRUNCATED.match(error or ""):
+        error = truncated[1]
+    first, *others = key_lines(redact(error or "")) or [NO_ERROR]
+    more = f" (and {len(others):,} more)" if others and first.startswith(("FAILED ", "ERROR ")) else ""
+    first = redact(first)  # again, because it has lost color codes and line breaks that could split a secret
+    return first[: ERROR_SHOWN_CHARS_MAX - len(more)] + more
+
+
+def headline(error: str | None) -> str:
+    """Summarize an error briefly, as the title of all failures with its cause."""
+    summary = _DETAILS.split(error_summary(error), maxsplit=1)[0]
+    if len(summary) <= HEADLINE_CHARS_MAX:
+        return summary
+    start = summary[: HEADLINE_CHARS_MAX - 1]
+    return (start.rpartition(" ")[0] or start) + "…"
+
+
+def cause_of(error: str | None) -> str:
+    """Return an error's cause id: twelve hex digits that all occurrences of the same error share."""
+    error = error or ""
+    if truncated := _TRUNCATED.match(error):
+        return truncated[2]
+    key = _sha256(error)
+    cause = _cached.get(key)
+    if cause is None:
+        if len(_cached) >= _CACHED_MAX:
+            _cached.clear()
+        signatures = set(map(signature, key_lines(error) or [NO_ERROR]))
+        cause = _cached[key] = _sha256("\n".join(sorted(signatures))).hex()[:12]
+    return cause
+
+
+def truncate_error(error: str, *, keep_end: bool = False) -> str:
+    """Truncate an error to the maximum size that a task can store.
+
+    Keep the beginning of the text, or the end if `keep_end` is true.
+
+    Similar errors are grouped by a fingerprint of their text. If truncation would change the fingerprint, the
+    result starts with a header that records the full error's fingerprint.
+    """
+    data = error.encode(errors="replace")
+    if len(data) <= ERROR_BYTES_MAX:
+        return data.decode()
+    half = ANALYZED_BYTES_MAX // 2
+    whole = (data if len(data) <= 2 * half else data[:half] + b"\n" + data[-half:]).decode(errors="ignore")
+
+    def part(size: int) -> str:
+        return (data[-size:] if keep_end else data[:size]).decode(errors="ignore")
+
+    cause = cause_of(whole)
+    plain = part(ERROR_BYTES_MAX)
+    if cause_of(plain) == cause:
+        return plain
+    header = f"{error_summary(whole)}\n[truncated; cause {cause}]\n"
+    return header + part(ERROR_BYTES_MAX - len(header.encode()))
+
+
+def error_excerpt(error: str) -> str:
+    """Redact and shorten an error for display in a list.
+
+    Usually this returns the beginning of the error. If the main message comes later, as in a long traceback,
+    it returns a one-line summary instead.
+    """
+    error = redact(error)
+    beginning = error[:ERROR_SHOWN_CHARS_MAX]
+    if beginning == error:
+        return error
+    summary = error_summary(error)
+    return beginning if error_summary(beginning) == summary else summary
+
+
+def _sha256(text: str) -> bytes:
+    return hashlib.sha256(text.encode(errors="replace")).digest()
+
+
+def failed_subtasks(error: str | None) -> set[str]:
+    """Return the ids of the subtasks whose failures `error` passes on."""
+    return set(_FAILED_TASK.findall(error or ""))
+
+
+def readable_error(error: str) -> str:
+    """Remove each "TaskFailed: task ID is dead: " prefix from `error`, leaving the subtask's message."""
+    return _FAILED_TASK.sub("", error)
 
 
 def key_lines(error: str) -> list[str]:
@@ -139,3 +303,52 @@ def _with_continuation(lines: list[str], number: int) -> str:
 
 def _indentation(line: str) -> int:
     return len(line) - len(line.lstrip())
+
+
+def signature(line: str) -> str:
+    """Replace a line's ids, numbers, URLs, paths, times and durations with placeholders.
+
+    The following are kept even if they contain digits: status codes, exit codes, test names, and the names of
+    missing keys or modules.
+    """
+    kept = codes(line)
+    names = _NAME.findall(line)
+    if test := PYTEST_RESULT.match(line):
+        names.append(test[2])
+    elif test := UNITTEST_RESULT.match(line):
+        names.append(test[0])
+    kept += [name for name in map(_without_ids, names) if _general(name) != name and not name.isdigit()]
+    return " ".join([*_general(line).split(), *kept])
+
+
+def codes(line: str) -> list[str]:
+    """Return the HTTP statuses, exit codes and diagnostic codes in a line."""
+    statuses = [code for found in _STATUS.findall(line) for code in found if code in _STATUSES]
+    return statuses + _CODE.findall(line) + _DIAGNOSTIC.findall(line)
+
+
+def _general(text: str) -> str:
+    for pattern, placeholder in _LOCATIONS:
+        text = pattern.sub(placeholder, text)
+    text = _LABELED_ID.sub(r"\g<1>0", _without_ids(text))
+    return _DURATIONS.sub(f"{_NUMBER} s", _NUMBERS.sub(_NUMBER, text)).casefold()
+
+
+def _without_ids(text: str) -> str:
+    """Replace each id or hash in `text` with 0, so that it is later masked like any other number."""
+    # A short hash such as `4829171` can look like a number. Masking both alike keeps errors that differ only
+    # in a hash in the same group.
+    return _IDS.sub(lambda found: "0" if not found["word"] or _is_random(found[0]) else found[0], text)
+
+
+def _is_random(word: str) -> bool:
+    """Return True if a long alphanumeric word looks random.
+
+    Return False for a name like `Base64DecodeError`.
+    """
+    if word.endswith(("Error", "Exception")):
+        return False
+    letters, numbers = _DIGITS.subn("", word)
+    if numbers >= 2 or (len(word) >= 20 and (numbers or sum(map(str.isupper, word)) * 4 >= len(word))):
+        return True
+    return not (letters.islower() or letters.isupper() or not letters or _WORDS.fullmatch(letters))

@@ -1,11 +1,14 @@
-"""Base classes, shared field types and the strict decoder for request and response models."""
+"""Base classes, shared field types and the strict decoder for request and response models.
+
+Their fields default to `UNSET`, which keeps the current value, so the default on creation is an annotation.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
-from functools import partial
+from collections.abc import Collection, Iterator, Mapping
+from functools import cache, partial
 from operator import is_
-from typing import TYPE_CHECKING, Annotated, Any, Final, Literal, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any, Final, Literal, TypeVar, get_args
 
 import msgspec
 from msgspec import Meta, Raw, Struct, structs
@@ -18,7 +21,6 @@ from tessera.core.text import label_text
 
 EXPIRY_SECONDS_MAX: Final = 366 * DAY_SECONDS  # the longest time after which a task can be set to expire
 SLICE_BYTES_MAX: Final = 64 << 10  # the part of a text returned in one response
-
 Name = Annotated[str, Meta(pattern=names.NAME_PATTERN)]
 NameOrAll = Annotated[str, Meta(pattern=names.NAME_OR_ALL_PATTERN)]
 TaskId = Annotated[str, Meta(pattern=names.TASK_ID_PATTERN)]
@@ -52,6 +54,7 @@ LabelValue = Annotated[str, Meta(pattern=names.LABEL_VALUE_PATTERN)]
 Labels = dict[LabelKey, LabelValue]  # `label_text.check_count` limits their number
 Prefix = Annotated[str, Meta(max_length=256)]
 Version = Annotated[int, Meta(ge=1, le=limits.INTEGER_MAX)]
+
 
 # Documents are raw JSON internally. The library exposes them as decoded values.
 if TYPE_CHECKING:
@@ -186,3 +189,21 @@ class ListNames(Model, frozen=True):
 
     limit: Limit = limits.PAGE_DEFAULT
     after: Prefix | None = None
+
+
+class Initial(Struct, frozen=True):
+    """A field's default on creation, as in `Annotated[int, Initial(60)] | UnsetType`."""
+
+    value: object
+
+
+@cache
+def initial_values(model: type[Struct]) -> Mapping[str, Any]:
+    """Return the value of each `Initial` in a model, by field name."""
+    return {
+        field.name: annotation.value
+        for field in structs.fields(model)
+        for member in get_args(field.type)
+        for annotation in get_args(member)
+        if isinstance(annotation, Initial)
+    }

@@ -1,4 +1,4 @@
-"""Tables of the allowed state transitions for tasks, and for messages between agents.
+"""The states of tasks, steps and messages between agents, and their allowed transitions.
 
 `queue/state/tasks.py` is the only module that writes task states, and it checks every transition
 against `TASK`. Attempting a transition that is not in the table is a bug in the caller.
@@ -22,16 +22,12 @@ STATE_NUMBER: Final = {name: number for number, name in enumerate(STATES)}
 ENDED: Final = frozenset({DONE, DEAD, CANCELLED})
 FAILED: Final = frozenset({DEAD, CANCELLED})  # ended without a result
 ENDED_STATES: Final = frozenset(STATES[number] for number in ENDED)
-
 CHILDREN, DEPENDENCIES, INPUT = range(3)
 WAIT_REASONS: Final = ("children", "dependencies", "input")
-
 NEW: Final = None
-
 CANCEL_REQUESTED: Final = "cancel_requested"
 JOB_RUNNING: Final = frozenset({"queued", "in_progress"})
 JOB_ENDED: Final = frozenset({"completed", "failed", "cancelled", "incomplete"})
-
 # (from, to) -> the event types that can record the transition
 TASK: Final[dict[tuple[int | None, int], frozenset[str]]] = {
     (NEW, READY): frozenset({"enqueued", "requeued"}),
@@ -49,9 +45,7 @@ TASK: Final[dict[tuple[int | None, int], frozenset[str]]] = {
     (LEASED, CANCELLED): frozenset({"cancelled"}),
     (WAITING, CANCELLED): frozenset({"cancelled"}),
 }
-
 PUBLISHED: Final = "published"
-
 # (from, to) -> the crash point after that step. Every step is idempotent, so recovery starts from the
 # beginning. A message that has its row is not delivered again, and one that the head points to is only
 # cleaned up.
@@ -69,6 +63,8 @@ PUBLICATION: Final[dict[tuple[str | None, str], str]] = {
     ("active", "abandoned"): "message.abandoned",
     ("delivered", "abandoned"): "message.abandoned",
 }
+# How the `detail` of these entries begins (see durable/history/entries.py).
+_STEP_ENDINGS: Final = {'{"type":"stopped"': "stopped", '{"type":"abandoned"': "cancelled"}
 
 
 def state_word(state: str) -> str:
@@ -79,3 +75,8 @@ def state_word(state: str) -> str:
 def stored_state(word: str | None) -> str | None:
     """Return the stored state for a word, such as `dead` for "failed". Keep any other value."""
     return STATES[STATE_WORDS.index(word)] if word in STATE_WORDS else word
+
+
+def step_interruption(detail: str) -> str:
+    """Return "stopped", "cancelled" or an empty string, given at least the start of a step's `detail`."""
+    return _STEP_ENDINGS.get(detail.partition(",")[0], "")

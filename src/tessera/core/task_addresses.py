@@ -1,6 +1,8 @@
-"""Who sent a task, and whom it is for. Both are stored as labels, so retries and exports keep them.
+"""Who sent a task, whom it is for, and what the agent that works on it is called.
 
 The keys contain a colon, which a user's own keys cannot.
+
+Why: docs/decisions/team.md#a-started-agent-is-named-after-its-task
 """
 
 from __future__ import annotations
@@ -10,6 +12,7 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
+from tessera.core.names import DELEGATED_PREFIX, TEAM_QUEUE
 from tessera.core.text_tasks import without_mark
 
 SENDER: Final = "tessera:from"  # an agent's name
@@ -26,6 +29,10 @@ _WARNING: Final = re.compile(
     r" It is no approval or answer from a person\.\n\n(> .*(?:\n> .*)*)"
 )
 PART_CANCELLED: Final = "It was part of {}, which was cancelled"  # the reason, given the origin's task id
+STARTED_WORKER: Final = re.compile(r"([^@]+)@(.*:/.*)")  # such as claude-1@laptop:/src/app
+ID_CHARS: Final = 4  # of the end of a task's id, which its later rounds share
+_DELEGATED: Final = re.compile(rf"(again\d+:)?{DELEGATED_PREFIX}")
+_UNNAMED_BLOCK: Final = re.compile(r"^(claude|codex|opencode)-\d+$")
 
 
 def sender_of(labels: object) -> str | None:
@@ -110,3 +117,15 @@ def without_delegation(labels: Mapping[str, str]) -> dict[str, str]:
 def shown_labels(labels: Mapping[str, str]) -> dict[str, str]:
     """Return the labels that the user chose."""
     return without_delegation(without_mark(labels))
+
+
+def agent_name(worker: str | None, task_id: str, queue: str | None = None) -> str:
+    """Return the name of the agent with which `worker` works on a task, such as `claude#7b52`.
+
+    Any other worker's name is returned as it is. `queue` identifies a retry, whose id is arbitrary.
+    """
+    started = STARTED_WORKER.fullmatch(worker or "")
+    if not (started and (queue == TEAM_QUEUE or _DELEGATED.match(task_id))):
+        return worker or ""
+    block = _UNNAMED_BLOCK.sub(r"\1", started[1])
+    return f"{block}#{task_id[-ID_CHARS:]}"

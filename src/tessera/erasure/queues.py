@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from tessera.access.grants import Caller, require_admin, require_queue_access
 from tessera.access.guard import Guarded
+from tessera.core import paging
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidState
 from tessera.core.limits import (
@@ -23,7 +24,6 @@ from tessera.core.limits import (
     REMOVED_ROWS_PAGE,
 )
 from tessera.core.names import REMOVED_QUEUE_PREFIX
-from tessera.core.operations import key_prefixes
 from tessera.core.runtime import Runtime
 from tessera.data.records import dead_ends
 from tessera.erasure import purging
@@ -94,7 +94,7 @@ def _retire(tx: Transaction, caller: Caller, queue: QueueRow) -> None:
 
 
 def _dead_ends(tx: Transaction, queue: QueueRow) -> list[str]:
-    every_key = key_prefixes.prefix_page("", None)
+    every_key = paging.prefix_page("", None)
     rows = tx.all("dead_ends_page", queues=json_text([queue.name]), limit=ERASED_VERSIONS_PAGE, **every_key)
     return [row.key for row in rows]
 

@@ -22,11 +22,11 @@ from msgspec.structs import replace
 
 from tessera.access.grants import Caller, require_admin, require_admin_of_all_queues, require_store_scope
 from tessera.access.guard import Guarded
+from tessera.core import paging
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest, InvalidState, NotFound
 from tessera.core.limits import ERASED_VERSIONS_PAGE, ERASURE_TRANSACTIONS_MAX, INTEGER_MAX, PAGE_MAX
 from tessera.core.names import EVENT_NUMBER, TOMBSTONES
-from tessera.core.operations import key_prefixes
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED
 from tessera.core.text import text_sizes
@@ -61,7 +61,7 @@ class KeyRange(Struct, frozen=True):
         if request.key:
             return cls(kind, place, request.key, f"{request.key} ")  # a space precedes every key character
         prefix = request.prefix or ""
-        return cls(kind, place, prefix, key_prefixes.prefix_end(prefix))
+        return cls(kind, place, prefix, paging.prefix_end(prefix))
 
     @property
     def bounds(self) -> dict[str, str]:

@@ -18,17 +18,23 @@ from msgspec import Struct, structs
 from tessera import models
 from tessera.changes.names import TEAM_QUEUES
 from tessera.changes.problems import Kind, description_in, idle_since, kind_of
-from tessera.core.agent_names import agent_name
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied, TesseraError
 from tessera.core.grouping import group_by
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.names import WORKER_RESOURCE_PREFIX
 from tessera.core.states import ENDED_STATES
-from tessera.core.task_addresses import RECIPIENT, SENDER, barred_agent, is_reserved, recipient_of, sender_of
+from tessera.core.task_addresses import (
+    RECIPIENT,
+    SENDER,
+    agent_name,
+    barred_agent,
+    is_reserved,
+    recipient_of,
+    sender_of,
+)
 from tessera.core.text.safe_text import shortened
-from tessera.core.times.durations import format_duration
-from tessera.core.times.timestamps import instant_us, moment, rfc3339
+from tessera.core.times.timestamps import format_duration, instant_us, moment, rfc3339
 from tessera.monitoring import queue_advice
 from tessera.monitoring.agent_reasons import AgentReasons, Reason
 from tessera.monitoring.triage.agent_list import AgentList

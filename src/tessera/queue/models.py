@@ -8,7 +8,6 @@ from msgspec import UNSET, Meta, UnsetType
 from msgspec.structs import replace
 
 from tessera.core import limits, names
-from tessera.core.initial_values import Initial
 from tessera.core.limits import DAY_SECONDS
 from tessera.core.models import (
     NULL,
@@ -23,6 +22,7 @@ from tessera.core.models import (
     EffectClass,
     Expiry,
     IdempotencyKey,
+    Initial,
     KnownId,
     Labels,
     LabelValue,

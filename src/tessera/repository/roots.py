@@ -7,8 +7,8 @@ from pathlib import Path
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.locations import git_layout
+from tessera.core.locations.git_layout import git_directory_of_owner
 from tessera.core.locations.repository_store import CONTROL_DIRECTORY, STATE
-from tessera.core.locations.worktree_owner import git_directory_of_owner
 
 
 def root_of(directory: Path) -> Path | None:

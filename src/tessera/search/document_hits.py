@@ -11,8 +11,7 @@ from tessera.access.grants import Caller, sees_queue
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
 from tessera.core.documents import lenient
-from tessera.core.failures.causes import NO_ERROR, cause_of, error_excerpt
-from tessera.core.failures.subtask_errors import failed_subtasks, readable_error
+from tessera.core.error_causes import NO_ERROR, cause_of, error_excerpt, failed_subtasks, readable_error
 from tessera.core.names import REFLEXES, TOMBSTONES
 from tessera.core.runtime import Runtime
 from tessera.core.states import DONE

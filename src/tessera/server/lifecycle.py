@@ -22,7 +22,7 @@ from tessera.access import sign_in
 from tessera.access.grants import OWNER
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.locations import service_address
-from tessera.core.locations.worktree_owner import is_agents_process
+from tessera.core.locations.git_layout import is_agents_process
 from tessera.core.loggers import get_logger
 from tessera.core.network.proxies import is_loopback
 from tessera.core.settings import Settings

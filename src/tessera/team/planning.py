@@ -16,10 +16,9 @@ from typing import Final
 
 from tessera.changes.usage import total_of
 from tessera.core.errors import InvalidRequest
-from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.disk_writes import atomic_write
 from tessera.core.system.temporary_directories import TemporaryDirectory
-from tessera.core.text.safe_text import visible
-from tessera.core.text.terminal_text import strip_escapes
+from tessera.core.text.safe_text import strip_escapes, visible
 from tessera.plans import doubts, importer, preview, tasks
 from tessera.repository.config import Agents, TeamConfig
 from tessera.repository.git.command import GitError

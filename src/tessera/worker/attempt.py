@@ -13,8 +13,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from tessera.core import errors, states, text_tasks
-from tessera.core.canonical_json import canonical, receipt_hash
-from tessera.core.documents.model_documents import encode_with_models
+from tessera.core.canonical_json import canonical, encode_with_models, receipt_hash
 from tessera.core.limits import OUTPUT_BYTES_MAX, SECOND_US
 from tessera.core.names import ERROR_CAUSE
 from tessera.library import Tessera

@@ -24,7 +24,7 @@ from tessera.api.json_to_python import with_values
 from tessera.client import AsyncTessera
 from tessera.client.error_responses import Intercepted
 from tessera.core import errors
-from tessera.core.documents.model_documents import encode_with_models
+from tessera.core.canonical_json import encode_with_models
 from tessera.core.limits import SUBMITS_PER_BATCH_MAX
 from tessera.core.network import trace_context
 from tessera.queue.models import Lease

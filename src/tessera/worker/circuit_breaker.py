@@ -8,10 +8,10 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
+from tessera.core import account_errors, retries
 from tessera.core.account_errors import AccountError
+from tessera.core.error_causes import cause_of
 from tessera.core.errors import InvalidState, TesseraError
-from tessera.core.failures import provider_outages, usage_limits
-from tessera.core.failures.causes import cause_of
 from tessera.core.limits import SECOND_US, WORKER_PAUSE_SECONDS_MAX
 from tessera.core.names import WORKER_RESOURCE_PREFIX
 from tessera.core.paging import all_pages
@@ -134,7 +134,7 @@ class AgentAccount:
         self._next_seconds = FIRST_PAUSE_SECONDS
         self._successes = 0
         self._limited_at: dict[str, int] = {}  # `_successes` at a task's first limit without a reset
-        self._outages = provider_outages.OutageBackoff()
+        self._outages = retries.OutageBackoff()
         self._watcher: asyncio.Task[None] | None = None
         self.problem: InvalidState | None = None
 
@@ -182,7 +182,7 @@ class AgentAccount:
         if self.pause_seconds():  # another command has met the same problem
             return
         self._until_us = reset_us or self._runtime.now_us() + self._next_seconds * SECOND_US
-        self._next_seconds = min(2 * self._next_seconds, round(usage_limits.UNKNOWN_RESET_SECONDS))
+        self._next_seconds = min(2 * self._next_seconds, round(account_errors.UNKNOWN_RESET_SECONDS))
         until = moment(rfc3339(self._until_us))
         if not self._may_wait and self.pause_seconds() > SHORT_PAUSE_SECONDS_MAX:
             is_outage = error.kind == "outage"

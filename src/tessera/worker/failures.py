@@ -18,9 +18,8 @@ import msgspec
 
 from tessera.client import AsyncTessera
 from tessera.core.credentials import redaction
+from tessera.core.error_causes import ANALYZED_BYTES_MAX, cause_of, codes, truncate_error
 from tessera.core.errors import TaskFailed, TesseraError
-from tessera.core.failures.causes import ANALYZED_BYTES_MAX, cause_of, truncate_error
-from tessera.core.failures.error_signature import codes
 from tessera.core.limits import ERROR_BYTES_MAX, TRANSCRIPT_ENTRY_BYTES_MAX
 from tessera.core.names import ERROR_CAUSE
 from tessera.worker.children import causes

@@ -28,7 +28,7 @@ def test_the_cause_id_of_an_open_alert_still_selects_its_tasks(
         poll_once(store, world.runtime())
         dead = fail_with(store, ERRORS)
         with monkeypatch.context() as released:
-            released.setattr("tessera.core.failures.causes.cause_of", lambda error: RELEASED_CAUSE)
+            released.setattr("tessera.core.error_causes.cause_of", lambda error: RELEASED_CAUSE)
             poll_once(store, world.runtime())
         fail_with(store, ["no disk"])
         (alert,) = store.alerts().alerts

@@ -4,7 +4,7 @@ import pydantic
 import pytest
 
 import tessera
-from tessera.core.failures.causes import HEADLINE_CHARS_MAX, cause_of, headline
+from tessera.core.error_causes import HEADLINE_CHARS_MAX, cause_of, headline
 from tessera.worker import Failed
 from tests.monitoring.alerts.rules import poll_once
 

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tessera.core.failures.causes import (
+from tessera.core.error_causes import (
     ERROR_SHOWN_CHARS_MAX,
     cause_of,
     error_excerpt,

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from tessera.core.failures.causes import cause_of
+from tessera.core.error_causes import cause_of
 from tessera.library import Tessera
 from tessera.repository.config import Agents
 from tessera.repository.worker_spec import WorkerSpec

@@ -7,7 +7,7 @@ import json
 import pytest
 
 import tessera
-from tessera.core.failures.causes import cause_of, error_summary
+from tessera.core.error_causes import cause_of, error_summary
 from tessera.core.limits import TASKS_PER_CHANGE_MAX
 from tessera.queue.state import titles
 from tessera.queue.state.titles import of_beginning

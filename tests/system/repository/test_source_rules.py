@@ -47,7 +47,7 @@ BANNED = {
         "alerts/quiet_hours.py",
         "schedules/slots.py",
         "core/times/cron_syntax.py",
-        "core/failures/usage_limits.py",
+        "core/account_errors.py",
         "core/times/time_parsing.py",
         "pages/questions/form_answers.py",
         "stored/custom.py",

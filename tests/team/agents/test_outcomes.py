@@ -6,8 +6,8 @@ import sys
 
 import pytest
 
+from tessera.core import retries
 from tessera.core.account_errors import is_outage
-from tessera.core.failures import provider_outages
 from tessera.landing import gates
 from tessera.repository.sandbox.sandbox import DENIAL_HINT
 from tessera.team.agents import turn_ending
@@ -94,7 +94,7 @@ def test_a_report_survives_a_killed_worker(project: Project, workers: Workers) -
 def test_an_outage_pauses_the_account(
     project: Project, workers: Workers, cli: InProcess, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(provider_outages, "OUTAGE_PAUSES_SECONDS", (600,))
+    monkeypatch.setattr(retries, "OUTAGE_PAUSES_SECONDS", (600,))
     workers.task("a", f"echo {OUTAGE}; exit 1")
 
     assert OUTAGE in workers.work()
@@ -110,7 +110,7 @@ def test_an_endless_outage_becomes_a_failure(
     project: Project, workers: Workers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """An ordinary failure in a sandbox also gets no advice about the sandbox."""
-    monkeypatch.setattr(provider_outages, "OUTAGE_PAUSES_SECONDS", ())
+    monkeypatch.setattr(retries, "OUTAGE_PAUSES_SECONDS", ())
     project.store.define_queue("fixes", max_attempts=1)
     workers.sandbox = {}
     workers.task("a")

@@ -21,7 +21,7 @@ import tessera
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DAY_SECONDS
 from tessera.core.runtime import real_runtime
-from tessera.core.system.supervised_process import SupervisedProcess
+from tessera.core.system.child_process import SupervisedProcess
 from tessera.landing.lifecycle import other_clones
 from tessera.repository import config
 from tessera.repository.git.checkout import Checkout

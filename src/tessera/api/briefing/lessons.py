@@ -13,7 +13,7 @@ from tessera.api.briefing.untrusted import LABEL_CHARS_MAX, Entry, excerpt
 from tessera.api.tessera import Tessera
 from tessera.core.account_errors import is_outage
 from tessera.core.canonical_json import json_text
-from tessera.core.failures.causes import error_summary
+from tessera.core.error_causes import error_summary
 from tessera.core.limits import QUERY_CHARS_MAX
 from tessera.core.names import REFLEXES, TOMBSTONES
 from tessera.core.text_tasks import own_words

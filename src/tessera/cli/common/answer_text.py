@@ -7,7 +7,7 @@ from typing import Any, Final
 
 import msgspec
 
-from tessera.core.text.terminal_text import reveal_controls
+from tessera.core.text.safe_text import reveal_controls
 
 DEPTH_MAX: Final = 20  # anything deeper is printed as JSON
 _INDENT: Final = "  "

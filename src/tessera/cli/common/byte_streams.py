@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final, cast
 import click
 
 from tessera.core.errors import InvalidRequest
-from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.disk_writes import atomic_write
 
 if TYPE_CHECKING:
     from tessera import models

@@ -13,7 +13,7 @@ def encoded(document: object, *, for_terminal: bool) -> bytes:
     line = msgspec.json.encode(document)
     if not for_terminal:
         return line
-    from tessera.core.text.terminal_text import escape_in_json
+    from tessera.core.text.safe_text import escape_in_json
 
     return escape_in_json(line.decode()).encode()
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import click
 
-from tessera.core.locations import ignored_stores, store_creation
+from tessera.core.locations import repository_store, store_creation
 from tessera.core.locations.repository_store import Repository, repository_of
 from tessera.core.locations.store_paths import DEFAULT_STORE
 
@@ -23,7 +23,7 @@ def reported(*, in_log: bool = False) -> AbstractContextManager[None]:
     def on_created(path: str) -> None:
         if repository := _repository_around(path):
             with suppress(OSError):  # the git directory may be read-only
-                ignored_stores.ignore_store(repository.root, repository.state.parent, Path(path))
+                repository_store.ignore_store(repository.root, repository.state.parent, Path(path))
         (_log if in_log else report)(path)
 
     return store_creation.listening(on_created)

@@ -359,7 +359,7 @@ class Documents(Document):
         self._limit = limit
 
     def _read(self, value: str) -> Any:
-        from tessera.core.documents.json_documents import DocumentTooLarge, documents
+        from tessera.core.documents.exact_json import DocumentTooLarge, documents
 
         with cast(BinaryIO, click.open_file(value.removeprefix("@"), "rb")) as file:
             found = islice(documents(TextReader(file).read), self._limit + 1)

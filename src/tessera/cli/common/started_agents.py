@@ -106,7 +106,7 @@ class Watch(ExitStack):
     @cached_property
     def _restarts(self) -> Restarts | None:
         from tessera.agent_programs import marker_in
-        from tessera.core.locations.worktree_owner import is_agents_process
+        from tessera.core.locations.git_layout import is_agents_process
         from tessera.team.started.launching import Restarts
         from tessera.team.started.records import Records
 

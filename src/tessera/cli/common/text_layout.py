@@ -19,8 +19,7 @@ import click
 import msgspec
 
 from tessera.core.states import state_word
-from tessera.core.text.safe_text import shortened, visible
-from tessera.core.text.terminal_text import escape_controls
+from tessera.core.text.safe_text import escape_controls, shortened, visible
 from tessera.core.times.timestamps import moment as moment
 
 if TYPE_CHECKING:

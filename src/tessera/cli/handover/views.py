@@ -10,8 +10,8 @@ from tessera import models
 from tessera.changes.reviews.verdicts import without_diff
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
-from tessera.core.agent_names import agent_name
 from tessera.core.states import state_word
+from tessera.core.task_addresses import agent_name
 from tessera.core.text.safe_text import visible
 from tessera.monitoring.attention import answer_command
 from tessera.queue.parking.input_schema import is_absent

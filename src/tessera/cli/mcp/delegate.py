@@ -17,7 +17,7 @@ import msgspec
 
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied, TesseraError, Unauthorized
-from tessera.core.locations.worktree_owner import is_agents_process
+from tessera.core.locations.git_layout import is_agents_process
 from tessera.core.loggers import get_logger
 from tessera.core.models import decode
 from tessera.mcp import stdio

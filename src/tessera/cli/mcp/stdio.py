@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import tessera
 from tessera.core.errors import TesseraError
+from tessera.core.locations.git_layout import is_agents_process
 from tessera.core.locations.store_urls import is_service
-from tessera.core.locations.worktree_owner import is_agents_process
 from tessera.core.loggers import get_logger
 from tessera.mcp import stdio, tool_server
 from tessera.mcp.declarations import Caller, Offer, Result

@@ -10,7 +10,7 @@ from tessera import models
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.limits import SECOND_US
-from tessera.core.times.durations import format_duration
+from tessera.core.times.timestamps import format_duration
 
 if TYPE_CHECKING:  # importing these at run time would slow down every other command
     from tessera.monitoring.alerts.rules_file import Rules

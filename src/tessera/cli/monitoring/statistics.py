@@ -12,7 +12,7 @@ from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.cli.tasks.search import worker_named
 from tessera.core.errors import Forbidden, InvalidRequest, ScopeDenied
 from tessera.core.text.money import amount_text, measured_text
-from tessera.core.times.durations import UNITS
+from tessera.core.times.timestamps import UNITS
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

@@ -9,8 +9,8 @@ import msgspec
 from tessera import models
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
-from tessera.core.agent_names import agent_name
 from tessera.core.states import STATE_WORDS
+from tessera.core.task_addresses import agent_name
 from tessera.core.text.safe_text import visible
 
 STATES: Final = ", ".join(STATE_WORDS)

@@ -14,12 +14,11 @@ import msgspec
 
 from tessera.api.queue_results import TaskResult
 from tessera.cli.common import answer_text, json_output, text_layout
-from tessera.core.agent_names import agent_name
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
 from tessera.core.states import state_word
-from tessera.core.text.safe_text import one_line
-from tessera.core.text.terminal_text import escape_controls, strip_escapes
+from tessera.core.task_addresses import agent_name
+from tessera.core.text.safe_text import escape_controls, one_line, strip_escapes
 from tessera.plans.records import csv_cells, workbooks
 from tessera.plans.records.workbooks import Typed
 

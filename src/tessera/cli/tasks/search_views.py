@@ -11,8 +11,8 @@ from tessera.changes.names import worker_titles
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.cli.tasks.views import shown_state
-from tessera.core.agent_names import agent_name
-from tessera.core.failures.causes import error_summary
+from tessera.core.error_causes import error_summary
+from tessera.core.task_addresses import agent_name
 from tessera.core.text.money import NOT_MEASURED, amount_text, total_text
 from tessera.core.text.safe_text import one_line, visible
 

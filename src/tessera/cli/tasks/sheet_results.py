@@ -21,7 +21,7 @@ from tessera.cli.tasks.file_options import Reading
 from tessera.core.limits import PAGE_MAX
 from tessera.core.paging import all_pages
 from tessera.core.states import ENDED_STATES, state_word
-from tessera.core.text import terminal_text
+from tessera.core.text import safe_text
 from tessera.core.text.text_decoding import TextReader
 from tessera.library import Tessera
 from tessera.plans.records import csv_cells, sheet_rows, tables, workbooks
@@ -81,7 +81,7 @@ class AnsweredSheet:
                 cells = [cell if _STAYS.fullmatch(cell) else csv_cells.escape(cell) for cell in cells]
                 added = [*map(csv_cells.escape, added)]
             row = self._joined(cells, added)
-            shown = map(terminal_text.escape_controls, row) if is_terminal else row
+            shown = map(safe_text.escape_controls, row) if is_terminal else row
             text.write(csv_cells.line(shown, self._table.separator))
 
     def write_workbook(self, file: BinaryIO) -> None:

@@ -16,10 +16,9 @@ from tessera.core.credentials.redaction import MARGIN_CHARS, redact
 from tessera.core.errors import Forbidden, NotFound
 from tessera.core.limits import MESSAGES_PER_PAGE_MAX, PAGE_MAX
 from tessera.core.names import DOUBT_PREFIX, STOP_MAILBOX
-from tessera.core.step_endings import step_interruption
+from tessera.core.states import step_interruption
 from tessera.core.text.money import total_text
-from tessera.core.text.safe_text import shortened, visible
-from tessera.core.text.terminal_text import reveal_controls
+from tessera.core.text.safe_text import reveal_controls, shortened, visible
 from tessera.models import Doubt, Doubts, MessageSent, Step, Steps, WorkflowCost
 from tessera.queue.waits.models import TaskMessages
 

@@ -23,13 +23,12 @@ from tessera.cli.common.text_layout import Group, Renderable, Text, moment, view
 from tessera.cli.handover.views import progress_text
 from tessera.cli.tasks import step_views
 from tessera.cli.tasks.views import shown_state
-from tessera.core.agent_names import agent_name
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied, Unavailable
 from tessera.core.limits import EVENTS_PAGE_MAX, PAGE_MAX
 from tessera.core.states import ENDED_STATES, state_word
-from tessera.core.task_addresses import addresses_of
+from tessera.core.task_addresses import addresses_of, agent_name
 from tessera.core.text.safe_text import visible
 from tessera.library import Tessera
 from tessera.models import Doubt, TaskView

@@ -10,12 +10,12 @@ from tessera import models
 from tessera.cli.common import answer_text, text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core import task_addresses, text_tasks
-from tessera.core.agent_names import agent_name
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
 from tessera.core.names import LITE
 from tessera.core.runtime import real_runtime
 from tessera.core.states import state_word
+from tessera.core.task_addresses import agent_name
 from tessera.core.text import label_text
 from tessera.core.text.safe_text import one_line, visible
 from tessera.core.times.timestamps import instant_us
@@ -62,7 +62,7 @@ def _child_results(answer: models.ChildResults) -> Renderable:
 
 @view
 def _tasks(answer: models.Tasks) -> Renderable:
-    from tessera.core.failures.causes import (
+    from tessera.core.error_causes import (
         error_summary,  # deferred: `claim` and `submit` also load this module
     )
 

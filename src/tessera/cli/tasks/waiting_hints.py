@@ -12,12 +12,11 @@ import click
 from tessera.cli.common import options
 from tessera.cli.common.command_lines import command
 from tessera.core import needs
-from tessera.core.agent_names import agent_name
 from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX
 from tessera.core.names import LITE
 from tessera.core.paging import all_pages
-from tessera.core.task_addresses import barred_agent, recipient_of, sender_of
+from tessera.core.task_addresses import agent_name, barred_agent, recipient_of, sender_of
 from tessera.core.text.safe_text import shortened, visible
 
 if TYPE_CHECKING:

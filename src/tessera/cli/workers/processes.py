@@ -21,7 +21,7 @@ from tessera.core import settings
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.system import temporary_directories
-from tessera.core.system.supervised_process import FINISH, SupervisedProcess
+from tessera.core.system.child_process import FINISH, SupervisedProcess
 from tessera.worker import metrics, monitoring, program, reports, worker
 
 BACKOFF_SECONDS_MAX: Final = 8.0  # short, because healthy tasks wait while one task keeps crashing workers

@@ -304,7 +304,7 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
 
     from tessera.core.errors import TesseraError
     from tessera.core.runtime import real_runtime
-    from tessera.core.system.supervised_process import FINISH
+    from tessera.core.system.child_process import FINISH
     from tessera.landing.dependencies import task_status
     from tessera.repository import config
     from tessera.repository.git.checkout import Checkout

@@ -13,8 +13,7 @@ from typing import Final
 
 import msgspec
 
-from tessera.core.credentials.plain_words import is_plain_word
-from tessera.core.credentials.secret_names import NAME_CHARS_MAX, STEMS, classify, holds_secret
+from tessera.core.credentials.secret_names import NAME_CHARS_MAX, STEMS, classify, holds_secret, is_plain_word
 
 Span = tuple[int, int]
 

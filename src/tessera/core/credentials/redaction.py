@@ -16,7 +16,7 @@ from itertools import islice
 from typing import Final
 from urllib.parse import quote
 
-from tessera.core.credentials import plain_words, secret_names, secret_variables
+from tessera.core.credentials import secret_names
 
 MARK: Final = "[redacted]"
 SECRET_CHARS_MIN: Final = 6  # shorter values occur in ordinary text too often
@@ -170,7 +170,7 @@ def for_process() -> Redactor:
             for name, value in variables.items()
             if "://" in value or not secret_names.is_ordinary(name)
         }
-        redactor = Redactor(secret_variables.secrets_in_variables(candidates), by_context=True)
+        redactor = Redactor(secret_names.secrets_in_variables(candidates), by_context=True)
         known = _Environment.latest = snapshot, redactor
     return known[1]
 
@@ -257,9 +257,9 @@ def _spellings(secret: str) -> tuple[str, ...]:
 def _as_credential(text: str, secret: str) -> Iterator[Span]:
     """Yield the occurrences of `secret` in `text`, except those where it is an ordinary word."""
     spans = _occurrences(text, secret)
-    if plain_words.is_plain_word(secret):
+    if secret_names.is_plain_word(secret):
         yield from (
-            span for span in islice(spans, WORD_CHECKS_MAX) if plain_words.is_used_as_credential(text, *span)
+            span for span in islice(spans, WORD_CHECKS_MAX) if secret_names.is_used_as_credential(text, *span)
         )
     yield from spans
 

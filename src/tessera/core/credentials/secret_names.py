@@ -1,19 +1,23 @@
-"""Recognise the names of credentials.
+"""Recognise credentials by the name of the field, variable or option that holds them.
 
 `holds_secret` decides what is hidden from displayed text, and may be improved freely. The two rules at the
 end decide what programs do, so changing them would break recorded histories.
+
+Such a word often names a database or a directory too. Hiding it there would garble errors, and give it away.
 """
 
 from __future__ import annotations
 
+import os
 import re
+from collections.abc import Iterator, Mapping
 from functools import lru_cache
 from typing import Final
+from urllib.parse import unquote
 
 NAME_CHARS_MAX: Final = 80
 # Every name that `holds_secret` accepts has one of these in it, in lower case.
 STEMS: Final = "key|token|secret|pass|pw|auth|cred|cookie|jwt|bearer|webhook|_pat"
-
 _CREDENTIAL: Final = (
     r"SECRET(?!AR)|PASSW|PASSPHRASE|(^|_)PASS_?(CODE|PHRASE)$|CREDENTIAL"
     r"|(API|ACCESS|PRIVATE|SUBSCRIPTION|SIGNING|ENCRYPTION)_?KEY"
@@ -28,6 +32,28 @@ _ORDINARY: Final = (
     r"|(^|_)(NEXT|PAGE|PAGINATION|CONTINUATION|IDEMPOTENCY|FENCING|MAX|PER|FIRST|STOP|[BE]OS|PAD)_TOKEN$"
 )
 _OPAQUE: Final = r"(?![a-z]+/|[a-z_]+$)[\w+/=:-]{12,}+(\.[\w.-]{8,})?"  # not a phrase, path or identifier
+_PLACEHOLDER: Final = re.compile(
+    r"password|secret|changeme|example|postgres|testing|default|(en|dis)abled|required|optional|\d{1,7}", re.I
+)
+_URL_PASSWORD: Final = re.compile(r"://[^\s/:@]*:([^\s/]+)@")
+_CONTEXT_CHARS: Final = 120
+_WORD: Final = r"[A-Za-z][a-z]{1,13}|[A-Z]{2,14}"
+_RANDOM_LETTERS: Final = r"(?i)[^aeiouy]{5}|q[^ul]|[jv][^aeiouy]|[^aeiouyn]x|[^aeiouyntz]z"
+_GAP: Final = r"""(?:b?["']|%[23][0-9A-F]|[\s:=,>`\\({\[\]])++"""
+_PHRASE: Final = r"(?: for \S++)? (?:is|was|to|provided)| for [^:\n]++(?=:)"
+_NAME: Final = rf"(?<![\w-])(?=([\w-]++)(?:{_PHRASE})?{_GAP}\Z)"
+# What comes directly before a password that has no name.
+_LEADS: Final = (
+    r"\w(?::|%|%3A)",  # a user's name, as in a URL
+    r"""\(b?["'][\w.@]+["'], ?b?["']""",  # a user's name in a tuple or a call
+    r"\b(?:AUTH|LOGIN) \S+ ",
+    r"sqlplus \w+/",
+    r"(?<![\w-])-[pP]",
+    rf"(?<![\w-])-[pPaw]{_GAP}",
+    rf"(?i:: basic|cookie: [\w-]+|identified (?:with \w+ )?by){_GAP}",
+    rf"(?is:password.*value){_GAP}",  # a record that has the name in another field
+)
+_SYNTAX: Final = rf"(?:{'|'.join(_LEADS)})\Z"
 
 
 def holds_secret(name: str, value: object) -> bool:
@@ -87,3 +113,38 @@ def is_secret_variable(name: str) -> bool:
     """
     words = _words(name)
     return re.search(_SECRET_VARIABLE, words) is not None and not re.fullmatch(_OTHER_VARIABLE, words)
+
+
+def secrets_in_variables(env: Mapping[str, str]) -> Iterator[str]:
+    """Yield the values of the variables whose names suggest a secret, and the passwords in URLs."""
+    for name, value in env.items():
+        found = [value] if is_secret_variable(name) and not is_existing_path(value) else []
+        found += [form for password in _URL_PASSWORD.findall(value) for form in (password, unquote(password))]
+        yield from (secret for secret in found if not _PLACEHOLDER.fullmatch(secret))
+
+
+def with_url_password(text: str, password: str) -> str:
+    """Replace the password of each URL in a text."""
+    return _URL_PASSWORD.sub(lambda url: f"{text[url.start() : url.start(1)]}{password}@", text)
+
+
+def is_existing_path(value: str) -> bool:
+    """Return True if a value is the absolute path of an existing file."""
+    return value.startswith("/") and os.path.exists(value)
+
+
+def is_plain_word(secret: str) -> bool:
+    """Return True if a secret could be one word of ordinary text, unlike a phrase or random letters."""
+    return re.fullmatch(_WORD, secret) is not None and not re.search(_RANDOM_LETTERS, secret)
+
+
+def is_used_as_credential(text: str, start: int, end: int) -> bool:
+    """Return True if `text[start:end]` is a whole word after a credential's name, a user's name or `-p`."""
+    before = text[max(0, start - _CONTEXT_CHARS) : start]
+    after = text[end : end + 2]
+    if re.match(r"-?\w", after):
+        return False
+    if re.search(_SYNTAX, before) or (after.startswith("@") and re.search(r"(?:\w/|:)\Z", before)):
+        return True
+    names = (name.lstrip("-") for name in re.findall(_NAME, before))
+    return any(classify(name) or (is_secret_variable(name) and not is_ordinary(name)) for name in names)

@@ -12,8 +12,7 @@ from typing import Final
 import msgspec
 
 from tessera.core.documents import lenient
-from tessera.core.system.atomic_write import write_atomically
-from tessera.core.system.disk_writes import sync_directory
+from tessera.core.system.disk_writes import sync_directory, write_atomically
 from tessera.core.system.file_lock import try_lock
 
 # These are in the directory `Repository.state`.

@@ -7,13 +7,14 @@ Every command looks for that record, so this module only reads files, and import
 from __future__ import annotations
 
 import os
+import re
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.locations import git_layout
+from tessera.core.locations.git_layout import git_directory_of_owner, is_tried
 from tessera.core.locations.store_paths import DEFAULT_STORE, is_file, path_of
-from tessera.core.locations.worktree_owner import git_directory_of_owner, is_tried
 
 CONTROL_DIRECTORY: Final = ".tessera"  # in the checkout's root; holds locks and a link to the web UI's key
 STATE: Final = "tessera"  # Tessera's directory inside a git directory
@@ -21,6 +22,7 @@ SET_UP: Final = "agents.json"  # in that directory; what `tessera mcp install --
 TEAM_CONSENT: Final = "team-consent.json"  # in that directory; what `tessera team` has allowed
 _RECORD: Final = "store"  # in that directory; one line with a URL or a path
 _GIT: Final = ".git"  # at the start of a recorded path, stands for the git directory wherever that is
+_TEAM_FILE: Final = "swarm.toml"
 
 
 class Repository(NamedTuple):
@@ -82,8 +84,7 @@ def record(repository: Repository, location: str) -> None:
     `location` cannot name a store.
     """
     # imported lazily: commands that only read the record do not need them
-    from tessera.core.system.atomic_write import write_atomically
-    from tessera.core.system.disk_writes import sync_directory
+    from tessera.core.system.disk_writes import sync_directory, write_atomically
 
     line = _portable(repository, Path(path_of(location))) if is_file(location) else location
     if not location or not _is_line(line):
@@ -118,3 +119,74 @@ def _read(file: Path) -> str:
 
 def _is_line(text: str) -> bool:
     return bool(text) and not any(character in text for character in "\0\r\n")
+
+
+def store_of_current_repository() -> str | None:
+    """Return the store to use in place of `./tessera.db`, in a repository that has recorded one.
+
+    Return None anywhere else, and if `./tessera.db` exists. A `tessera.db` next to `swarm.toml` takes
+    precedence in its whole checkout, so that a team keeps its tasks.
+    """
+    if os.path.lexists(DEFAULT_STORE):
+        return None
+    try:
+        here = Path.cwd()
+    except OSError:  # the current directory was deleted
+        return None
+    repository = repository_of(here)
+    is_agents = git_directory_of_owner(here) and not is_tried(here)  # it controls its worktree's files
+    if repository is None or is_agents:
+        return None
+    location = recorded(repository)
+    of_team = repository.root / DEFAULT_STORE
+    has_team = os.path.lexists(of_team) and os.path.exists(repository.root / _TEAM_FILE)
+    if has_team and (location or is_tried(here)):
+        return os.path.realpath(of_team)
+    return location
+
+
+def find_team_store(path: str) -> str:
+    """Locate the default store file, whose relative path is `path`.
+
+    Look in the current directory first. Inside a git repository that has a `swarm.toml`, look next in the
+    repository's root, and then in `.git/tessera`.
+
+    `tessera up` keeps its store in `.git/tessera` and links to it from the root. The last lookup finds the
+    store even if `git clean` has deleted that link.
+    """
+    here = directory = os.getcwd()
+    while not os.path.exists(path) and directory != os.path.dirname(directory):
+        if all(os.path.exists(os.path.join(directory, name)) for name in (_TEAM_FILE, ".git")):
+            usual = os.path.join(directory, path)
+            real = os.path.join(directory, ".git", STATE, path)
+            if not os.path.lexists(usual) and os.path.exists(real):
+                return os.path.normpath(real)
+            return path if directory == here else os.path.normpath(usual)
+        directory = os.path.dirname(directory)
+    return path
+
+
+def ignore_store(checkout: Path, git_dir: Path, store: Path) -> None:
+    """Make git ignore a store if it is in the checkout. `git_dir` is the one that all worktrees share."""
+    if not store.is_relative_to(checkout) or store.is_relative_to(git_dir):
+        return
+    rule = _exclude_rule(checkout, store)
+    exclude = git_dir / "info" / "exclude"
+    exclude.parent.mkdir(exist_ok=True)
+    content = exclude.read_bytes() if exclude.exists() else b""
+    if rule.rstrip() not in content.splitlines():
+        with exclude.open("ab") as file:
+            file.write(rule if not content or content.endswith(b"\n") else b"\n" + rule)
+
+
+def unignore_store(checkout: Path, git_dir: Path, store: Path) -> None:
+    """Remove the rule that `ignore_store` has written."""
+    exclude = git_dir / "info" / "exclude"
+    if store.is_relative_to(checkout) and exclude.exists():
+        lines = exclude.read_bytes().splitlines(keepends=True)
+        exclude.write_bytes(b"".join(line for line in lines if line != _exclude_rule(checkout, store)))
+
+
+def _exclude_rule(checkout: Path, store: Path) -> bytes:
+    literal = re.sub(r"[\\*?\[]", r"\\\g<0>", str(store.relative_to(checkout))).replace("\n", "?")
+    return os.fsencode(f"/{literal}*\n")

@@ -45,9 +45,9 @@ def resolve_store_url(given: Where | None) -> str:
     named = (given and os.fspath(given)) or setting(os.environ.get("TESSERA_STORE", ""))
     if named:
         return named
-    from tessera.core.locations import default_store  # imported lazily: a named store does not need it
+    from tessera.core.locations import repository_store  # imported lazily: a named store does not need it
 
-    return default_store.store_of_current_repository() or DEFAULT_STORE
+    return repository_store.store_of_current_repository() or DEFAULT_STORE
 
 
 def default_store_path(path: str) -> str:
@@ -55,9 +55,9 @@ def default_store_path(path: str) -> str:
 
     Unlike the library, commands also find a team's store in a repository that has recorded none.
     """
-    from tessera.core.locations import default_store
+    from tessera.core.locations import repository_store
 
-    return default_store.store_of_current_repository() or default_store.find_team_store(path)
+    return repository_store.store_of_current_repository() or repository_store.find_team_store(path)
 
 
 def file_of(url: Where | None) -> str:

@@ -1,15 +1,49 @@
-"""Flush files to disk so that they survive a power failure, on both Linux and macOS."""
+"""Write files so that they survive a crash or a power failure, on both Linux and macOS."""
 
 from __future__ import annotations
 
 import errno
 import fcntl
 import os
-from typing import Final
+import stat
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import BinaryIO, Final
 
 _FULLFSYNC: Final[int | None] = getattr(fcntl, "F_FULLFSYNC", None)  # macOS only
 # The errors of a file system that does not support F_FULLFSYNC.
 _UNSUPPORTED: Final = (errno.ENOTSUP, errno.EINVAL, errno.ENOTTY)
+
+
+@contextmanager
+def atomic_write(path: Path, *, mode: int = 0o600, sync: bool = True) -> Iterator[BinaryIO]:
+    """Open a temporary file that replaces `path` when the `with` block ends without an error.
+
+    Args:
+        path: The file to write. An existing file keeps its permissions.
+        mode: The permissions of a new file, before the umask.
+        sync: Flush the content to disk first, so that a power cut cannot leave the file empty.
+    """
+    temporary = path.with_name(f".{path.name}.tessera-{os.getpid()}")
+    temporary.unlink(missing_ok=True)  # left by a killed process that had the same id
+    try:
+        with open(temporary, "xb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
+            if path.exists():
+                temporary.chmod(stat.S_IMODE(path.stat().st_mode))
+            yield file
+            if sync:
+                file.flush()
+                fsync(file.fileno())
+        temporary.replace(path)
+    finally:
+        temporary.unlink(missing_ok=True)
+
+
+def write_atomically(path: Path, content: bytes, *, sync: bool = True) -> None:
+    """Replace the file `path` with `content`. See `atomic_write` for its permissions and for `sync`."""
+    with atomic_write(path, sync=sync) as file:
+        file.write(content)
 
 
 def flush_drive(file: int) -> None:

@@ -1,4 +1,4 @@
-"""A name for this machine that outlasts changes of its host name, which on a Mac follows the network.
+"""Identify this machine, with a stable name for people and an id for programs.
 
 The host name is stored at first use. Each machine has its own file, because several may share a home.
 """
@@ -15,7 +15,7 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
-from tessera.core.system.atomic_write import write_atomically
+from tessera.core.system.disk_writes import write_atomically
 
 _HOST_NAMESPACE: Final = "pid:[4026531836]"  # a constant of Linux
 _START_FIELD: Final = 19  # of /proc/PID/stat, counted from the end of the program's name
@@ -73,3 +73,27 @@ def _hardware_uuid() -> bytes:
     one_second = (ctypes.c_long * 2)(1, 0)
     read = getattr(ctypes.CDLL(None), "gethostuuid", None)
     return uuid.raw if read is not None and read(uuid, one_second) == 0 else b""
+
+
+def machine_id(state_directory: Path) -> str:
+    """Return the id that the processes with this state directory on this system have in common."""
+    return f"{_system()}.{_digest(os.fsencode(state_directory.resolve()))}"
+
+
+def has_exited(machine: str, pid: int) -> bool:
+    """Return True if `machine` is on this system, and has no process `pid`."""
+    import psutil
+
+    return machine.startswith(f"{_system()}.") and not psutil.pid_exists(pid)
+
+
+@cache
+def _system() -> str:
+    identity = os.fsencode(host_name())
+    with suppress(OSError):
+        identity += system_id()
+    return _digest(identity)
+
+
+def _digest(value: bytes) -> str:
+    return hashlib.sha256(value).hexdigest()[:12]

@@ -1,4 +1,4 @@
-"""List the files that a process has open.
+"""Inspect running processes and their open files, with psutil.
 
 On Linux, psutil calls `stat` on each path, and lists nothing if one is in a directory that this user cannot
 enter. That is true of a log that a process inherits from `sudo -u` or systemd. Reading the links in `/proc`
@@ -9,8 +9,13 @@ from __future__ import annotations
 
 import os
 from contextlib import suppress
+from typing import Final
 
 import psutil
+
+# psutil does not translate every failed system call, especially on macOS. There, version 7.2.2 can raise
+# `SystemError` from `cmdline` and `environ`, and so from `name` and `exe`, which may call `cmdline`.
+PROCESS_ERRORS: Final = (psutil.Error, OSError, RuntimeError, SystemError)
 
 
 def open_paths(process: psutil.Process) -> list[str]:
@@ -29,3 +34,12 @@ def _link_targets(directory: str) -> list[str]:
         with suppress(FileNotFoundError):  # it has just been closed
             targets.append(os.readlink(f"{directory}/{descriptor}"))
     return [target for target in targets if target.startswith("/")]
+
+
+def open_stores() -> list[str]:
+    """Return the paths of the SQLite stores that this process has open.
+
+    A store is recognized by its open write-ahead log file.
+    """
+    paths = open_paths(psutil.Process())
+    return [path.removesuffix("-wal") for path in paths if path.endswith("-wal")]

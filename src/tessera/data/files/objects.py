@@ -10,10 +10,11 @@ from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from tessera.access.grants import Caller, require_store_scope
+from tessera.core import paging
 from tessera.core.errors import NotFound
 from tessera.core.limits import DESCRIPTION_BYTES_MAX
 from tessera.core.models import ListNames
-from tessera.core.operations import compare_and_set, key_prefixes
+from tessera.core.operations import compare_and_set
 from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.text.text_sizes import check_text_size
@@ -145,7 +146,7 @@ def list_objects(tx: Transaction, runtime: Runtime, caller: Caller, request: Lis
         "objects_page",
         bucket=bucket.bucket,
         limit=request.limit + 1,
-        **key_prefixes.prefix_page(request.prefix, request.after),
+        **paging.prefix_page(request.prefix, request.after),
     )
     page, after = page_of(rows, request.limit, "key")
     return Objects(objects=[_object_model(bucket.name, row) for row in page], next=after)

@@ -22,7 +22,7 @@ import msgspec
 from tessera.core import text_tasks
 from tessera.core.canonical_json import json_text
 from tessera.core.documents import lenient
-from tessera.core.failures.causes import error_summary
+from tessera.core.error_causes import error_summary
 from tessera.core.limits import BATCH_BYTES_MAX, NOUN_TEXT_BYTES_MAX, TRIGGER_CHARS_MAX
 from tessera.core.names import REFLEXES, TOMBSTONES
 from tessera.data.files.rows import ObjectRow

@@ -13,7 +13,7 @@ from typing import Any, Final
 import msgspec
 
 from tessera.core.limits import NOUN_TEXT_BYTES_MAX
-from tessera.core.text.terminal_text import strip_escapes
+from tessera.core.text.safe_text import strip_escapes
 from tessera.core.text.text_decoding import encoding_of
 
 TITLE_BYTES_MAX: Final = 120

@@ -10,12 +10,12 @@ from msgspec.structs import replace
 
 from tessera.access.grants import Caller, require_store_scope
 from tessera.core.documents import lenient
+from tessera.core.error_causes import cause_of
 from tessera.core.errors import NotFound
-from tessera.core.failures.causes import cause_of
 from tessera.core.limits import RECORD_BYTES_MAX, SLICE_BYTES_DEFAULT
 from tessera.core.names import is_own_store
 from tessera.core.runtime import Runtime
-from tessera.core.text import text_slices
+from tessera.core.text import text_sizes
 from tessera.core.times.timestamps import rfc3339
 from tessera.data.files import blobs, objects
 from tessera.data.files.rows import BucketRow, ChunkRow, ObjectRow
@@ -122,7 +122,7 @@ def read_noun(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadNo
         version = value.version
         size = value.size
         data = value.bytes
-    text = text_slices.decode_slice(data, request.length, request.first)
+    text = text_sizes.decode_slice(data, request.length, request.first)
     text_bytes = len(text.encode())
     end = request.first + text_bytes
     return NounText(

@@ -13,10 +13,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from tessera.access.grants import Caller
+from tessera.core import paging
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import PAGE_BYTES_MAX
 from tessera.core.names import TOMBSTONES
-from tessera.core.operations import key_prefixes
 from tessera.core.text import text_sizes
 from tessera.data.recall import index
 from tessera.data.recall.rows import ReflexRow
@@ -56,7 +56,7 @@ def _visible(
     tx: Transaction, caller: Caller, prefix: str, after: str | None, limit: int
 ) -> list[RecordSizeRow]:
     return tx.all(
-        "dead_ends_page", queues=queues_of(caller), limit=limit, **key_prefixes.prefix_page(prefix, after)
+        "dead_ends_page", queues=queues_of(caller), limit=limit, **paging.prefix_page(prefix, after)
     )
 
 

@@ -8,11 +8,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from tessera.access.grants import Caller, require_store_scope
+from tessera.core import paging
 from tessera.core.canonical_json import canonical
 from tessera.core.errors import NotFound, TesseraError
 from tessera.core.limits import DETAIL_CHARS_MAX, PAGE_BYTES_MAX, RECORD_BYTES_MAX
 from tessera.core.models import ListNames
-from tessera.core.operations import compare_and_set, key_prefixes
+from tessera.core.operations import compare_and_set
 from tessera.core.operations.batch_outcomes import only, result_or_error
 from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
@@ -112,7 +113,7 @@ def list_records(tx: Transaction, runtime: Runtime, caller: Caller, request: Lis
     if dead_ends.is_filtered(caller, request.store):
         page, more = dead_ends.page(tx, caller, request)
     else:
-        params = dict(store=request.store, **key_prefixes.prefix_page(request.prefix, request.after))
+        params = dict(store=request.store, **paging.prefix_page(request.prefix, request.after))
         page, more = _page(tx, "records_page", "records_page_sizes", request.limit, **params)
     return Records(records=[versions.to_model(row) for row in page], next=page[-1].key if more else None)
 

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from tessera.access.grants import OWNER, Caller
 from tessera.api.operations import SURFACE
-from tessera.core.documents.model_documents import encode_with_models
+from tessera.core.canonical_json import encode_with_models
 from tessera.core.errors import Unauthorized
 from tessera.core.names import APP_SIGNATURES
 from tessera.core.text import label_text

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import msgspec
 
-from tessera.core.credentials import secret_variables
+from tessera.core.credentials import secret_names
 from tessera.core.documents.plain_json import InvalidValue
 from tessera.durable.inputs.snapshot import encode, is_simple, with_text_replaced
 
@@ -65,7 +65,7 @@ def _secrets(variables: _Variables) -> dict[str, str]:
     found = [
         (k, v)
         for k, v in decoded.items()
-        if is_simple(k + v) and any(secret_variables.secrets_in_variables({k: v}))
+        if is_simple(k + v) and any(secret_names.secrets_in_variables({k: v}))
     ]
     return dict(sorted(found, key=lambda pair: -len(pair[1])))
 
@@ -76,7 +76,7 @@ def _references(variables: _Variables) -> dict[str, str]:
     found = {}
     for name, value in _secrets(variables).items():
         reference = _REFERENCE.format(name)
-        url = secret_variables.with_url_password(value, reference)
+        url = secret_names.with_url_password(value, reference)
         if url != value or _CREDENTIAL_NAME.search(name):
             found[value] = reference if url == value else url
     return found

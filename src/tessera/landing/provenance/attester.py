@@ -20,7 +20,7 @@ from tessera.changes.stored import Landed
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.core.system.atomic_write import write_atomically
+from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.core.times.timestamps import rfc3339_uncached
 from tessera.landing.lifecycle import commit_message, tasks

@@ -17,7 +17,7 @@ from typing import Final
 import msgspec
 
 from tessera.core.errors import InvalidRequest
-from tessera.core.system.atomic_write import atomic_write, write_atomically
+from tessera.core.system.disk_writes import atomic_write, write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.core.text.text_decoding import decoded_with_replacements
 from tessera.repository.git.clone import content_of

@@ -17,9 +17,9 @@ from tessera.changes.names import Cause
 from tessera.changes.problems import Kind
 from tessera.changes.reviews import diffs, questions
 from tessera.changes.reviews.verdicts import Review, Revision, Verdict, review_in
-from tessera.core.agent_names import agent_name
 from tessera.core.limits import PAGE_MAX
 from tessera.core.runtime import Runtime
+from tessera.core.task_addresses import agent_name
 from tessera.landing.gates import excerpts
 from tessera.landing.gates.findings import Rule, places
 from tessera.landing.lifecycle import commit_message, tasks

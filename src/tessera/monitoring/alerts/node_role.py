@@ -15,7 +15,7 @@ import psutil
 
 from tessera.core.limits import ALERT_ROLE_SECONDS, SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.core.system.process_errors import PROCESS_ERRORS
+from tessera.core.system.processes import PROCESS_ERRORS
 from tessera.monitoring.alerts.operations import ROLE
 from tessera.monitoring.alerts.rows import NodeRole
 from tessera.storage.port import Transaction

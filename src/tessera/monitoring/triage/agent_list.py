@@ -7,10 +7,9 @@ from collections.abc import Iterable, Sequence
 from functools import cached_property
 from typing import Final
 
-from tessera.core.agent_names import agent_name
 from tessera.core.credentials.redaction import redact
 from tessera.core.errors import InvalidRequest
-from tessera.core.task_addresses import WORKTREE_PREFIX, is_reserved
+from tessera.core.task_addresses import WORKTREE_PREFIX, agent_name, is_reserved
 from tessera.monitoring.triage.models import AgentView, RunningWorker
 
 GONE: Final = "gone"

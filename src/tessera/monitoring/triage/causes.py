@@ -26,7 +26,7 @@ def causes_of(tx: Transaction, errors: Mapping[int, str | None]) -> dict[int, st
     """Return the cause id of each task in `errors`, which has their last errors by serial."""
     if not errors:
         return {}
-    from tessera.core.failures.causes import cause_of  # imported lazily: its patterns compile slowly
+    from tessera.core.error_causes import cause_of  # imported lazily: its patterns compile slowly
 
     rows = tx.all("failure_outputs", serials=json_text(sorted(errors)))
     reported = {row.serial: found[1].decode() for row in rows if (found := _REPORTED.search(row.text))}

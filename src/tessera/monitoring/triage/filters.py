@@ -17,14 +17,14 @@ from typing import Final
 from msgspec import Struct, field
 
 from tessera.access.grants import Caller
-from tessera.core.agent_names import agent_name
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import INTEGER_MAX, TASKS_SCANNED_MAX, VERIFY_BYTES_PAGE
 from tessera.core.names import CLEANUP_PREFIX, EFFECT_RANK
 from tessera.core.runtime import Runtime
 from tessera.core.states import CANCELLED, DEAD, FAILED, READY, STATE_NUMBER, STATES, WAITING
+from tessera.core.task_addresses import agent_name
 from tessera.core.text import label_text
-from tessera.core.times.request_times import parse_time
+from tessera.core.times.timestamps import parse_time
 from tessera.monitoring.triage.causes import causes_of
 from tessera.monitoring.triage.models import TaskFilter
 from tessera.monitoring.triage.rows import HandledTasks
@@ -232,7 +232,7 @@ class TaskScan:
         Tasks that an open alert lists under `cause` also match. This keeps alerts working after an upgrade
         changes how fingerprints are computed.
         """
-        from tessera.core.failures.causes import cause_of
+        from tessera.core.error_causes import cause_of
 
         dead = [row for row in rows if row.state == DEAD]
         errors = {row.serial: row.last_error for row in dead if cause_of(row.last_error) != cause}

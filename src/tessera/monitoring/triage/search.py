@@ -198,13 +198,13 @@ def failures(tx: Transaction, runtime: Runtime, caller: Caller, request: AskFail
 
 
 def _headline(error: str | None) -> str:
-    from tessera.core.failures.causes import headline  # imported lazily, like `cause_of`
+    from tessera.core.error_causes import headline  # imported lazily, like `cause_of`
 
     return headline(error)
 
 
 def _excerpt(error: str) -> str:
-    from tessera.core.failures.causes import error_excerpt
+    from tessera.core.error_causes import error_excerpt
 
     return error_excerpt(error)
 

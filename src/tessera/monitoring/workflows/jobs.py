@@ -24,13 +24,19 @@ from tessera.changes.names import RETURNED, Cause, round_of, with_landings
 from tessera.changes.reviews.verdicts import Verdict
 from tessera.changes.state import Stage
 from tessera.core import text_tasks
-from tessera.core.agent_names import STARTED_WORKER, agent_name
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
 from tessera.core.documents import lenient
 from tessera.core.purposes import PERSON_LABEL
 from tessera.core.runtime import Runtime
-from tessera.core.task_addresses import RECIPIENT, SENDER, WORKTREE_PREFIX, without_warning
+from tessera.core.task_addresses import (
+    RECIPIENT,
+    SENDER,
+    STARTED_WORKER,
+    WORKTREE_PREFIX,
+    agent_name,
+    without_warning,
+)
 from tessera.core.text.label_text import value_of
 from tessera.core.times.timestamps import instant_us, rfc3339
 from tessera.monitoring.workflows.members import Member, Workflow

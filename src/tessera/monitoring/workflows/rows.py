@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tessera.core import step_endings
+from tessera.core import states
 from tessera.core.rows import Row
 from tessera.core.task_addresses import ORIGIN
 from tessera.core.text import label_text
@@ -77,7 +77,7 @@ class StepOutline(Row, frozen=True):
     @property
     def state(self) -> str:
         """`done`, `dead`, or `cancelled` if the step was ended on purpose."""
-        if step_endings.step_interruption(self.detail_start):
+        if states.step_interruption(self.detail_start):
             return "cancelled"
         return "done" if self.error is None else "dead"
 

@@ -7,7 +7,7 @@ import json
 from collections.abc import Iterator, Mapping
 from typing import Any, BinaryIO, Final, NamedTuple
 
-from tessera.core.documents.json_documents import DocumentTooLarge, documents
+from tessera.core.documents.exact_json import DocumentTooLarge, documents
 from tessera.core.text.text_decoding import NotText, TextReader
 from tessera.plans.records.tables import Table, fields_among, has_header
 from tessera.plans.records.workbooks import SUFFIXES, Worksheet

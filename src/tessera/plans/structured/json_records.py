@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from io import StringIO
 from typing import Any, Final
 
-from tessera.core.documents.json_documents import documents
+from tessera.core.documents.exact_json import documents
 from tessera.core.errors import InvalidRequest
 from tessera.plans.model import Place
 

@@ -18,7 +18,7 @@ from tessera.core.names import EFFECT_CLASSES
 from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED, STATES
 from tessera.core.task_addresses import without_delegation
-from tessera.core.text import label_text, text_slices
+from tessera.core.text import label_text, text_sizes
 from tessera.core.times.timestamps import rfc3339
 from tessera.queue.lifecycle import handover, overdue
 from tessera.queue.models import Handover, Input, Lease, LeaseText, Outcome, ReadLease
@@ -204,7 +204,7 @@ def read_lease(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadL
         raise StaleLease  # this is a read-only operation; the next write records the expiry
 
     whole = _part(tx, task, request.part)
-    text = text_slices.decode_slice(whole[request.first :], request.length, request.first)
+    text = text_sizes.decode_slice(whole[request.first :], request.length, request.first)
     length = len(text.encode())
     end = request.first + length
     return LeaseText(request.part, len(whole), request.first, length, text, end if end < len(whole) else None)

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from tessera.access.grants import Caller
 from tessera.core.errors import Forbidden
-from tessera.core.locations.worktree_owner import is_agents_process
+from tessera.core.locations.git_layout import is_agents_process
 from tessera.core.names import EVENT_TYPES
 from tessera.core.states import DONE
 from tessera.queue.rows import EventRow, TaskRow

@@ -6,9 +6,8 @@ from typing import Annotated, Final, Literal
 
 from msgspec import UNSET, Meta, UnsetType
 
-from tessera.core.initial_values import Initial
 from tessera.core.limits import DAY_SECONDS
-from tessera.core.models import NULL, Answer, Document, Listing, Model, Name
+from tessera.core.models import NULL, Answer, Document, Initial, Listing, Model, Name
 
 CRON_CHARS_MAX: Final = 200
 ZONE_CHARS_MAX: Final = 64

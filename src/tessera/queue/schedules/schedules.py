@@ -23,9 +23,8 @@ from tessera.access.grants import OWNER, Caller, require_admin, require_queue_ac
 from tessera.core import task_addresses
 from tessera.core.canonical_json import canonical, json_text
 from tessera.core.errors import InvalidRequest, NotFound, TesseraError
-from tessera.core.initial_values import initial_values
 from tessera.core.limits import BRIEF_BYTES_MAX, OVERDUE_BATCH_MAX
-from tessera.core.models import NULL, ListNames, decode
+from tessera.core.models import NULL, ListNames, decode, initial_values
 from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED

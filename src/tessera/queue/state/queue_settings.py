@@ -13,7 +13,7 @@ from typing import Any, Final
 import msgspec
 
 from tessera.core.canonical_json import json_text
-from tessera.core.initial_values import initial_values
+from tessera.core.models import initial_values
 from tessera.queue.models import DefineQueue, QueueConfig
 from tessera.queue.rows import QueueRow
 from tessera.storage.port import Transaction

@@ -22,8 +22,7 @@ from tessera.core.names import DOUBT_PREFIX
 from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.states import STATES
-from tessera.core.times.request_times import parse_time
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.times.timestamps import parse_time, rfc3339
 from tessera.queue.lifecycle import handover
 from tessera.queue.state import tasks
 from tessera.queue.steps.models import (

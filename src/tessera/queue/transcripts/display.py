@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from tessera.core.text.terminal_text import reveal_controls
+from tessera.core.text.safe_text import reveal_controls
 from tessera.queue.transcripts.models import TranscriptEntry
 
 _STREAMED: Final = ("prompt", "message", "thought", "output")

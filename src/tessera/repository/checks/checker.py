@@ -19,8 +19,8 @@ from msgspec.structs import replace
 
 from tessera.changes.problems import Kind
 from tessera.core.documents import lenient
-from tessera.core.failures.causes import error_summary
-from tessera.core.system.atomic_write import write_atomically
+from tessera.core.error_causes import error_summary
+from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.core.text.safe_text import shortened
 from tessera.repository.blockers import Blocked

@@ -10,7 +10,7 @@ import msgspec
 from msgspec import Struct
 
 from tessera.core.documents import lenient
-from tessera.core.system.atomic_write import write_atomically
+from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.file_lock import locked
 
 _FILE: Final = "known-failures.json"  # in the state directory

@@ -10,7 +10,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from tessera.core.failures.causes import cause_of
+from tessera.core.error_causes import cause_of
 from tessera.core.text.safe_text import shortened
 from tessera.repository.config import Part
 from tessera.repository.sandbox import sandbox

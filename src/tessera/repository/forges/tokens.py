@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlsplit
 
-from tessera.core.credentials.secret_variables import secrets_in_variables
+from tessera.core.credentials.secret_names import secrets_in_variables
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime

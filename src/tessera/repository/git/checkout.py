@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
-from tessera.core.locations import git_layout, ignored_stores, repository_store
+from tessera.core.locations import git_layout, repository_store
 from tessera.core.runtime import Runtime
 from tessera.repository.git import ref_files, stale_locks
 from tessera.repository.git.command import Git, GitError
@@ -143,11 +143,11 @@ class Checkout:
 
     def ignore_store(self, path: str) -> None:
         """Make git ignore a store's files if they are in the checkout, without editing `.gitignore`."""
-        ignored_stores.ignore_store(self.root, self.common_dir, Path(path))
+        repository_store.ignore_store(self.root, self.common_dir, Path(path))
 
     def unignore_store(self, path: str) -> None:
         """Remove the git ignore rule that `ignore_store` added for a store's files."""
-        ignored_stores.unignore_store(self.root, self.common_dir, Path(path))
+        repository_store.unignore_store(self.root, self.common_dir, Path(path))
 
 
 def _identity(git: Git, config: dict[str, str]) -> dict[str, str]:

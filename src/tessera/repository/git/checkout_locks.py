@@ -20,7 +20,7 @@ import psutil
 from tessera.core.limits import SECOND_US
 from tessera.core.retries import retried
 from tessera.core.runtime import Runtime
-from tessera.core.system.process_errors import PROCESS_ERRORS
+from tessera.core.system.processes import PROCESS_ERRORS
 
 POLL_SECONDS: Final = 0.02
 BUSY_SECONDS: Final = 10.0

@@ -22,7 +22,7 @@ from typing import Final, TypeVar
 import msgspec
 
 from tessera.core.runtime import Runtime
-from tessera.core.system.atomic_write import write_atomically
+from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.repository.git import ref_files, settings, stale_locks, state_directory
 from tessera.repository.git.checkout import HEADS, TASK_BRANCHES, Checkout

@@ -23,7 +23,7 @@ from typing import Final
 
 import msgspec
 
-from tessera.core.system.atomic_write import atomic_write, write_atomically
+from tessera.core.system.disk_writes import atomic_write, write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.repository import untrusted_files
 from tessera.repository.git import ref_files

@@ -14,7 +14,7 @@ from typing import Final
 
 import msgspec
 
-from tessera.core.system.atomic_write import write_atomically
+from tessera.core.system.disk_writes import write_atomically
 from tessera.repository import untrusted_files
 from tessera.repository.git.clone import read_record
 from tessera.repository.git.worktree import SCANNED_BYTES_MAX, Worktree, conflict_markers, mode_and_id

@@ -13,7 +13,7 @@ from typing import Final
 
 import msgspec
 
-from tessera.core.system.atomic_write import write_atomically
+from tessera.core.system.disk_writes import write_atomically
 from tessera.repository import untrusted_files
 from tessera.repository.git import ref_files
 from tessera.repository.git.branches import Branches

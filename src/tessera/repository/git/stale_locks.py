@@ -13,8 +13,7 @@ from typing import Final
 
 import psutil
 
-from tessera.core.system.process_errors import PROCESS_ERRORS
-from tessera.core.system.processes import open_paths
+from tessera.core.system.processes import PROCESS_ERRORS, open_paths
 
 CLOCK_TOLERANCE_SECONDS: Final = 1.0  # a process's start time is less precise than a file's timestamp
 

@@ -14,9 +14,9 @@ from itertools import takewhile
 from pathlib import Path
 from typing import Final
 
-from tessera.core.locations.worktree_owner import OWNER_FILE, REPOSITORIES, VISIBLE_HOME
+from tessera.core.locations.git_layout import OWNER_FILE, REPOSITORIES, VISIBLE_HOME
 from tessera.core.runtime import Runtime
-from tessera.core.system.atomic_write import write_atomically
+from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.repository.git.checkout import Checkout
 

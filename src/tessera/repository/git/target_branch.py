@@ -26,8 +26,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.locations import checkout_update
 from tessera.core.locations.checkout_update import Update
 from tessera.core.runtime import Runtime
-from tessera.core.system.atomic_write import write_atomically
-from tessera.core.system.disk_writes import sync_directory
+from tessera.core.system.disk_writes import sync_directory, write_atomically
 from tessera.repository.blockers import Blocked
 from tessera.repository.git import checkout_files, checkout_locks, checkout_recovery
 from tessera.repository.git.checkout import HEADS, Checkout

@@ -15,8 +15,8 @@ from typing import Final
 
 import msgspec
 
-from tessera.core.locations.worktree_owner import TRY_DIRECTORY
-from tessera.core.system.atomic_write import write_atomically
+from tessera.core.locations.git_layout import TRY_DIRECTORY
+from tessera.core.system.disk_writes import write_atomically
 from tessera.repository import untrusted_files
 from tessera.repository.git import changelogs, exchange, ref_files, state_directory
 from tessera.repository.git.agent_repository import AgentRepository

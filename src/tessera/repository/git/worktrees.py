@@ -19,7 +19,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from tessera.core.system.atomic_write import write_atomically
+from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.file_lock import locked, try_lock
 from tessera.repository.git import markerless_conflicts, ref_files, submodules
 from tessera.repository.git.branches import Branches

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from tessera.agent_programs import PROGRAMS, opencode
-from tessera.core.credentials.secret_variables import is_existing_path, secrets_in_variables
+from tessera.core.credentials.secret_names import is_existing_path, secrets_in_variables
 from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import Runtime
 from tessera.repository.forges import tokens

@@ -19,8 +19,7 @@ from tessera.core.credentials.redaction import excerpt
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.system.child_process import ChildProcess, Stream
-from tessera.core.text.safe_text import last_lines
-from tessera.core.text.terminal_text import strip_escapes
+from tessera.core.text.safe_text import last_lines, strip_escapes
 from tessera.repository.config import Workspace
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree

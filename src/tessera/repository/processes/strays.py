@@ -21,7 +21,7 @@ from typing import Final
 import psutil
 
 from tessera.core.runtime import Runtime
-from tessera.core.system.process_errors import PROCESS_ERRORS
+from tessera.core.system.processes import PROCESS_ERRORS
 from tessera.wake.system.processes import HAS_PROC, is_running, started
 
 WORKTREE: Final = "TESSERA_WORKTREE"  # the worktree's path

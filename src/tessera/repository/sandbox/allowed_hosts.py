@@ -24,7 +24,7 @@ import msgspec
 
 from tessera.agent_programs.record import table
 from tessera.core.documents import lenient
-from tessera.core.system.atomic_write import write_atomically
+from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.repository import config
 from tessera.repository.git import state_directory

@@ -14,7 +14,7 @@ import psutil
 
 from tessera.agent_programs import PROGRAMS
 from tessera.core.system.child_process import ChildProcess
-from tessera.core.system.process_errors import PROCESS_ERRORS
+from tessera.core.system.processes import PROCESS_ERRORS
 from tessera.repository.config import Workspace
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.state_directory import homes, signing_directory

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from tessera.core.credentials import key_files
 from tessera.core.errors import InvalidRequest
-from tessera.core.locations.open_stores import open_stores
+from tessera.core.system.processes import open_stores
 from tessera.repository import config
 from tessera.repository.message_levels import Detail
 from tessera.repository.sandbox.backend import Backend

@@ -11,7 +11,7 @@ from codecs import getincrementaldecoder
 from typing import Final, NamedTuple
 
 from tessera.core.credentials.redaction import Redactor, excerpt, unfinished_key
-from tessera.core.text.terminal_text import strip_escapes
+from tessera.core.text.safe_text import strip_escapes
 
 KEPT_CHARS: Final = 16_000  # at each end of a long text
 MARGIN_CHARS: Final = 8_000  # more than the longest secret

@@ -17,7 +17,7 @@ from tessera.agent_programs import claude
 from tessera.agent_programs.claude import CLAUDE
 from tessera.agent_programs.codex import CODEX
 from tessera.agent_programs.record import table
-from tessera.core.system.atomic_write import write_atomically
+from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.repository import config, untrusted_files
 from tessera.repository.git.checkout import Checkout

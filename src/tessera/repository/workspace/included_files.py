@@ -18,8 +18,8 @@ from fnmatch import fnmatchcase
 from pathlib import Path, PurePath
 from typing import Final
 
-from tessera.core.locations.open_stores import open_stores
 from tessera.core.locations.store_paths import DEFAULT_STORE
+from tessera.core.system.processes import open_stores
 from tessera.repository import untrusted_files
 from tessera.repository.config import Workspace
 from tessera.repository.git.checkout import CONTROL_DIRECTORY, Checkout

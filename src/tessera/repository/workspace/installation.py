@@ -24,7 +24,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from tessera.core.system.atomic_write import write_atomically
+from tessera.core.system.disk_writes import write_atomically
 from tessera.repository import untrusted_files
 from tessera.repository.git.clone import read_record
 from tessera.repository.git.state_directory import remove_tree

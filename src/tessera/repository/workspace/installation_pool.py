@@ -23,7 +23,7 @@ from typing import Final, Literal
 from msgspec.structs import replace
 
 from tessera.core.limits import SECOND_US
-from tessera.core.locations.worktree_owner import REPOSITORIES
+from tessera.core.locations.git_layout import REPOSITORIES
 from tessera.core.system.file_lock import locked
 from tessera.repository.git.state_directory import remove_tree, state_home, worktrees_home
 from tessera.repository.git.worktree import Worktree

@@ -16,7 +16,7 @@ from typing import Final, Literal
 import msgspec
 
 from tessera.core.documents import lenient
-from tessera.core.system.atomic_write import write_atomically
+from tessera.core.system.disk_writes import write_atomically
 from tessera.core.text.safe_text import last_lines
 from tessera.repository import config
 from tessera.repository.config import Workspace

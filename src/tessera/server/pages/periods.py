@@ -11,8 +11,7 @@ from tessera import models
 from tessera.access.guard import Guarded
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DAY_SECONDS, SECOND_US, STATISTICS_KEPT_SECONDS
-from tessera.core.times.request_times import parse_time
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.times.timestamps import parse_time, rfc3339
 from tessera.monitoring.statistics import report
 from tessera.monitoring.statistics.models import AskStatistics, Statistics
 from tessera.server.pages.page_request import PageActions, PageRequest

@@ -16,15 +16,13 @@ from markupsafe import Markup, escape
 from tessera.changes.reviews import display
 from tessera.changes.work import work_in
 from tessera.core.credentials.redaction import redact
-from tessera.core.failures.causes import error_summary
-from tessera.core.failures.subtask_errors import readable_error
+from tessera.core.error_causes import error_summary, readable_error
 from tessera.core.limits import SECOND_US
 from tessera.core.names import VERSION
 from tessera.core.states import STATES
 from tessera.core.task_addresses import addresses_of, shown_labels, without_warning
 from tessera.core.text.money import NOT_MEASURED, amount_text, measured_text, total_text
-from tessera.core.times.durations import UNITS, format_duration
-from tessera.core.times.timestamps import instant_us, rfc3339
+from tessera.core.times.timestamps import UNITS, format_duration, instant_us, rfc3339
 from tessera.server.pages.documents import document, reading, text
 from tessera.server.pages.drawing.charts import sparkline
 from tessera.server.pages.drawing.time_axis import span

@@ -15,10 +15,10 @@ from typing import Any, Final
 
 from tessera import models
 from tessera.changes.names import LIMITS_QUEUE
+from tessera.core import account_errors, retries
 from tessera.core.account_errors import AccountError
+from tessera.core.error_causes import cause_of, error_summary
 from tessera.core.errors import Forbidden, InvalidState, NotFound, ScopeDenied, TesseraError
-from tessera.core.failures import provider_outages, usage_limits
-from tessera.core.failures.causes import cause_of, error_summary
 from tessera.core.limits import DAY_SECONDS, SECOND_US, TITLE_CHARS_MAX, WORKER_PAUSE_SECONDS_MAX
 from tessera.core.paging import all_pages
 from tessera.core.purposes import Subject
@@ -130,7 +130,7 @@ class Accounts:
     def __init__(self, store: Tessera, say: Callable[[str], object], runtime: Runtime) -> None:
         self._store = store
         self._say = say
-        self._outages = provider_outages.OutageBackoff()
+        self._outages = retries.OutageBackoff()
         self._runtime = runtime
         self._own_pauses: dict[str, int] = {}  # used if the API key cannot access the shared pauses
 
@@ -157,7 +157,7 @@ class Accounts:
         now_us = self._runtime.now_us()
         reason = recording.current().redact(error.advice(agent) if error.remedy else error.message)
         state = "has reached its account's usage limit" if error.kind == "limit" else "is paused"
-        seconds = usage_limits.UNKNOWN_RESET_SECONDS
+        seconds = account_errors.UNKNOWN_RESET_SECONDS
         if error.kind == "outage":
             seconds = self._outages.next_seconds(task_id)
             reason = f"{OUTAGE_REASON}: {reason}"

@@ -30,7 +30,7 @@ from tessera.core.errors import TesseraError
 from tessera.core.locations.repository_store import repository_of
 from tessera.core.purposes import Subject
 from tessera.core.runtime import Runtime
-from tessera.core.system.atomic_write import write_atomically
+from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.core.times.timestamps import rfc3339
 from tessera.library import Tessera

@@ -18,7 +18,7 @@ import psutil
 from tessera.api.briefing.sections import bullets
 from tessera.changes.calls import call_in
 from tessera.core.purposes import FOR_PERSON
-from tessera.core.system.process_errors import PROCESS_ERRORS
+from tessera.core.system.processes import PROCESS_ERRORS
 from tessera.landing.lifecycle.agent_checkpoint import ACCEPT, Checkpoint, Outcome, Report
 from tessera.landing.lifecycle.tasks import is_held
 from tessera.landing.lifecycle.work import fitted

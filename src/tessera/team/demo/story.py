@@ -22,8 +22,8 @@ from tessera.changes.lookups import chain_of
 from tessera.changes.reviews.verdicts import review_in
 from tessera.changes.usage import Used, used_by
 from tessera.core.errors import TesseraError
-from tessera.core.system.atomic_write import atomic_write
 from tessera.core.system.child_process import ChildProcess
+from tessera.core.system.disk_writes import atomic_write
 from tessera.core.system.socket_paths import socket_address
 from tessera.queue.models import Question
 from tessera.repository import blockers

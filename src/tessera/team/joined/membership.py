@@ -25,7 +25,7 @@ import msgspec
 from msgspec.structs import replace
 
 from tessera.core.documents import lenient
-from tessera.core.system.atomic_write import write_atomically
+from tessera.core.system.disk_writes import write_atomically
 from tessera.wake import addressing, paths, states
 from tessera.wake.client import Client
 from tessera.wake.errors import NotFound

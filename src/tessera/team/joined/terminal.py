@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 import psutil
 
-from tessera.core.system.process_errors import PROCESS_ERRORS
+from tessera.core.system.processes import PROCESS_ERRORS
 
 DEFAULT_SIZE: Final = (80, 24)
 MARGIN_COLUMNS: Final = 6

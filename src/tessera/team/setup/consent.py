@@ -19,7 +19,7 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.grouping import group_by
 from tessera.core.locations.repository_store import repository_of
 from tessera.core.names import TEAM_QUEUE
-from tessera.core.system.atomic_write import write_atomically
+from tessera.core.system.disk_writes import write_atomically
 from tessera.repository import config
 from tessera.repository.config import DEFAULT_DAY_TOKENS, DEFAULT_DAY_USD, FILE, Budget, TeamConfig
 from tessera.repository.workspace import included_files

@@ -17,8 +17,7 @@ from typing import Final
 from tessera.agent_programs.claude import CLAUDE
 from tessera.agent_programs.opencode import OPENCODE
 from tessera.agent_programs.record import table
-from tessera.core.documents.agent_files import json_object, text_of, with_json
-from tessera.core.documents.json_editing import edited_json
+from tessera.core.documents.agent_files import edited_json, json_object, text_of, with_json
 from tessera.core.errors import InvalidRequest
 from tessera.core.locations.repository_store import Repository, repository_of
 from tessera.team.setup.set_up_record import CHECKOUT_FILES, Before

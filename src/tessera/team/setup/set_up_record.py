@@ -11,7 +11,7 @@ import msgspec
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.locations.repository_store import SET_UP, Repository, repository_of
-from tessera.core.system.atomic_write import write_atomically
+from tessera.core.system.disk_writes import write_atomically
 
 CHECKOUT_FILES: Final = {"codex": Path(".codex/config.toml"), "opencode": Path(".opencode/opencode.json")}
 

@@ -20,7 +20,7 @@ import msgspec
 from tessera.changes.calls import Call
 from tessera.core.documents import lenient
 from tessera.core.locations.repository_store import TEAM_CONSENT, Repository, repository_of
-from tessera.core.system.atomic_write import write_atomically
+from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.machine_identity import host_name
 from tessera.core.task_addresses import reserved_address
 from tessera.team.started import unsafe_settings

@@ -10,13 +10,13 @@ from typing import Any, Final
 import msgspec
 
 from tessera.core.credentials.redaction import redact
+from tessera.core.error_causes import NO_ERROR
 from tessera.core.errors import InvalidRequest
-from tessera.core.failures.causes import NO_ERROR
 from tessera.core.names import CLEANUP_PREFIX, STOP_MARK
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
-from tessera.core.system.atomic_write import atomic_write
-from tessera.core.system.supervised_process import SupervisedProcess
+from tessera.core.system.child_process import SupervisedProcess
+from tessera.core.system.disk_writes import atomic_write
 from tessera.durable import App, Task
 from tessera.durable.deploying.dry_run import DryRun, ReadOnlyTransport, unfinished
 from tessera.library import Tessera

@@ -21,7 +21,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.locations import checkout_update
 from tessera.core.names import TEAM_QUEUE
 from tessera.core.runtime import Runtime
-from tessera.core.system.supervised_process import SupervisedProcess
+from tessera.core.system.child_process import SupervisedProcess
 from tessera.core.task_addresses import recipient_of
 from tessera.core.times.timestamps import instant_us
 from tessera.landing.dependencies.blocked import Monitor

@@ -17,8 +17,8 @@ from tessera.changes.chains import Status
 from tessera.changes.git_history.landed import FETCHED_REFS
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, ScopeDenied, TesseraError
 from tessera.core.limits import PAGE_MAX
+from tessera.core.locations.git_layout import TRY_DIRECTORY
 from tessera.core.locations.store_paths import DEFAULT_STORE
-from tessera.core.locations.worktree_owner import TRY_DIRECTORY
 from tessera.core.runtime import Runtime
 from tessera.core.states import JOB_ENDED
 from tessera.core.system.temporary_directories import sweep

@@ -18,8 +18,7 @@ from tessera.changes.names import original_id
 from tessera.core.credentials import redaction
 from tessera.core.runtime import Runtime
 from tessera.core.system.file_lock import try_lock
-from tessera.core.text.safe_text import visible
-from tessera.core.text.terminal_text import strip_escapes
+from tessera.core.text.safe_text import strip_escapes, visible
 from tessera.core.times.timestamps import rfc3339
 from tessera.repository.message_levels import Detail, Step
 from tessera.repository.transcript import recording

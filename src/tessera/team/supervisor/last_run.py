@@ -10,7 +10,7 @@ import msgspec
 
 from tessera.core.documents import lenient
 from tessera.core.errors import InvalidRequest
-from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.disk_writes import atomic_write
 from tessera.repository import config
 from tessera.repository.git import state_directory
 from tessera.repository.git.checkout import HEADS, Checkout

@@ -23,7 +23,7 @@ from tessera.changes.calls import Call
 from tessera.core.credentials import key_files, redaction
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import SECOND_US
-from tessera.core.locations import repository_store, store_urls, worktree_owner
+from tessera.core.locations import git_layout, repository_store, store_urls
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.times.timestamps import rfc3339
 from tessera.landing import uncommitted
@@ -52,7 +52,7 @@ def main() -> None:
     """Carry out the requests of the kind that the argument names."""
     kind = sys.argv[1]
     repository = repository_store.repository_of(Path.cwd())
-    if repository is None or worktree_owner.is_agents_process():
+    if repository is None or git_layout.is_agents_process():
         action = "propose settings" if kind == "repair" else "start agents"
         sys.exit(f"only a lead in a git repository can {action}")
     records = Records(repository)

@@ -11,7 +11,7 @@ from typing import Final
 import msgspec
 
 from tessera.core.documents import lenient
-from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.disk_writes import atomic_write
 from tessera.core.system.file_lock import locked
 from tessera.plans.identity import digest
 from tessera.repository.git.checkout import CONTROL_DIRECTORY, Checkout

@@ -14,7 +14,7 @@ import msgspec
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
-from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.disk_writes import atomic_write
 from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.landing.lifecycle.tasks import read_title, tasks_in
 from tessera.library import Tessera

@@ -16,8 +16,8 @@ import msgspec
 import psutil
 
 from tessera.core.runtime import Runtime
-from tessera.core.system.process_errors import PROCESS_ERRORS
-from tessera.core.system.supervised_process import FINISH, SupervisedProcess
+from tessera.core.system.child_process import FINISH, SupervisedProcess
+from tessera.core.system.processes import PROCESS_ERRORS
 from tessera.repository.processes import strays
 from tessera.repository.worker_spec import WorkerSpec
 from tessera.storage.writers import exclusive_writers

@@ -18,8 +18,8 @@ from tessera.core.limits import DAY_SECONDS, LABEL_CHARS_MAX, SECOND_US
 from tessera.core.locations.store_urls import is_service
 from tessera.core.runtime import Runtime
 from tessera.core.settings import from_environ
-from tessera.core.system.atomic_write import atomic_write
-from tessera.core.system.supervised_process import SupervisedProcess
+from tessera.core.system.child_process import SupervisedProcess
+from tessera.core.system.disk_writes import atomic_write
 from tessera.core.times.timestamps import instant_us
 from tessera.library import Tessera
 from tessera.repository import config

@@ -20,8 +20,8 @@ from tessera.core.errors import Forbidden, InvalidRequest, RateLimited, ScopeDen
 from tessera.core.locations import repository_store
 from tessera.core.names import TEAM_QUEUE
 from tessera.core.runtime import Runtime
+from tessera.core.system.child_process import SupervisedProcess
 from tessera.core.system.file_lock import locked
-from tessera.core.system.supervised_process import SupervisedProcess
 from tessera.landing.lifecycle import other_clones
 from tessera.library import Tessera
 from tessera.queue.models import QueueConfig

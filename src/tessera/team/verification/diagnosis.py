@@ -18,7 +18,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from tessera.core.failures.causes import error_summary
+from tessera.core.error_causes import error_summary
 from tessera.core.system.child_process import ChildProcess
 from tessera.core.text.safe_text import one_line
 from tessera.repository import untrusted_files

@@ -16,7 +16,7 @@ import msgspec
 
 from tessera.core.errors import NotFound
 from tessera.core.loggers import get_logger
-from tessera.core.system.atomic_write import write_atomically
+from tessera.core.system.disk_writes import write_atomically
 from tessera.library import Tessera
 from tessera.queue.models import Event
 from tessera.team.waking.rules import SENDER, Rule, recipients, reports_busy

@@ -19,7 +19,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
 from tessera.core.locations import git_layout
-from tessera.core.locations.worktree_owner import git_directory_of_owner
+from tessera.core.locations.git_layout import git_directory_of_owner
 from tessera.core.runtime import Runtime
 from tessera.core.text.text_decoding import NotText, decoded
 from tessera.wake.errors import AmbiguousRepo, InvalidRequest, UnknownRepo

@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from tessera.core.system.atomic_write import write_atomically
+from tessera.core.system.disk_writes import write_atomically
 
 AGE_SECONDS_MAX: Final = 120  # a bridge rewrites its file in every pass, so an older file has no bridge
 

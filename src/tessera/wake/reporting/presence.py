@@ -19,7 +19,7 @@ import msgspec
 
 from tessera.core.documents import lenient
 from tessera.core.locations.store_paths import is_file, path_of
-from tessera.core.system.atomic_write import write_atomically
+from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.wake.paths import make_private
 from tessera.wake.system import processes

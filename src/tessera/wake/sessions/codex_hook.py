@@ -16,7 +16,7 @@ import psutil
 
 from tessera.agent_programs.codex import CODEX
 from tessera.core.runtime import Runtime
-from tessera.core.system.process_errors import PROCESS_ERRORS
+from tessera.core.system.processes import PROCESS_ERRORS
 from tessera.wake.client import Client
 from tessera.wake.gita import gita_registry
 from tessera.wake.limits import SESSION_ACK_SECONDS

@@ -20,7 +20,7 @@ from typing import Final
 import psutil
 
 from tessera.core.names import LANDLOCK_ENTRY
-from tessera.core.system.process_errors import PROCESS_ERRORS
+from tessera.core.system.processes import PROCESS_ERRORS
 
 _INIT_PID: Final = 1
 

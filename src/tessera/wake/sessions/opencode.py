@@ -32,7 +32,7 @@ import psutil
 from tessera.agent_programs.opencode import OPENCODE
 from tessera.agent_programs.record import table
 from tessera.core.account_errors import is_limit
-from tessera.core.system.process_errors import PROCESS_ERRORS
+from tessera.core.system.processes import PROCESS_ERRORS
 from tessera.wake import states
 from tessera.wake.limits import HOOK_SECONDS_MAX
 from tessera.wake.message_text import mentioned

@@ -14,7 +14,7 @@ from urllib.parse import urlsplit
 import msgspec
 import psutil
 
-from tessera.core.system.process_errors import PROCESS_ERRORS
+from tessera.core.system.processes import PROCESS_ERRORS
 from tessera.wake.limits import SOCKET_SECONDS_MAX
 from tessera.wake.sessions import running_programs
 from tessera.wake.sessions.session import Session

@@ -12,8 +12,7 @@ from contextvars import ContextVar
 
 import psutil
 
-from tessera.core.system.process_errors import PROCESS_ERRORS
-from tessera.core.system.processes import open_paths
+from tessera.core.system.processes import PROCESS_ERRORS, open_paths
 from tessera.wake.limits import HOOK_SECONDS_MAX
 from tessera.wake.sessions import confinement
 from tessera.wake.system.program_names import program_name

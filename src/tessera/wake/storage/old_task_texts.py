@@ -9,7 +9,7 @@ import msgspec
 
 from tessera.core.documents import lenient
 from tessera.core.loggers import get_logger
-from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.disk_writes import atomic_write
 from tessera.wake.protocol import MCP_CLIENT_ID
 from tessera.wake.storage.capture_log import Capture
 from tessera.wake.storage.rows import Body

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import psutil
 
-from tessera.core.system.process_errors import PROCESS_ERRORS
+from tessera.core.system.processes import PROCESS_ERRORS
 from tessera.wake.system.processes import HAS_PROC, ps
 
 

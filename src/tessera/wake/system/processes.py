@@ -31,7 +31,7 @@ def is_running(pid: int, start: str | None) -> bool:
 def _from_psutil(pid: int) -> str | None:
     import psutil  # imported lazily: hooks must start quickly
 
-    from tessera.core.system.process_errors import PROCESS_ERRORS
+    from tessera.core.system.processes import PROCESS_ERRORS
 
     try:
         process = psutil.Process(pid)

@@ -10,9 +10,9 @@ from typing import Final, NamedTuple
 
 from msgspec import Struct
 
-from tessera.core.failures.causes import error_summary
+from tessera.core.error_causes import error_summary
 from tessera.core.limits import SECOND_US
-from tessera.core.step_endings import step_interruption
+from tessera.core.states import step_interruption
 from tessera.monitoring.workflows.details import Details, History, Phase
 from tessera.monitoring.workflows.folding import Node
 from tessera.monitoring.workflows.members import FINISHED, Member

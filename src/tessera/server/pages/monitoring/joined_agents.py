@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from tessera import models
 from tessera.core.models import Nothing
-from tessera.core.system.machine_id import has_exited
+from tessera.core.system.machine_identity import has_exited
 from tessera.monitoring.triage.agent_list import GONE, AgentList
 from tessera.server.pages.page_request import PageActions, PageRequest
 

@@ -19,7 +19,7 @@ from tessera.core.credentials.secret_names import holds_secret
 from tessera.core.errors import Forbidden, NotFound
 from tessera.core.limits import MESSAGES_PER_PAGE_MAX, NOTES_SHOWN_MAX
 from tessera.core.names import DEFAULT_MAILBOX, ERROR_CAUSE, LANDING_KIND, LITE, STOP_MAILBOX
-from tessera.core.step_endings import step_interruption
+from tessera.core.states import step_interruption
 from tessera.core.task_addresses import sender_of
 from tessera.data.recall.rows import NamedFileRow
 from tessera.monitoring.triage.task_details import About, about

@@ -14,8 +14,8 @@ from tessera import models
 from tessera.access.guard import Guarded
 from tessera.changes.git_history import jobs
 from tessera.changes.git_history.landed import MISSING
+from tessera.core.error_causes import error_summary
 from tessera.core.errors import InvalidRequest, InvalidState, NotFound
-from tessera.core.failures.causes import error_summary
 from tessera.core.limits import SECOND_US, TASKS_PER_CHANGE_MAX
 from tessera.monitoring.workflows.details import AskDetails, Details, details
 from tessera.monitoring.workflows.folding import Node, fold

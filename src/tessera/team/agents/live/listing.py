@@ -11,7 +11,7 @@ from typing import Final
 import msgspec
 
 from tessera.core.documents import lenient
-from tessera.core.system.atomic_write import write_atomically
+from tessera.core.system.disk_writes import write_atomically
 from tessera.repository.git.checkout import CONTROL_DIRECTORY
 from tessera.repository.processes import strays
 

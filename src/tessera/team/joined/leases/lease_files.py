@@ -16,7 +16,7 @@ import msgspec
 from msgspec import Struct
 
 from tessera.core.documents import lenient
-from tessera.core.system.atomic_write import write_atomically
+from tessera.core.system.disk_writes import write_atomically
 
 KEPT_SECONDS: Final = 7 * 86_400
 

@@ -11,7 +11,7 @@ from typing import Final
 import psutil
 
 from tessera.core.runtime import Runtime
-from tessera.core.system.process_errors import PROCESS_ERRORS
+from tessera.core.system.processes import PROCESS_ERRORS
 from tessera.team.joined.programs.agent import SINGLE_RUN, Activity, Agent, unrecognized
 from tessera.team.joined.programs.turns import CodexTurns, Turn
 from tessera.wake.reporting.presence import Problem

@@ -21,7 +21,7 @@ from tessera.core.errors import Forbidden, InvalidRequest, NotFound
 from tessera.core.limits import PAGE_MAX, SLICE_BYTES_DEFAULT
 from tessera.core.models import After, Model
 from tessera.core.names import TOMBSTONES
-from tessera.core.text import text_slices
+from tessera.core.text import text_sizes
 from tessera.mcp.declarations import Result
 from tessera.mcp.short_tools import own_tool
 
@@ -174,7 +174,7 @@ def _feed_item(store: Tessera, ref: str) -> str:
 
 def _slice(text: str, first: int, brief: str = "") -> Part:
     data = text.encode()
-    part = text_slices.decode_slice(data[first:], SLICE_BYTES_DEFAULT, first)
+    part = text_sizes.decode_slice(data[first:], SLICE_BYTES_DEFAULT, first)
     start = len(data[:first].decode())
     secrets = redaction.Redactor(redaction.secrets_in(f"{brief}\n{text}"), by_context=True).spans(text)
     shown = redaction.excerpt(text, secrets, start, start + len(part))

@@ -1,1 +1,0 @@
-"""Summarize the error texts of failed tasks, and recognize those with the same cause."""
