@@ -27,7 +27,7 @@ from benchmarks.postgres import report, server
 from tessera.library import Tessera
 from tessera.storage.postgres.connection import Connection, Prepared, connect
 from tessera.storage.postgres.dsn import Dsn
-from tessera.storage.postgres.statements import PendingResult, Pipeline, _encoded
+from tessera.storage.postgres.pipeline import PendingResult, Pipeline, _encoded
 from tessera.testing.postgres import database
 
 TURNS = 20

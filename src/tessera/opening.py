@@ -447,7 +447,7 @@ def app_inbox(url: str | None) -> AppInbox:
     if url is None or not is_database(url):
         raise InvalidRequest(NO_INBOX)
     _require_psycopg()
-    from tessera.storage.postgres.inbox_insertion import PostgresInbox
+    from tessera.storage.postgres.application_inbox import PostgresInbox
 
     return PostgresInbox(url)
 

@@ -12,7 +12,7 @@ from heapq import heappop, heappush
 
 from tessera.server.claims.admission_limit import AdmissionLimit
 from tessera.server.claims.fair_queue import FairQueue
-from tessera.storage.engine_metrics import EngineMetrics
+from tessera.storage.metrics import EngineMetrics
 
 HTTP_US = 200  # time to read a request, and again to send its response
 OPERATION_US = 300  # time to run one claim in the transaction

@@ -13,7 +13,7 @@ from tessera.core.errors import RateLimited, Unavailable
 from tessera.core.runtime import real_runtime
 from tessera.server.claims.admission import FULL, LATE, AdmissionQueue
 from tessera.server.claims.admission_limit import CONCURRENT_CLAIMS
-from tessera.storage.engine_metrics import EngineMetrics
+from tessera.storage.metrics import EngineMetrics
 
 
 def run_scenario(

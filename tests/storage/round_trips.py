@@ -5,7 +5,7 @@ from contextlib import contextmanager
 import pytest
 
 import tessera
-from tessera.storage.postgres.statements import PendingResult, Pipeline
+from tessera.storage.postgres.pipeline import PendingResult, Pipeline
 from tessera.testing import World
 from tests.storage.verified_store import QUEUE
 

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import apsw
 import pytest
 
-from tessera.storage import disk_state
+from tessera.storage import disk_checks
 from tessera.storage.sqlite.connection import translate_error
 
 
@@ -17,11 +17,11 @@ def test_a_read_only_mount(monkeypatch, variable, cause):
     monkeypatch.setenv("CODEX_SANDBOX_NETWORK_DISABLED", variable)
     monkeypatch.setattr(os, "access", lambda *_: False)
     monkeypatch.setattr(os, "statvfs", lambda _: SimpleNamespace(f_flag=os.ST_RDONLY))
-    reason = disk_state.unwritable_reason("tessera.db")
+    reason = disk_checks.unwritable_reason("tessera.db")
     assert cause in reason
     assert "`delegate`" in reason
 
 
 def test_a_log_that_cannot_be_created(monkeypatch):
     monkeypatch.setenv("CODEX_SANDBOX", "seatbelt")
-    assert translate_error(apsw.CantOpenError()).detail == disk_state.SANDBOXED
+    assert translate_error(apsw.CantOpenError()).detail == disk_checks.SANDBOXED

@@ -7,7 +7,7 @@ import psycopg
 import pytest
 
 from tessera.storage import catalogue, dialects
-from tessera.storage.migration_dialects import for_postgres, for_sqlite
+from tessera.storage.migration_dialects import migration_for_postgres, migration_for_sqlite
 
 pytestmark = pytest.mark.empty_database
 
@@ -63,13 +63,13 @@ def assert_results(execute, dialect, package):
 @pytest.mark.parametrize("dialect", [dialects.SQLITE, dialects.D1], ids=["sqlite", "d1"])
 def test_sqlite(dialect, tmp_path):
     with closing(apsw.Connection(":memory:")) as connection:
-        connection.execute(for_sqlite(MIGRATION))
+        connection.execute(migration_for_sqlite(MIGRATION))
         assert_results(connection.execute, dialect, tmp_path)
 
 
 def test_postgres(dsn, tmp_path):
     with psycopg.connect(dsn, cursor_factory=psycopg.RawCursor) as connection:
-        connection.execute(for_postgres(MIGRATION))
+        connection.execute(migration_for_postgres(MIGRATION))
         assert_results(connection.execute, dialects.POSTGRES, tmp_path)
         collations = connection.execute(
             "select column_name, collation_name from information_schema.columns "

@@ -14,7 +14,7 @@ import pytest
 
 import tessera
 from tessera.core.errors import Unavailable
-from tessera.storage.disk_state import DISK_CHECK_SECONDS
+from tessera.storage.disk_checks import DISK_CHECK_SECONDS
 from tessera.testing import World
 from tests.support.raw_sql import open_sqlite
 from tests.support.rights import WITHOUT_ROOTS_RIGHT

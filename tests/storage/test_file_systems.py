@@ -45,14 +45,14 @@ def mount(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Mount:
     "kind", ["virtiofs", "9p", "fuse", "fuseblk", "fuse.grpcfuse", "fakeowner", "vboxsf", "nfs4", "cifs"]
 )
 def test_shared_kinds(mount: Mount, kind: str) -> None:
-    assert f"({kind})" in file_systems.risk_of(mount(kind))
+    assert f"({kind})" in file_systems.file_system_risk(mount(kind))
 
 
 @pytest.mark.parametrize("kind", ["ext4", "xfs", "btrfs", "zfs", "overlay", "tmpfs"])
 def test_a_volume_inside_a_share_is_safe(mount: Mount, kind: str) -> None:
     path = mount(kind, "my share/volume")
     mount("virtiofs")
-    assert file_systems.risk_of(path) is None
+    assert file_systems.file_system_risk(path) is None
 
 
 def test_the_visible_mount_decides(mount: Mount, tmp_path: Path) -> None:
@@ -60,10 +60,10 @@ def test_the_visible_mount_decides(mount: Mount, tmp_path: Path) -> None:
     mount("autofs")
     (tmp_path / "link.db").symlink_to(mount("nfs"))
 
-    assert file_systems.risk_of(hidden)
-    assert file_systems.risk_of(str(tmp_path / "link.db"))
-    assert file_systems.risk_of(mount("fakeowner", "stacked", "999:3"))
-    assert file_systems.risk_of(str(tmp_path / "my share.db")) is None
+    assert file_systems.file_system_risk(hidden)
+    assert file_systems.file_system_risk(str(tmp_path / "link.db"))
+    assert file_systems.file_system_risk(mount("fakeowner", "stacked", "999:3"))
+    assert file_systems.file_system_risk(str(tmp_path / "my share.db")) is None
 
 
 def test_a_store_opens_without_a_mount_table(mount: Mount) -> None:
@@ -79,7 +79,7 @@ def test_macos(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
     mounts = [SimpleNamespace(mountpoint="/System/Volumes/Data/Proc", fstype=kind)]
     monkeypatch.setattr(psutil, "disk_partitions", lambda **_: mounts)
     monkeypatch.setattr(file_systems, "sys", SimpleNamespace(platform="darwin"))
-    assert (file_systems.risk_of("/proc/store.db") is None) == (kind == "apfs")
+    assert (file_systems.file_system_risk("/proc/store.db") is None) == (kind == "apfs")
 
 
 OPENERS = {
@@ -115,7 +115,9 @@ def test_a_command_warns_and_continues_and_doctor_fails(mount: Mount) -> None:
 
     assert finished.stderr.count("writes can be lost") == 1
     assert not diagnosis.ok
-    assert file_systems.REMEDY in [advice.do for advice in diagnosis.advice if advice.level == "act"]
+    assert file_systems.FILE_SYSTEM_REMEDY in [
+        advice.do for advice in diagnosis.advice if advice.level == "act"
+    ]
 
 
 def test_wake_doctor_fails(mount: Mount, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -15,7 +15,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.storage.jobs import Job
 from tessera.storage.port import CommitSummary, LostRace, Transaction
-from tessera.storage.postgres.commit_status import committed
+from tessera.storage.postgres.commit_status import was_committed
 from tessera.storage.postgres.connection import ENGINE
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
@@ -54,9 +54,9 @@ def test_a_commit_marker_proves_a_commit(dsn: str, store: tessera.Tessera) -> No
     job = Job(note, ())
     writer.run([job])
     assert job.outcome == 1
-    assert committed(database, writer._name, 1)
-    assert not committed(database, writer._name, 2)
-    assert not committed(database, writer._name, 2)  # the placeholder is not mistaken for a marker
+    assert was_committed(database, writer._name, 1)
+    assert not was_committed(database, writer._name, 2)
+    assert not was_committed(database, writer._name, 2)  # the placeholder is not mistaken for a marker
     with pytest.raises(LostRace):
         writer.run([Job(note, ())])
     writer.close()

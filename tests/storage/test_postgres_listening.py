@@ -18,8 +18,8 @@ from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.listener import Listener
 from tessera.storage.postgres.notifications import encoded
+from tessera.storage.postgres.pipeline import Pipeline
 from tessera.storage.postgres.pool import Pool
-from tessera.storage.postgres.statements import Pipeline
 from tests.support.waiting import until
 
 FILES = 1_100  # more than `select` supports

@@ -10,10 +10,10 @@ from tessera.core.runtime import Runtime, real_runtime
 from tessera.queue.models import Lease
 from tessera.storage.jobs import Job
 from tessera.storage.port import LostRace, Transaction
-from tessera.storage.postgres.array_parameters import arrays_of
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
-from tessera.storage.postgres.statements import PendingResult, Pipeline
+from tessera.storage.postgres.pipeline import PendingResult, Pipeline
+from tessera.storage.postgres.prepared import arrays_of
 from tessera.storage.postgres.writer import Writer
 
 

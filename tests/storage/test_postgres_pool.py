@@ -23,7 +23,7 @@ from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.listener import Listener
 from tessera.storage.postgres.pool import Busy, Pool, Use
 from tessera.storage.postgres.readers import Readers
-from tessera.storage.postgres.workers import WriteQueue
+from tessera.storage.postgres.write_queue import WriteQueue
 from tests.storage.verified_store import LOCK_LOG, verified_store
 from tests.support.postgres_roles import owner_of
 from tests.support.waiting import until
@@ -180,7 +180,7 @@ def test_a_heartbeat_overtakes_all_other_borrowers(role, threads):
 
 
 def test_operations_share_one_batch_after_a_slow_transaction(dsn, world, monkeypatch):
-    monkeypatch.setattr("tessera.storage.postgres.workers._CONGESTED_WAIT_SECONDS_MAX", 600)
+    monkeypatch.setattr("tessera.storage.postgres.write_queue._CONGESTED_WAIT_SECONDS_MAX", 600)
     monkeypatch.setitem(SESSION, "idle_in_transaction_session_timeout", "0")
     batches = []
     may_end = threading.Event()

@@ -20,9 +20,9 @@ from tessera.opening import decode_operation
 from tessera.storage.jobs import Job
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
+from tessera.storage.postgres.pipeline import Pipeline
 from tessera.storage.postgres.pool import Pool, Use
-from tessera.storage.postgres.statements import Pipeline
-from tessera.storage.postgres.workers import WriteQueue
+from tessera.storage.postgres.write_queue import WriteQueue
 from tessera.storage.postgres.writer import Writer
 from tessera.testing import World
 from tessera.testing.postgres import Server

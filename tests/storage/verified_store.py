@@ -13,7 +13,7 @@ from tessera.storage.jobs import Job
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.pool import Pool, Use
-from tessera.storage.postgres.workers import WriteQueue
+from tessera.storage.postgres.write_queue import WriteQueue
 from tests.support.waiting import until
 
 QUEUE = {"lease_seconds": 3_600, "heartbeat_seconds": 600}

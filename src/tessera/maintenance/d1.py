@@ -80,7 +80,7 @@ class D1Keeper(BaseKeeper):
         """Copy the store to a new SQLite file and verify the copy."""
         with closing(SqliteTarget(file, self._runtime)) as target:
             target.begin(self._url)
-            copying.copy(self._database, target, on_progress)
+            copying.copy_to_file(self._database, target, on_progress)
             rebuild_search_index(target)
             verified: Verified = target.look(verify, on_progress, roots)
             finish(target)

@@ -17,7 +17,6 @@ from msgspec import UNSET, Raw
 from msgspec.structs import asdict, replace
 
 from tessera.access import grants
-from tessera.core import old_markers
 from tessera.core.canonical_json import canonical, json_text, receipt_hash
 from tessera.core.limits import (
     BRIEF_BYTES_MAX,
@@ -67,6 +66,7 @@ from tessera.queue.steps import blobs, recorded_steps
 from tessera.queue.steps.models import NewStep
 from tessera.queue.steps.rows import StepBlobRow
 from tessera.retention.receipt_log import ReceiptWriter
+from tessera.storage import old_markers
 
 _DIVERGED: Final = "its task has a different history in this store"
 _KEY_IN_USE: Final = "its idempotency key is in use"

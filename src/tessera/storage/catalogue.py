@@ -219,7 +219,7 @@ def _params(sql: str) -> tuple[str, ...]:
 
 
 def _expanded(block: Block) -> str:
-    return row_fields.expand(_sql(block.text), partial(_row_type, block.feature))
+    return row_fields.expand_row_types(_sql(block.text), partial(_row_type, block.feature))
 
 
 def _sql(text: str) -> str:

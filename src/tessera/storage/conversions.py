@@ -9,8 +9,8 @@ from typing import Any, Final
 
 import msgspec
 
-from tessera.core import old_markers
 from tessera.core.canonical_json import json_text
+from tessera.storage import old_markers
 
 Rows = Callable[[str], Iterable[Sequence[Any]]]  # runs a query
 SQLITE_TEXT: Final = "cast(x'{}' as text)"

@@ -21,7 +21,7 @@ from msgspec import Struct
 from tessera.core.loggers import logger
 
 log = logger("tessera.storage.file_system")
-REMEDY: Final = (
+FILE_SYSTEM_REMEDY: Final = (
     "move it to a local disk (in a container, a named volume; in WSL, your Linux home directory), and share "
     "a task store with `tessera serve` or PostgreSQL"
 )
@@ -43,7 +43,7 @@ class Mount(Struct, frozen=True):
     device: int | None = None
 
 
-def risk_of(path: str) -> str | None:
+def file_system_risk(path: str) -> str | None:
     """Explain why the file system of the store at `path` is unsafe, or return None."""
     try:
         kind = _kind_of(os.path.realpath(path))
@@ -63,10 +63,10 @@ def risk_of(path: str) -> str | None:
 
 
 @cache
-def warn_once(path: str) -> None:
+def warn_if_unsafe(path: str) -> None:
     """Log a warning if the store at `path` is on an unsafe file system."""
-    if risk := risk_of(path):
-        log.warning("%s: %s", risk, REMEDY)
+    if risk := file_system_risk(path):
+        log.warning("%s: %s", risk, FILE_SYSTEM_REMEDY)
 
 
 def _kind_of(path: str) -> str:

@@ -47,13 +47,13 @@ _POSTGRES_TABLES = (
 
 
 @cache
-def for_sqlite(script: str) -> str:
+def migration_for_sqlite(script: str) -> str:
     """Translate a migration for SQLite and D1."""
     return translate(script, (*_SQLITE_TABLES, *SQLITE.rules))
 
 
 @cache
-def for_postgres(script: str) -> str:
+def migration_for_postgres(script: str) -> str:
     """Translate a migration for PostgreSQL."""
     script = re.sub(_TABLE_STATEMENT, lambda found: translate(found[0], _POSTGRES_TABLES), script)
     return translate(script, POSTGRES.rules)

@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from tessera.core.errors import Unavailable
 from tessera.core.runtime import Runtime
-from tessera.storage.engine_metrics import EngineMetrics
+from tessera.storage.metrics import EngineMetrics
 
 if TYPE_CHECKING:
     import asyncio

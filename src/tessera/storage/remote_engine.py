@@ -12,9 +12,9 @@ from typing import Any, Protocol
 
 from tessera.core.errors import Unavailable
 from tessera.core.system.fork_detection import notice_fork
-from tessera.storage.engine_metrics import EngineMetrics
 from tessera.storage.forks import TO_REOPEN, USED_BY_PARENT, keep_alive, register_fork_hooks
 from tessera.storage.jobs import READ_THREADS, Job, answer, lane_of, resolve
+from tessera.storage.metrics import EngineMetrics
 from tessera.storage.port import Answer, CommitSummary, LoopWrites, Verb
 
 Deliver = Callable[[list[Job]], None]  # passes the outcomes of finished jobs to their callers

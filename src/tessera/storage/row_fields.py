@@ -19,7 +19,7 @@ from tessera.core.rows import Row
 _POSTGRES_TYPES: Final = {int: "bigint", float: "float8", str: "text", bytes: "bytea"}
 
 
-def expand(sql: str, row_type: Callable[[str], type[Row]]) -> str:
+def expand_row_types(sql: str, row_type: Callable[[str], type[Row]]) -> str:
     """Return `sql` with each row type replaced by its fields. `row_type` finds a type by its name."""
 
     def fields(found: re.Match[str]) -> str:

@@ -57,7 +57,7 @@ def examine(client: Client, runtime: Runtime, *, is_on_demand: bool = False) -> 
 
 
 def _store() -> Iterator[Finding]:
-    if risk := file_systems.risk_of(str(state_directory() / "wake.db")):
+    if risk := file_systems.file_system_risk(str(state_directory() / "wake.db")):
         yield Finding("store", False, f"{risk}: set TESSERA_WAKE_STATE to a directory on a local disk")
 
 

@@ -23,7 +23,7 @@ from tessera.storage.d1.database import Database
 from tessera.storage.d1.engine import D1Engine, opened
 from tessera.storage.d1.migrate import OWN, statements_of
 from tessera.storage.d1.statements import BoundStatement, Part, bind_values, prepared
-from tessera.storage.d1.store_locks import held
+from tessera.storage.d1.store_locks import lock_store
 from tessera.storage.d1.worker import Answer
 from tessera.storage.hints import Read
 from tessera.storage.sqlite.migrate import migrations
@@ -238,7 +238,7 @@ def test_writes_wait_while_a_store_is_moved(databases: Iterator[str]) -> None:
     with tessera.open(url) as store, ThreadPoolExecutor(1) as pool:
         store.define_queue("work")
         copying = opened(url, real_runtime())
-        with held(copying):
+        with lock_store(copying):
             task = pool.submit(store.enqueue, queue="work", kind="k", brief={})
             with pytest.raises(TimeoutError):
                 task.result(timeout=0.5)

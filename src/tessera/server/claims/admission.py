@@ -23,7 +23,7 @@ from tessera.core.runtime import Runtime
 from tessera.server.callers.token_buckets import Buckets
 from tessera.server.claims.admission_limit import AdmissionLimit
 from tessera.server.claims.fair_queue import FairQueue
-from tessera.storage.engine_metrics import EngineMetrics
+from tessera.storage.metrics import EngineMetrics
 
 _MINUTE = 60
 # Reasons for rejecting a claim.

@@ -36,7 +36,7 @@ from tessera.server.http import responses
 from tessera.server.http.builtin_routes import METRICS
 from tessera.server.http.request import Request
 from tessera.server.telemetry.metrics import Gauge, Metrics
-from tessera.storage.engine_metrics import EngineMetrics
+from tessera.storage.metrics import EngineMetrics
 from tessera.storage.port import AsyncEngine
 
 log = get_logger("tessera.service")

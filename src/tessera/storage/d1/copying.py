@@ -17,7 +17,7 @@ from tessera.core.errors import Unavailable
 from tessera.core.operations.progress import ProgressCallback
 from tessera.storage.d1.database import Database
 from tessera.storage.d1.statements import BoundStatement
-from tessera.storage.d1.store_locks import Hold, held
+from tessera.storage.d1.store_locks import Hold, lock_store
 from tessera.storage.d1.transfer import pages
 from tessera.storage.sqlite.transfer import SqliteTarget
 from tessera.storage.transfer_tables import SMALL_TABLES, Row, Table, large_tables, tables
@@ -29,15 +29,15 @@ _CHANGES_PER_BATCH: Final = 5_000
 _IS_COPIED: Final = f"exists (select 1 from holds where hold = {Hold.COPYING:d} and until > unixepoch())"
 
 
-def copy(database: Database, target: SqliteTarget, on_progress: ProgressCallback) -> None:
+def copy_to_file(database: Database, target: SqliteTarget, on_progress: ProgressCallback) -> None:
     """Copy all rows of a store into a new file, including rows that change during the copy."""
-    with held(database, Hold.COPYING):
+    with lock_store(database, Hold.COPYING):
         database.ask([*_drop_triggers(), BoundStatement(_CHANGES), *_create_triggers()])
         try:
             done = 0
             of = sum(_sizes(database))
             for table in tables():
-                for page in _pages(database, table):
+                for page in _pages_to_copy(database, table):
                     on_progress(f"copy {table.name}", done, of)
                     _put(target, table, page)
                     done += len(page)
@@ -50,7 +50,7 @@ def copy(database: Database, target: SqliteTarget, on_progress: ProgressCallback
                 position = position + left
                 before = left
                 left = _last_change(database) - position
-            with held(database):
+            with lock_store(database):
                 _apply_changes(database, target, position, _last_change(database))
                 if _sizes(database) != [target.count(table) for table in large_tables()]:
                     raise Unavailable(
@@ -71,11 +71,11 @@ def _apply_changes(database: Database, target: SqliteTarget, after: int, last: i
             if table.name not in SMALL_TABLES:
                 target.exchange(table, map(tuple, database.rows(keys)), [])
             among = f"select * from {table.name} where ({', '.join(table.key)}) in ({keys})"
-            for page in _pages(database, table, among):
+            for page in _pages_to_copy(database, table, among):
                 _put(target, table, page)
 
 
-def _pages(database: Database, table: Table, among: str | None = None) -> Iterator[list[Row]]:
+def _pages_to_copy(database: Database, table: Table, among: str | None = None) -> Iterator[list[Row]]:
     """Yield a table's rows in pages. The SQL query `among`, if given, selects the rows to include.
 
     A table in `SMALL_TABLES` is always yielded whole, as one page.

@@ -13,8 +13,8 @@ from tessera.storage import hints
 from tessera.storage.d1.backoff import Backoff
 from tessera.storage.d1.statements import BoundStatement, Prepared, prepared
 from tessera.storage.d1.worker import Address, Answer, NoResponse, Unreachable, Worker
-from tessera.storage.engine_metrics import EngineMetrics
 from tessera.storage.hints import Read
+from tessera.storage.metrics import EngineMetrics
 from tessera.storage.port import CommitSummary
 from tessera.storage.remote_clock import Clock
 

@@ -24,19 +24,21 @@ class Hold(IntEnum):
 
 
 @contextmanager
-def held(database: Database, hold: Hold = Hold.WRITING) -> Iterator[None]:
+def lock_store(database: Database, hold: Hold = Hold.WRITING) -> Iterator[None]:
     """Hold a store lock for the duration of a `with` block, renewing the lock in the background.
 
     Raises `Unavailable` on entry if another process has the lock, and on exit if the lock has expired.
     """
-    if not _acquire(database, "hold", hold):
+    if not _acquire_lock(database, "hold", hold):
         raise Unavailable("another process is copying or verifying this store: wait for it", definite=True)
     done = threading.Event()
-    renewing = threading.Thread(target=_renew, args=(database, hold, done), name="tessera-hold", daemon=True)
+    renewing = threading.Thread(
+        target=_renew_lock, args=(database, hold, done), name="tessera-hold", daemon=True
+    )
     renewing.start()
     try:
         yield
-        if not _acquire(database, "keep_hold", hold):
+        if not _acquire_lock(database, "keep_hold", hold):
             raise Unavailable(
                 "could not finish copying or verifying the store: D1 was unreachable for so long that "
                 "this process lost its lock; try again",
@@ -48,12 +50,12 @@ def held(database: Database, hold: Hold = Hold.WRITING) -> Iterator[None]:
         database.ask([bind_named("let_go", hold=hold, holder=database.node)])
 
 
-def _acquire(database: Database, name: str, hold: Hold) -> bool:
+def _acquire_lock(database: Database, name: str, hold: Hold) -> bool:
     statement = bind_named(name, hold=hold, holder=database.node, seconds=HELD_SECONDS)
     return bool(database.ask([statement]).rows[0])
 
 
-def _renew(database: Database, hold: Hold, done: threading.Event) -> None:
+def _renew_lock(database: Database, hold: Hold, done: threading.Event) -> None:
     while not done.wait(_RENEW_SECONDS):
         with suppress(TesseraError):  # the next renewal is still in time
-            _acquire(database, "keep_hold", hold)
+            _acquire_lock(database, "keep_hold", hold)

@@ -8,8 +8,8 @@ from typing import Any, Final, NamedTuple
 from tessera.storage.catalogue import row_binder
 from tessera.storage.d1.reads import Reads
 from tessera.storage.hints import Read
-from tessera.storage.pending import Pending, RemoteTransaction
 from tessera.storage.read_only import ReadOnly
+from tessera.storage.transactions import Pending, RemoteTransaction
 
 # Statements that operations run once per task. A sequence of statements from one group is merged into one
 # multi-row write for each, because their order does not matter.

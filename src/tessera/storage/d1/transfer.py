@@ -29,7 +29,7 @@ from tessera.storage.d1.statements import (
     row_size,
     select_expression,
 )
-from tessera.storage.d1.store_locks import held
+from tessera.storage.d1.store_locks import lock_store
 from tessera.storage.d1.worker import REQUEST_BYTES_MAX
 from tessera.storage.port import Verb
 from tessera.storage.transfer_tables import (
@@ -84,7 +84,7 @@ class _Endpoint(BaseEndpoint):
         self.shown = self._database.shown
         try:
             migrate(self._database, whole=False)
-            self._open.enter_context(held(self._database))
+            self._open.enter_context(lock_store(self._database))
         except BaseException:
             self.close()
             raise

@@ -26,8 +26,8 @@ from tessera.storage.d1.transaction import D1Transaction, OperationLog, Write
 from tessera.storage.d1.worker import NoResponse, Rejected, TooLarge, Unreachable
 from tessera.storage.hints import Read
 from tessera.storage.jobs import AGAIN, Backlog, Job, grouped, name_of, run_grouped
-from tessera.storage.pending import Pending
 from tessera.storage.port import LostRace, Overdue
+from tessera.storage.transactions import Pending
 
 log = get_logger("tessera.storage")
 

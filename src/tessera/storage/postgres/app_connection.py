@@ -15,7 +15,7 @@ from tessera.storage.postgres.dsn import DEFAULT_PORT
 PARAMETER: Final = "$1"
 
 
-def run(connection: Any, query: Query) -> Reply:
+def run_query(connection: Any, query: Query) -> Reply:
     """Run a statement on a synchronous connection, without committing."""
     with _advising(query):
         if is_sqlalchemy(connection):
@@ -35,11 +35,11 @@ def run(connection: Any, query: Query) -> Reply:
             return Reply(_value(cursor.fetchone()), _endpoint(getattr(cursor, "connection", None)))
 
 
-async def run_async(connection: Any, query: Query) -> Reply:
+async def run_query_async(connection: Any, query: Query) -> Reply:
     """Run a statement on an asynchronous connection, without committing."""
     if is_sqlalchemy(connection):
         unscoped = connection() if callable(connection) else connection
-        return await unscoped.run_sync(run, query)
+        return await unscoped.run_sync(run_query, query)
     with _advising(query):
         async with psycopg.AsyncCursor(connection, row_factory=tuple_row) as cursor:
             await cursor.execute(_for_cursors(query), [query.given], prepare=False)

@@ -18,12 +18,12 @@ from tessera.core.limits import CACHED_ROWS_MAX, OPTIMISTIC_PAUSE_TRANSACTIONS
 from tessera.storage.hints import Read
 from tessera.storage.lock_order import Kind, Lock
 from tessera.storage.postgres import leased_tasks
-from tessera.storage.postgres.array_parameters import arrays_of
 from tessera.storage.postgres.connection import Prepared
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.locks.held import Bound, HeldLocks
 from tessera.storage.postgres.missing_locks import MissingLocks
-from tessera.storage.postgres.statements import PendingResult, Pipeline
+from tessera.storage.postgres.pipeline import PendingResult, Pipeline
+from tessera.storage.postgres.prepared import arrays_of
 
 # Send a pending write with this many rows early, so that the server can start on it.
 ROWS_SENT_AHEAD: Final = 16
@@ -86,7 +86,7 @@ class Batching:
     def save_all(self, name: str, rows: Sequence[Any], *, must_change: bool = True) -> None:
         """Buffer a write for each of `rows`. If `must_change` is True, each write must change a row."""
         statement = self.database.prepared[name]
-        is_leased = name in leased_tasks.LEASING
+        is_leased = name in leased_tasks.LEASING_WRITES
         if (is_leased or name == "save_task") and rows and hasattr(rows[0], "task_id"):
             self.tasks.update({row.task_id: row if is_leased else None for row in rows})
         self._want_locks(name, rows)
@@ -206,7 +206,7 @@ class Batching:
             self.doubts[statement.name] = OPTIMISTIC_PAUSE_TRANSACTIONS
         if rows and isinstance(rows[0], hints.locked_rows):
             self._check(statement.name, rows)
-        if rows and statement.name == leased_tasks.QUERY:
+        if rows and statement.name == leased_tasks.LEASED_TASK_QUERY:
             self.tasks[rows[0].task_id] = rows[0]
         return rows
 
@@ -298,6 +298,6 @@ class Batching:
 
     def recall(self, name: str, /, **params: object) -> Any:
         """Return the row cached for the named statement and these parameters, or None."""
-        if name == leased_tasks.QUERY:
+        if name == leased_tasks.LEASED_TASK_QUERY:
             return self.database.leased.get(params["task_id"])
         return self.cache.get(name, {}).get(self.prepared(name).bind(params))

@@ -17,7 +17,7 @@ log = get_logger("tessera.storage")
 _PAUSE_SECONDS = 0.2
 
 
-def committed(database: Database, writer: str, number: int) -> bool:
+def was_committed(database: Database, writer: str, number: int) -> bool:
     """Find out whether a transaction committed, after its connection was lost.
 
     Every transaction that writes also inserts a marker row, keyed by its connection's name (`writer`) and its

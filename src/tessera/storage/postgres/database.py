@@ -11,15 +11,15 @@ import psycopg
 
 from tessera.core.runtime import Runtime
 from tessera.storage import catalogue, dialects, hints
-from tessera.storage.engine_metrics import EngineMetrics
+from tessera.storage.metrics import EngineMetrics
 from tessera.storage.port import CommitSummary
 from tessera.storage.postgres import leased_tasks
 from tessera.storage.postgres.connection import ENGINE, Connection, Prepared, connect
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.durability import Disk
 from tessera.storage.postgres.inbox import Inbox
+from tessera.storage.postgres.pipeline import Pipeline
 from tessera.storage.postgres.rows import Session
-from tessera.storage.postgres.statements import Pipeline
 from tessera.storage.remote_clock import Clock
 
 
@@ -61,7 +61,7 @@ class Database:
         self.inbox = Inbox(self.hints.engine_operations["deliver"])
         statements = _statements()
         self.prepared = {name: Prepared(parsed) for name, parsed in {**statements, **ENGINE}.items()}
-        self.leased = leased_tasks.LeasedTasks(self.prepared[leased_tasks.QUERY])
+        self.leased = leased_tasks.LeasedTasks(self.prepared[leased_tasks.LEASED_TASK_QUERY])
         self.forgets: dict[str, list[str]] = {}  # statement -> the cached statements that it invalidates
         for name, statement in statements.items():
             for writer in statement.remembered_until:

@@ -31,8 +31,8 @@ from tessera.core.limits import (
 from tessera.core.loggers import get_logger
 from tessera.storage.postgres.connection import ENGINE, Connection, Prepared, UnknownOutcome, connect
 from tessera.storage.postgres.dsn import Dsn
+from tessera.storage.postgres.pipeline import PendingResult, Pipeline
 from tessera.storage.postgres.rows import Opening
-from tessera.storage.postgres.statements import PendingResult, Pipeline
 
 log = get_logger("tessera.storage")
 

@@ -27,7 +27,7 @@ from tessera.storage.postgres.pool import STALL_SECONDS, Pool, Use
 from tessera.storage.postgres.readers import PostgresSnapshot, Readers
 from tessera.storage.postgres.rows import InboxAddress
 from tessera.storage.postgres.schemas import set_up
-from tessera.storage.postgres.workers import WriteQueue
+from tessera.storage.postgres.write_queue import WriteQueue
 from tessera.storage.remote_engine import Deliver, RemoteEngine, RemoteLoopEngine
 
 SERVICE_POOL_CONNECTIONS: Final = 10  # the default `pool_size` of a service

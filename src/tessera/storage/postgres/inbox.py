@@ -13,7 +13,7 @@ from tessera.core.errors import Unavailable
 from tessera.storage.jobs import Job
 from tessera.storage.port import Verb
 
-WAIT_SECONDS_MAX: Final = 5
+DELIVERY_WAIT_SECONDS_MAX: Final = 5
 
 
 class Undelivered(Exception):
@@ -25,7 +25,7 @@ class Undelivered(Exception):
 
     def wait(self) -> None:
         """Wait for the delivery. One that is slow or fails must not stop other work."""
-        self._ended.wait(WAIT_SECONDS_MAX)
+        self._ended.wait(DELIVERY_WAIT_SECONDS_MAX)
 
 
 class Inbox:

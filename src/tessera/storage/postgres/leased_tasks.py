@@ -10,8 +10,8 @@ from msgspec.structs import astuple
 from tessera.core.limits import CACHED_ROWS_MAX
 from tessera.storage.postgres.connection import Prepared
 
-QUERY: Final = "task_named"  # the statement whose results are cached
-LEASING: Final = ("insert_lease", "extend_lease")  # the writes whose rows are the tasks' new versions
+LEASED_TASK_QUERY: Final = "task_named"  # the statement whose results are cached
+LEASING_WRITES: Final = ("insert_lease", "extend_lease")  # the writes whose rows are the tasks' new versions
 
 
 class LeasedTasks:

@@ -16,7 +16,7 @@ import psycopg
 
 from tessera.core.errors import Unavailable
 from tessera.core.runtime import Runtime
-from tessera.storage.migration_dialects import for_postgres
+from tessera.storage.migration_dialects import migration_for_postgres
 from tessera.storage.postgres.connection import ADVISORY_CLASS
 from tessera.storage.postgres.upgrade import MIGRATING, Upgrade
 from tessera.storage.sqlite import migrate as migrate_files
@@ -63,7 +63,7 @@ def migrations(directory: Path = MIGRATIONS) -> list[migrate_files.Migration]:
     own = migrate_files.files_in(directory)
     apart = {version for version, *_ in own}
     common = [
-        (version, name, for_postgres(text))
+        (version, name, migration_for_postgres(text))
         for version, name, text in migrate_files.files_in(directory.parent)
         if version >= _BEGUN_WITH and version not in apart
     ]

@@ -27,7 +27,7 @@ from tessera.core.limits import LOOK_SECONDS_MAX, POOL_CONNECTIONS
 from tessera.core.loggers import get_logger
 from tessera.storage.postgres.connection import READ_SETTINGS, Connection, translate_error
 from tessera.storage.postgres.database import Database
-from tessera.storage.postgres.statements import Pipeline
+from tessera.storage.postgres.pipeline import Pipeline
 from tessera.storage.postgres.writer import Writer
 
 log = get_logger("tessera.storage")

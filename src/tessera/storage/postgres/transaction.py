@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from tessera.storage.pending import Pending, RemoteTransaction
 from tessera.storage.postgres.batching import Batching
 from tessera.storage.postgres.missing_locks import MissingLocks, Unlocked
+from tessera.storage.transactions import Pending, RemoteTransaction
 
 
 class PostgresTransaction(RemoteTransaction):

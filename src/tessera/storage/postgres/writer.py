@@ -37,19 +37,19 @@ from tessera.core.states import READY, STATES
 from tessera.storage.hints import Read
 from tessera.storage.jobs import AGAIN, Backlog, Job, run_grouped
 from tessera.storage.lock_order import Locks
-from tessera.storage.pending import Pending
 from tessera.storage.port import LostRace, Overdue
 from tessera.storage.postgres.batching import Batching
-from tessera.storage.postgres.commit_status import committed
+from tessera.storage.postgres.commit_status import was_committed
 from tessera.storage.postgres.connection import Lost, conflict_of, give_up_after, is_lost
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.locks.held import LockBusy
 from tessera.storage.postgres.missing_locks import MissingLocks
 from tessera.storage.postgres.notifications import EVERYTHING, encoded
 from tessera.storage.postgres.optimistic import OptimisticTransaction
+from tessera.storage.postgres.pipeline import Pipeline
 from tessera.storage.postgres.rows import Opening
-from tessera.storage.postgres.statements import Pipeline
 from tessera.storage.postgres.transaction import PostgresTransaction
+from tessera.storage.transactions import Pending
 
 RELOCKS_MAX: Final = 8  # reruns of an operation that read rows it had not locked
 
@@ -364,7 +364,7 @@ class Writer(Batching):
             # The commit may have succeeded, even if the server then refused the sync.
             lost = is_lost(self.pipeline.connection, error)
             self._drop()
-            if not committed(self.database, self._name, self._number):
+            if not was_committed(self.database, self._name, self._number):
                 if lost:
                     raise LostRace("commit") from error
                 raise

@@ -20,7 +20,7 @@ import apsw
 from tessera.core.limits import CHECKPOINT_PAGES, WAL_BYTES_LARGE
 from tessera.core.loggers import logger
 from tessera.core.system import disk_writes
-from tessera.storage.disk_state import trouble
+from tessera.storage.disk_checks import trouble
 from tessera.storage.sqlite.connection import connect
 from tessera.storage.sqlite.lasting_locks import CheckpointLock, has_read_mark, hold, release_locks
 from tessera.storage.sqlite.wal import exit_process

@@ -12,7 +12,7 @@ import apsw
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import BUSY_SECONDS_MAX, CHECKPOINT_PAGES, LOST_RACES_MAX
 from tessera.core.locations import store_creation
-from tessera.storage import disk_state, file_systems, store_files
+from tessera.storage import disk_checks, file_systems, store_files
 from tessera.storage.forks import check_not_forbidden
 
 WRITER_CACHE_KIB: Final = 64 << 10  # SQLite page cache of the write connection
@@ -44,7 +44,7 @@ def connect(path: str, *, read_only: bool = False) -> apsw.Connection:
     directory = os.path.dirname(path) or "."
     if not os.path.isdir(directory):
         raise Unavailable(f"the store's directory {directory} does not exist: create it first", definite=True)
-    file_systems.warn_once(path)
+    file_systems.warn_if_unsafe(path)
     if not read_only and store_files.create_private(path):
         store_creation.notify(path)
     flags = apsw.SQLITE_OPEN_READWRITE | (0 if read_only else apsw.SQLITE_OPEN_CREATE)
@@ -112,10 +112,10 @@ def translate_error(error: Exception) -> TesseraError:
     if isinstance(error, apsw.BusyError):
         return Busy(HELD, definite=True)
     if isinstance(error, apsw.IOError):
-        detail, definite = disk_state.describe_io_error(error)
+        detail, definite = disk_checks.describe_io_error(error)
         return Unavailable(detail, definite=definite)
     if isinstance(error, apsw.CantOpenError | apsw.PermissionsError | apsw.ReadOnlyError):
-        return Unavailable(disk_state.or_sandbox(_MESSAGES[type(error)]), definite=True)
+        return Unavailable(disk_checks.or_sandbox(_MESSAGES[type(error)]), definite=True)
     for kind, detail in _MESSAGES.items():
         if isinstance(error, kind):
             return Unavailable(detail, definite=True)

@@ -20,7 +20,7 @@ import apsw
 
 from tessera.core.errors import Unavailable
 from tessera.core.runtime import Runtime
-from tessera.storage.migration_dialects import for_sqlite
+from tessera.storage.migration_dialects import migration_for_sqlite
 
 APPLICATION_ID = 0x54455353  # "TESS", stored in the file header
 SCHEMA = Path(__file__).parents[1] / "schema.sql"
@@ -66,7 +66,9 @@ def upgraded(connection: apsw.Connection) -> Unavailable | None:
 
 def migrations(directory: Path = MIGRATIONS) -> list[Migration]:
     """Return a directory's migrations for SQLite in version order, checking that there are no gaps."""
-    return [(version, name, for_sqlite(text)) for version, name, text in in_order(files_in(directory))]
+    return [
+        (version, name, migration_for_sqlite(text)) for version, name, text in in_order(files_in(directory))
+    ]
 
 
 def newest_version(directory: Path = MIGRATIONS) -> int:

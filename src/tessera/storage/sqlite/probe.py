@@ -9,7 +9,7 @@ from typing import Any
 import apsw
 from msgspec import Struct
 
-from tessera.storage import catalogue, disk_state, file_systems, store_files
+from tessera.storage import catalogue, disk_checks, file_systems, store_files
 from tessera.storage.sqlite import lasting_locks, lock_holders
 from tessera.storage.sqlite.connection import connect_read_only, translate_error
 from tessera.storage.sqlite.migrate import APPLICATION_ID, migrations
@@ -57,7 +57,7 @@ def probe(path: str, timeout_ms: int) -> Facts:
         "schema_known": len(migrations()),
         "holders": lock_holders.holders(path),
         "sqlite": apsw.sqlite_lib_version(),
-        "file_system_risk": file_systems.risk_of(path),
+        "file_system_risk": file_systems.file_system_risk(path),
     }
     with suppress(OSError):
         facts["left_behind"] = sorted(
@@ -66,7 +66,7 @@ def probe(path: str, timeout_ms: int) -> Facts:
     if facts["is_file"] and facts["readable"] and not facts["holders"].other_name:
         with suppress(OSError):
             facts["has_lasting_locks"] = lasting_locks.are_supported(directory)
-        facts["unwritable"] = disk_state.unwritable_reason(path)
+        facts["unwritable"] = disk_checks.unwritable_reason(path)
         facts |= _inspect(path, timeout_ms if facts["writable"] and facts["folder_writable"] else None)
     return Facts(**facts)
 

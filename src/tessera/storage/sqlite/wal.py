@@ -18,7 +18,7 @@ from tessera.core.errors import Unavailable
 from tessera.core.loggers import logger
 from tessera.core.runtime import Runtime
 from tessera.core.system import disk_writes
-from tessera.storage.engine_metrics import EngineMetrics
+from tessera.storage.metrics import EngineMetrics
 from tessera.storage.sqlite.lasting_locks import opened
 
 log = logger("tessera.storage")

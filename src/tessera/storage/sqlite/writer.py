@@ -21,9 +21,8 @@ from tessera.core.limits import BUSY_SECONDS_MAX, OVERDUE_ROUNDS_MAX
 from tessera.core.loggers import logger
 from tessera.core.runtime import Runtime
 from tessera.core.states import STATES
-from tessera.storage.disk_state import Disk
+from tessera.storage.disk_checks import Disk
 from tessera.storage.jobs import AGAIN, Backlog, Job, run_grouped
-from tessera.storage.pending import EVENT_FIELDS, Pending, PendingTransaction
 from tessera.storage.port import CommitSummary, LostRace, Overdue, Verb
 from tessera.storage.sqlite.checkpoints import AfterCommits
 from tessera.storage.sqlite.clock import Clock
@@ -32,6 +31,7 @@ from tessera.storage.sqlite.lasting_locks import LastingLocks, hold, release_loc
 from tessera.storage.sqlite.migrate import migrate
 from tessera.storage.sqlite.prepared_statements import Remembered, prepare
 from tessera.storage.sqlite.wal import Wal
+from tessera.storage.transactions import EVENT_FIELDS, Pending, PendingTransaction
 
 log = logger("tessera.storage")
 _EVENTS_PER_INSERT: Final = 16  # events per insert; the statement lookup costs a third as much as a row

@@ -15,9 +15,9 @@ from typing import Any, Final
 
 from tessera.core.canonical_json import json_text
 from tessera.storage.lock_order import Kind, Lock, Locks
-from tessera.storage.postgres.array_parameters import arrays_of
 from tessera.storage.postgres.connection import Prepared
-from tessera.storage.postgres.statements import PendingResult, Pipeline
+from tessera.storage.postgres.pipeline import PendingResult, Pipeline
+from tessera.storage.postgres.prepared import arrays_of
 
 Bound = tuple[Prepared, tuple[object, ...]]
 Keys = list[tuple[Any, ...]]

@@ -32,7 +32,7 @@ MOUNTED_READ_ONLY: Final = (
 _SANDBOX_VARIABLES: Final = ("CODEX_SANDBOX", "CODEX_SANDBOX_NETWORK_DISABLED")
 _REASONS: Final = {errno.EROFS: READ_ONLY, errno.EIO: FAILING}
 # After one of these errors, the commit may or may not have reached the write-ahead log.
-_UNKNOWN: Final = frozenset(
+_UNKNOWN_OUTCOMES: Final = frozenset(
     {
         apsw.SQLITE_IOERR_FSYNC,
         apsw.SQLITE_IOERR_DIR_FSYNC,
@@ -107,4 +107,4 @@ def describe_io_error(error: apsw.IOError) -> tuple[str, bool]:
     limit, _ = resource.getrlimit(resource.RLIMIT_FSIZE)
     if limit != resource.RLIM_INFINITY:
         detail = f"{detail}, and whether a file has reached the size limit of {limit:,} bytes (ulimit -f)"
-    return detail, code not in _UNKNOWN
+    return detail, code not in _UNKNOWN_OUTCOMES

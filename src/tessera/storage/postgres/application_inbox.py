@@ -122,8 +122,8 @@ class _Store(msgspec.Struct, frozen=True):
 class PostgresInbox:
     """The `AppInbox` of the store at a URL. It remembers the store's address."""
 
-    run = staticmethod(app_connection.run)
-    run_async = staticmethod(app_connection.run_async)
+    run = staticmethod(app_connection.run_query)
+    run_async = staticmethod(app_connection.run_query_async)
 
     def __init__(self, url: str) -> None:
         self._dsn = Dsn(url)
