@@ -21,8 +21,8 @@ import apsw
 import tessera
 from benchmarks.peers.product import payload
 from tessera.core.system.disk_writes import fdatasync
-from tessera.storage.sqlite.checkpoints import CHECKPOINT_COMMITS
 from tessera.storage.sqlite.connection import connect
+from tessera.storage.sqlite.wal import CHECKPOINT_COMMITS
 
 ROUNDS = 3
 TASKS = {1: 1_000, 8: 4_000}  # by concurrency

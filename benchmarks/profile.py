@@ -25,7 +25,7 @@ from typing import Any
 
 import tessera
 from benchmarks import plain, queue
-from tessera.storage.sqlite.prepared_statements import Prepared
+from tessera.storage.sqlite.connection import Prepared
 from tessera.storage.sqlite.writer import Writer
 
 MEMORY_DISK = "/dev/shm"

@@ -7,8 +7,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from generators.writing import PACKAGE
-from tessera.storage.tables.declarations import TABLES
-from tessera.storage.tables.parts import Counted, Exported, Table
+from tessera.storage.tables.declarations import TABLES, Counted, Exported, Table
 from tessera.storage.transfer_tables import tables
 
 HEADER = "-- Generated from `declarations.py` by `make generate`. Do not edit.\n"

@@ -495,8 +495,7 @@ def _sqlite_transport(url: str, runtime: Runtime) -> LocalTransport:
 def _postgres_transport(url: str, runtime: Runtime, is_guarded: bool) -> LocalTransport:
     _require_psycopg()
     from tessera.maintenance.backup import DatabaseKeeper
-    from tessera.storage.postgres.engine import PostgresEngine
-    from tessera.storage.postgres.upgrade_guard import GuardedEngine
+    from tessera.storage.postgres.engine import GuardedEngine, PostgresEngine
 
     engine_class = GuardedEngine if is_guarded else PostgresEngine
     engine = engine_class(url, runtime)

@@ -8,8 +8,7 @@ from pathlib import Path
 import pytest
 
 import tessera
-from tessera.storage.tables.declarations import TABLES
-from tessera.storage.tables.parts import Erasure
+from tessera.storage.tables.declarations import TABLES, Erasure
 from tessera.storage.transfer_tables import tables
 from tessera.testing import World
 from tests.erasure.tenants import Tenant, rows_with

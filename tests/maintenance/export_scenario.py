@@ -10,8 +10,7 @@ from typing import Any
 from tessera import Tessera
 from tessera.core.limits import CHUNK_BYTES_MAX
 from tessera.models import Lease, Receipt
-from tessera.storage.tables.declarations import TABLES
-from tessera.storage.tables.parts import Exported
+from tessera.storage.tables.declarations import TABLES, Exported
 from tessera.testing import World
 from tests.support import raw_sql
 from tests.support.task_samples import sample_facts

@@ -10,8 +10,8 @@ import pytest
 
 import tessera
 from tessera.storage import catalogue, dialects
+from tessera.storage.catalogue import name_columns
 from tessera.storage.postgres.connection import ENGINE
-from tessera.storage.result_columns import name_columns
 from tessera.storage.sqlite import migrate as sqlite_schema
 from tests.maintenance.export_scenario import Scenario
 from tests.storage.added_columns import TABLES, add_columns

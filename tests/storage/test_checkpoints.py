@@ -17,9 +17,9 @@ from tessera.core.runtime import real_runtime
 from tessera.queue import queries
 from tessera.queue.enqueue import enqueue
 from tessera.queue.models import AskCounts
-from tessera.storage.sqlite import checkpoints, wal
-from tessera.storage.sqlite.checkpoints import Checkpointer
+from tessera.storage.sqlite import wal
 from tessera.storage.sqlite.loop_engine import LoopEngine
+from tessera.storage.sqlite.wal import Checkpointer
 from tests.storage.loop_scenarios import SPEC, run_scenario
 from tests.support.raw_sql import open_sqlite
 
@@ -28,9 +28,9 @@ pytestmark = pytest.mark.costly
 
 def test_a_long_wal_restarts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Under continuous writes, the WAL restarts and stops growing."""
-    monkeypatch.setattr("tessera.storage.sqlite.checkpoints.RESTART_PAGES", 100)
-    monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_BYTES", 1 << 16)
-    monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_SECONDS", 0.01)
+    monkeypatch.setattr("tessera.storage.sqlite.wal.RESTART_PAGES", 100)
+    monkeypatch.setattr("tessera.storage.sqlite.wal.CHECKPOINT_BYTES", 1 << 16)
+    monkeypatch.setattr("tessera.storage.sqlite.wal.CHECKPOINT_SECONDS", 0.01)
     monkeypatch.setattr(wal, "fdatasync", lambda _: time.sleep(0.001))  # independent of the real disk's speed
     log = tmp_path / "s.db-wal"
 
@@ -51,12 +51,10 @@ def test_a_long_wal_restarts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
 def test_a_failed_database_sync_ends_the_process(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """After a failed database sync, the process exits before the WAL can restart."""
     ended: SimpleQueue[str] = SimpleQueue()
-    monkeypatch.setattr(checkpoints, "exit_process", ended.put)
-    monkeypatch.setattr(
-        checkpoints, "disk_sync", Mock(fdatasync=Mock(side_effect=OSError(errno.EIO, "lost")))
-    )
-    monkeypatch.setattr(checkpoints, "RESTART_PAGES", 1)
-    monkeypatch.setattr(checkpoints, "CHECKPOINT_BYTES", 1)
+    monkeypatch.setattr(wal, "exit_process", ended.put)
+    monkeypatch.setattr(wal, "disk_sync", Mock(fdatasync=Mock(side_effect=OSError(errno.EIO, "lost"))))
+    monkeypatch.setattr(wal, "RESTART_PAGES", 1)
+    monkeypatch.setattr(wal, "CHECKPOINT_BYTES", 1)
 
     async def scenario(engine: LoopEngine) -> None:
         await engine.submit(enqueue, OWNER, SPEC)
@@ -67,9 +65,9 @@ def test_a_failed_database_sync_ends_the_process(tmp_path: Path, monkeypatch: py
 
 def test_the_wal_stays_short_under_readers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The WAL is truncated after a long reader finishes, even while short queries continue."""
-    monkeypatch.setattr("tessera.storage.sqlite.checkpoints.WAL_BYTES_LARGE", 1 << 20)
-    monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_BYTES", 1 << 18)
-    monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_SECONDS", 0.02)
+    monkeypatch.setattr("tessera.storage.sqlite.wal.WAL_BYTES_LARGE", 1 << 20)
+    monkeypatch.setattr("tessera.storage.sqlite.wal.CHECKPOINT_BYTES", 1 << 18)
+    monkeypatch.setattr("tessera.storage.sqlite.wal.CHECKPOINT_SECONDS", 0.02)
     log = tmp_path / "s.db-wal"
 
     async def scenario(engine: LoopEngine) -> None:
@@ -91,9 +89,9 @@ def test_the_wal_stays_short_under_readers(tmp_path: Path, monkeypatch: pytest.M
 
 def test_wal_restarts_back_off(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The checkpointer backs off exponentially while a reader at the WAL's end prevents a restart."""
-    monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_BYTES", 1)
-    monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_SECONDS", 3_600)
-    monkeypatch.setattr("tessera.storage.sqlite.checkpoints.WAL_BYTES_LARGE", 1)
+    monkeypatch.setattr("tessera.storage.sqlite.wal.CHECKPOINT_BYTES", 1)
+    monkeypatch.setattr("tessera.storage.sqlite.wal.CHECKPOINT_SECONDS", 3_600)
+    monkeypatch.setattr("tessera.storage.sqlite.wal.WAL_BYTES_LARGE", 1)
     tries = list[int]()
     start_again = Checkpointer._restart_wal
 
@@ -122,12 +120,12 @@ def test_wal_restarts_back_off(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
 
 def test_a_long_reader_is_not_waited_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """While a reader holds an old snapshot, no restart is attempted, so writers are not blocked."""
-    monkeypatch.setattr(checkpoints, "LAG_PAGES_MAX", 50)
-    monkeypatch.setattr(checkpoints, "RESTART_PAGES", 100)
-    monkeypatch.setattr(checkpoints, "WAL_BYTES_LARGE", 1 << 20)
-    monkeypatch.setattr(checkpoints, "CHECKPOINT_BYTES", 1 << 16)
+    monkeypatch.setattr(wal, "LAG_PAGES_MAX", 50)
+    monkeypatch.setattr(wal, "RESTART_PAGES", 100)
+    monkeypatch.setattr(wal, "WAL_BYTES_LARGE", 1 << 20)
+    monkeypatch.setattr(wal, "CHECKPOINT_BYTES", 1 << 16)
     # The test runs the rounds. One that the thread began before the reader lagged could end at any time.
-    monkeypatch.setattr(checkpoints, "CHECKPOINT_SECONDS", 3_600)
+    monkeypatch.setattr(wal, "CHECKPOINT_SECONDS", 3_600)
     restart = Mock()
     monkeypatch.setattr(Checkpointer, "_restart_wal", restart)
     sizes = (1 << 16, 1 << 20)  # for a restart, and for a truncation

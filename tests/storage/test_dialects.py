@@ -7,7 +7,7 @@ import psycopg
 import pytest
 
 from tessera.storage import catalogue, dialects
-from tessera.storage.migration_dialects import migration_for_postgres, migration_for_sqlite
+from tessera.storage.dialects import migration_for_postgres, migration_for_sqlite
 
 pytestmark = pytest.mark.empty_database
 

@@ -51,7 +51,7 @@ def test_many_small_commits_keep_the_wal_short(
     tmp_path: Path, world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Many small commits trigger a checkpoint, so the WAL restarts."""
-    monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_COMMITS", 8)
+    monkeypatch.setattr("tessera.storage.sqlite.wal.CHECKPOINT_COMMITS", 8)
     with tessera.open(str(tmp_path / "s.db"), runtime=world.runtime()) as store:
         store.define_queue("q")
         sizes = []
@@ -65,7 +65,7 @@ def test_a_failed_checkpoint_is_logged(
     tmp_path: Path, world: World, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """A failed checkpoint is logged and does not affect the commit."""
-    monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_COMMITS", 1)
+    monkeypatch.setattr("tessera.storage.sqlite.wal.CHECKPOINT_COMMITS", 1)
     unlimited = resource.getrlimit(resource.RLIMIT_FSIZE)
     with tessera.open(str(tmp_path / "s.db"), runtime=world.runtime()) as store:
         store.define_queue("q")
@@ -82,7 +82,7 @@ def test_a_concurrent_checkpoint_is_skipped(
     tmp_path: Path, world: World, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """A checkpoint is skipped silently while another process is running one."""
-    monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_COMMITS", 1)
+    monkeypatch.setattr("tessera.storage.sqlite.wal.CHECKPOINT_COMMITS", 1)
     with tessera.open(str(tmp_path / "s.db"), runtime=world.runtime()) as store:
         store.define_queue("q")
         moved = (tmp_path / "s.db").stat().st_size

@@ -14,7 +14,7 @@ import pytest
 
 import tessera
 from tessera.core.runtime import real_runtime
-from tessera.storage import file_systems
+from tessera.storage import disk_checks
 from tessera.testing import LoopThread
 from tessera.wake import doctor as wake_doctor
 from tessera.wake.client import Client
@@ -28,7 +28,7 @@ def mount(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Mount:
     """A function that lists a directory in the mount table, and returns a store's path in it."""
     table = tmp_path / "mountinfo"
     table.write_bytes(b"1 0 999:0 / / rw - ext4 /dev/vda rw\n2 1 999:1 / /caf\xe9 rw - nfs4  rw\n")
-    monkeypatch.setattr(file_systems, "MOUNT_TABLE", str(table))
+    monkeypatch.setattr(disk_checks, "MOUNT_TABLE", str(table))
     own = tmp_path.stat().st_dev
 
     def add(kind: str, name: str = "my share", device: str = f"{os.major(own)}:{os.minor(own)}") -> str:
@@ -45,14 +45,14 @@ def mount(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Mount:
     "kind", ["virtiofs", "9p", "fuse", "fuseblk", "fuse.grpcfuse", "fakeowner", "vboxsf", "nfs4", "cifs"]
 )
 def test_shared_kinds(mount: Mount, kind: str) -> None:
-    assert f"({kind})" in file_systems.file_system_risk(mount(kind))
+    assert f"({kind})" in disk_checks.file_system_risk(mount(kind))
 
 
 @pytest.mark.parametrize("kind", ["ext4", "xfs", "btrfs", "zfs", "overlay", "tmpfs"])
 def test_a_volume_inside_a_share_is_safe(mount: Mount, kind: str) -> None:
     path = mount(kind, "my share/volume")
     mount("virtiofs")
-    assert file_systems.file_system_risk(path) is None
+    assert disk_checks.file_system_risk(path) is None
 
 
 def test_the_visible_mount_decides(mount: Mount, tmp_path: Path) -> None:
@@ -60,15 +60,15 @@ def test_the_visible_mount_decides(mount: Mount, tmp_path: Path) -> None:
     mount("autofs")
     (tmp_path / "link.db").symlink_to(mount("nfs"))
 
-    assert file_systems.file_system_risk(hidden)
-    assert file_systems.file_system_risk(str(tmp_path / "link.db"))
-    assert file_systems.file_system_risk(mount("fakeowner", "stacked", "999:3"))
-    assert file_systems.file_system_risk(str(tmp_path / "my share.db")) is None
+    assert disk_checks.file_system_risk(hidden)
+    assert disk_checks.file_system_risk(str(tmp_path / "link.db"))
+    assert disk_checks.file_system_risk(mount("fakeowner", "stacked", "999:3"))
+    assert disk_checks.file_system_risk(str(tmp_path / "my share.db")) is None
 
 
 def test_a_store_opens_without_a_mount_table(mount: Mount) -> None:
     path = mount("9p")
-    os.remove(file_systems.MOUNT_TABLE)
+    os.remove(disk_checks.MOUNT_TABLE)
     tessera.open(path).close()
     assert tessera.doctor(path).ok
 
@@ -78,8 +78,8 @@ def test_macos(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The path is in /proc, because that is never on the root's device."""
     mounts = [SimpleNamespace(mountpoint="/System/Volumes/Data/Proc", fstype=kind)]
     monkeypatch.setattr(psutil, "disk_partitions", lambda **_: mounts)
-    monkeypatch.setattr(file_systems, "sys", SimpleNamespace(platform="darwin"))
-    assert (file_systems.file_system_risk("/proc/store.db") is None) == (kind == "apfs")
+    monkeypatch.setattr(disk_checks, "sys", SimpleNamespace(platform="darwin"))
+    assert (disk_checks.file_system_risk("/proc/store.db") is None) == (kind == "apfs")
 
 
 OPENERS = {
@@ -105,8 +105,8 @@ def test_opening_warns_once(mount: Mount, opener: str, caplog: pytest.LogCapture
 def test_a_command_warns_and_continues_and_doctor_fails(mount: Mount) -> None:
     path = mount("fuse")
     program = (
-        f"import runpy, {file_systems.__name__} as module\n"
-        f"module.MOUNT_TABLE = {file_systems.MOUNT_TABLE!r}\n"
+        f"import runpy, {disk_checks.__name__} as module\n"
+        f"module.MOUNT_TABLE = {disk_checks.MOUNT_TABLE!r}\n"
         "runpy.run_module('tessera', run_name='__main__')"
     )
     command = [sys.executable, "-W", "error", "-c", program, "queues", "define", "q", "--store", path]
@@ -115,7 +115,7 @@ def test_a_command_warns_and_continues_and_doctor_fails(mount: Mount) -> None:
 
     assert finished.stderr.count("writes can be lost") == 1
     assert not diagnosis.ok
-    assert file_systems.FILE_SYSTEM_REMEDY in [
+    assert disk_checks.FILE_SYSTEM_REMEDY in [
         advice.do for advice in diagnosis.advice if advice.level == "act"
     ]
 

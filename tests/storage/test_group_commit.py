@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 
 from tessera.storage.jobs import Job
-from tessera.storage.sqlite.group_commit import GroupCommit, Waiter
+from tessera.storage.sqlite.thread_engine import GroupCommit, Waiter
 
 TIMEOUT_SECONDS = 120  # seconds; more than any of these threads needs
 

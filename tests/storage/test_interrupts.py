@@ -21,7 +21,7 @@ from tessera.queue import queries
 from tessera.queue.define_queue import define_queue
 from tessera.queue.enqueue import enqueue
 from tessera.queue.models import AskCounts, DefineQueue, TaskSpec
-from tessera.storage.sqlite import group_commit, readers, thread_engine
+from tessera.storage.sqlite import readers, thread_engine
 from tessera.storage.sqlite.thread_engine import DirectEngine
 
 SPEC = TaskSpec(queue="q", kind="k", brief=Raw(b"{}"))
@@ -151,7 +151,7 @@ def test_an_interrupted_leader_strands_no_follower(engine: DirectEngine) -> None
     while was_raised:
         point += 1
         round_ = Round(engine)
-        interrupt = Interrupt(thread_engine, group_commit, point=point)
+        interrupt = Interrupt(thread_engine, thread_engine, point=point)
         round_.play(interrupt)
         was_raised = interrupt.was_raised
         errors = [outcome for outcome in round_.outcomes if isinstance(outcome, Unavailable)]

@@ -7,7 +7,7 @@ import pytest
 
 import tessera
 from tessera.core.errors import Unavailable
-from tessera.storage.d1.backoff import Backoff
+from tessera.storage.d1.database import Backoff
 from tessera.storage.d1.worker import NoResponse, Worker
 from tessera.storage.postgres import engine
 from tessera.worker import outages

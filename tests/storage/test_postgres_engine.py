@@ -15,15 +15,14 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.storage.jobs import Job
 from tessera.storage.port import CommitSummary, LostRace, Transaction
-from tessera.storage.postgres.commit_status import was_committed
 from tessera.storage.postgres.connection import ENGINE
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.engine import PostgresEngine
 from tessera.storage.postgres.notifications import EVERYTHING, NOTIFY_BYTES_MAX, decoded, encoded
 from tessera.storage.postgres.pool import Pool
-from tessera.storage.postgres.writer import Writer
-from tessera.storage.remote_clock import Clock
+from tessera.storage.postgres.writer import Writer, was_committed
+from tessera.storage.remote_engine import Clock
 from tessera.testing import World
 from tessera.testing.postgres import Server, database
 from tests.storage.verified_store import run_batch

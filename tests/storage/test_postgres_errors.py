@@ -81,7 +81,7 @@ def test_an_exhausted_pooler_queues_or_times_out(dsn: str, monkeypatch: pytest.M
     with Pooler(dsn) as pooler, tessera.open(pooler.dsn) as store:
         store.define_queue("q")
         monkeypatch.setattr("tessera.storage.postgres.connection.CONNECT_SECONDS_MAX", 0.3)
-        monkeypatch.setattr("tessera.storage.postgres.retries.DATABASE_WAIT_SECONDS_MAX", 0.5)
+        monkeypatch.setattr("tessera.storage.postgres.write_queue.DATABASE_WAIT_SECONDS_MAX", 0.5)
         monkeypatch.setattr("tessera.storage.postgres.readers.DATABASE_WAIT_SECONDS_MAX", 0.5)
         pooler.is_full = True
         errors: list[TesseraError] = []

@@ -37,7 +37,7 @@ def endless_lock_waits(monkeypatch):
     """No test may pass only because a blocked statement timed out."""
     monkeypatch.setitem(SESSION, "lock_timeout", "0")
     monkeypatch.setitem(SESSION, "statement_timeout", "0")
-    monkeypatch.setattr("tessera.storage.postgres.retries.DATABASE_WAIT_SECONDS_MAX", 600)
+    monkeypatch.setattr("tessera.storage.postgres.write_queue.DATABASE_WAIT_SECONDS_MAX", 600)
     monkeypatch.setattr("tessera.storage.postgres.readers.DATABASE_WAIT_SECONDS_MAX", 600)
 
 

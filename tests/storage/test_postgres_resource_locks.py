@@ -15,7 +15,7 @@ import pytest
 import tessera
 from tessera.core.limits import DAY_SECONDS
 from tessera.core.runtime import real_runtime
-from tessera.storage.lock_order import Kind, Lock
+from tessera.storage.hints import Kind, Lock
 from tessera.storage.postgres.locks.held import LockBusy
 from tessera.testing import World
 from tests.queue.limits.lock_interleaving import USAGE, run_between

@@ -370,7 +370,7 @@ def test_an_enqueue_on_a_stopped_server_definitely_fails(monkeypatch):
         store.define_queue("q")
         warmed(store)
         server.end()
-        monkeypatch.setattr("tessera.storage.postgres.retries.DATABASE_WAIT_SECONDS_MAX", 0)
+        monkeypatch.setattr("tessera.storage.postgres.write_queue.DATABASE_WAIT_SECONDS_MAX", 0)
         with pytest.raises(Unavailable) as raised:
             enqueue(store)
     assert raised.value.definite

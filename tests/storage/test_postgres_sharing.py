@@ -79,7 +79,7 @@ def test_pooled_commits_are_synchronous(monkeypatch: pytest.MonkeyPatch) -> None
         sql(server.dsn, "select pg_reload_conf()")
         until(lambda: sql(pooled, "show synchronous_standby_names") == ["absent"])
         sql(server.dsn, "checkpoint")  # the checkpointer puts the setting into effect
-        monkeypatch.setattr("tessera.storage.postgres.retries.DATABASE_WAIT_SECONDS_MAX", 0.2)
+        monkeypatch.setattr("tessera.storage.postgres.write_queue.DATABASE_WAIT_SECONDS_MAX", 0.2)
         with pytest.raises(Unavailable, match="no synchronous standby"):
             store.define_queue("q")
 

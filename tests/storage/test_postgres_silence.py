@@ -118,7 +118,7 @@ def test_a_slow_statement_may_fill_the_pool(dsn: str, monkeypatch: pytest.Monkey
 
 def test_a_server_that_never_responds_is_unavailable(dsn: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tessera.storage.postgres.connection.CONNECT_SECONDS_MAX", 2)
-    monkeypatch.setattr("tessera.storage.postgres.retries.DATABASE_WAIT_SECONDS_MAX", 0)
+    monkeypatch.setattr("tessera.storage.postgres.write_queue.DATABASE_WAIT_SECONDS_MAX", 0)
     with SilentProxy(dsn) as proxy, tessera.open(f"{proxy.dsn}&connect_timeout=2") as store:
         proxy.silences_all = True
         with pytest.raises(Unavailable, match="cannot be reached"):

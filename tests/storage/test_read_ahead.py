@@ -6,7 +6,7 @@ from itertools import pairwise
 
 from tessera.monitoring.workflows.details import AskDetails
 from tessera.monitoring.workflows.members import Member
-from tessera.storage.d1.read_ahead import ReadAhead
+from tessera.storage.d1.reads import ReadAhead
 from tessera.storage.hints import Read
 
 

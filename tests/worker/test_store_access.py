@@ -100,7 +100,7 @@ def test_a_response_waits_for_a_stalled_disk_but_the_loop_does_not(
 
 
 def test_checkpoints_run_but_not_on_the_loop(store: Tessera, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_COMMITS", 3)
+    monkeypatch.setattr("tessera.storage.sqlite.wal.CHECKPOINT_COMMITS", 3)
     threads = []
     monkeypatch.setattr(
         "tessera.storage.sqlite.lasting_locks.CheckpointLock.take",

@@ -20,11 +20,11 @@ from tessera.maintenance.migrate_store import rebuild_search_index
 from tessera.maintenance.models import Advice, BackedUp, Diagnosis, Epoch, Restored, Verified
 from tessera.maintenance.verify import require_sound, verify
 from tessera.storage import store_files
-from tessera.storage.d1 import copying
+from tessera.storage.d1 import transfer
 from tessera.storage.d1.database import Database
 from tessera.storage.d1.engine import D1Engine
 from tessera.storage.d1.migrate import FINISH_MOVE_HINT, MOVE_IN_PROGRESS, read_schema_state
-from tessera.storage.d1.readers import run_query
+from tessera.storage.d1.transaction import run_query
 from tessera.storage.d1.transfer import D1Target
 from tessera.storage.port import Transaction
 from tessera.storage.sqlite.backup_copy import copy, refusals
@@ -80,7 +80,7 @@ class D1Keeper(BaseKeeper):
         """Copy the store to a new SQLite file and verify the copy."""
         with closing(SqliteTarget(file, self._runtime)) as target:
             target.begin(self._url)
-            copying.copy_to_file(self._database, target, on_progress)
+            transfer.copy_to_file(self._database, target, on_progress)
             rebuild_search_index(target)
             verified: Verified = target.look(verify, on_progress, roots)
             finish(target)

@@ -18,7 +18,7 @@ from tessera.monitoring.triage.models import AskFailures
 from tessera.monitoring.triage.search import failures
 from tessera.queue.dashboard_queries import AskParked, parked
 from tessera.queue.limits import waiting
-from tessera.storage import file_systems
+from tessera.storage import disk_checks
 from tessera.storage.disk_checks import MOUNTED_READ_ONLY, SANDBOXED
 from tessera.storage.port import Transaction
 from tessera.storage.sqlite.lasting_locks import OPEN_ELSEWHERE
@@ -141,7 +141,7 @@ def _check_environment(facts: Facts) -> Iterator[Advice]:
         )
         yield Advice("sqlite", "act", message, f"to upgrade SQLite, {how_to_install('apsw>=3.51.3')}")
     if facts.file_system_risk is not None:
-        yield Advice("disk", "act", facts.file_system_risk, file_systems.FILE_SYSTEM_REMEDY)
+        yield Advice("disk", "act", facts.file_system_risk, disk_checks.FILE_SYSTEM_REMEDY)
     if not facts.has_lasting_locks:
         message = (
             "the store's file system lacks open file description (OFD) locks, so a program that both uses the"

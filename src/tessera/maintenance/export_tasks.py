@@ -39,8 +39,7 @@ from tessera.queue.rows import TaskRow
 from tessera.queue.state import briefs, removed_tasks, stored_results, tasks, titles
 from tessera.queue.waits import suspensions
 from tessera.storage.port import Transaction
-from tessera.storage.tables.declarations import TABLES
-from tessera.storage.tables.parts import Exported
+from tessera.storage.tables.declarations import TABLES, Exported
 
 _DEPENDENCY, _INHERITED, _OUTSIDE = range(3)  # the roles of an ExportedLink
 _DAMAGED: Final = "is damaged in the exported store: run `tessera verify` there"

@@ -10,8 +10,7 @@ from typing import Any
 
 from tessera.queue.models import Empty, EnqueuedBatch, TaskBatch, TaskSpec
 from tessera.queue.rows import Descendant, NamedTask, Part, ResultRow, TaskRow
-from tessera.storage.hints import Hints, Planner
-from tessera.storage.lock_order import Kind, Lock, Locks
+from tessera.storage.hints import Hints, Kind, Lock, Locks, Planner
 
 _CLAIMS = ("claim", "claim_batch")
 _SUBMITS = ("submit", "submit_batch", "submit_and_claim")

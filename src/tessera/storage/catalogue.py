@@ -21,7 +21,19 @@ A statement marked `-- rows: as arrays` writes many rows at once. PostgreSQL rec
 parameter. D1 receives one JSON array, which the SQL reads as the table `given_rows`. SQLite runs the
 statement once per row.
 
+For a type with the fields `a: int` and `b: str | None`:
+
+    {RowType}       a, b
+    {t.RowType}     t.a, t.b
+    {:RowType}      :a, :b
+    {:RowType[]}    :a::bigint[], :b::text[]
+
+A `*` would return one more column as soon as a newer version of Tessera added one to the table, and every
+running process of this version would fail. A `*` in a subquery is left alone: it does not shape the result.
+
 Why: docs/decisions/postgres.md#one-sql-catalogue
+
+Why: docs/decisions/backup-and-moving.md#statements-name-their-columns
 """
 
 from __future__ import annotations
@@ -32,14 +44,13 @@ from functools import cache, partial
 from importlib import import_module
 from operator import attrgetter, itemgetter
 from pathlib import Path
+from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera.core.rows import Row
-from tessera.storage import row_fields
 from tessera.storage.dialects import SQLITE, Dialect, translate
-from tessera.storage.result_columns import name_columns
 
 PACKAGE = Path(__file__).parent.parent
 # The packages that define SQL statements.
@@ -75,8 +86,13 @@ _REMEMBERED = re.compile(r"^-- remembered until: ([\w, ]+)\n", re.MULTILINE)
 _AS_ROWS = re.compile(r"^-- rows: as arrays\n", re.MULTILINE)
 _FRAGMENT = re.compile(r"\{([a-z_]+)(?:\((.*?)\))?\}")
 _PARAMETER = re.compile(r"(?<![:\w]):([a-z_]\w*)")
-
 Bind = Callable[[dict[str, object]], tuple[object, ...]]
+_POSTGRES_TYPES: Final = {int: "bigint", float: "float8", str: "text", bytes: "bytea"}
+_ANY_STAR = re.compile(r"(?:select |distinct |returning |, |\.)\*")
+_STRING = re.compile(r"'[^']*'")
+_INNERMOST_BRACKETS = re.compile(r"[(\[][^()\[\]]*[)\]]")
+_RESULT_LIST = re.compile(r"\b(?:select(?: distinct)?|returning) (.*?)(?=(?<!distinct) from | union |$)")
+_STAR = re.compile(r"(?:^|(?<=, ))(\w+\.|)\*")
 
 
 def row_binder(params: Sequence[str]) -> Callable[[object], tuple[object, ...]]:
@@ -219,7 +235,7 @@ def _params(sql: str) -> tuple[str, ...]:
 
 
 def _expanded(block: Block) -> str:
-    return row_fields.expand_row_types(_sql(block.text), partial(_row_type, block.feature))
+    return expand_row_types(_sql(block.text), partial(_row_type, block.feature))
 
 
 def _sql(text: str) -> str:
@@ -257,3 +273,67 @@ def _binder(params: tuple[str, ...]) -> Bind:
         only = params[0]
         return lambda values: (values[only],)
     return itemgetter(*params)
+
+
+def expand_row_types(sql: str, row_type: Callable[[str], type[Row]]) -> str:
+    """Return `sql` with each row type replaced by its fields. `row_type` finds a type by its name."""
+
+    def fields(found: re.Match[str]) -> str:
+        prefix, name, array = found.groups()
+        return ", ".join(
+            f"{prefix}{field}::{_POSTGRES_TYPES[kind]}[]" if array else prefix + field
+            for field, kind in field_types(row_type(name)).items()
+        )
+
+    return re.sub(r"\{(:|\w+\.|)([A-Z]\w+)(\[\]|)\}", fields, sql) if "{" in sql else sql
+
+
+def field_types(row: type[Row]) -> dict[str, type]:
+    """Return the types of a row class's fields, keyed by field name and ignoring `| None`.
+
+    This parses the annotation strings instead of evaluating them, because a field name may shadow a type.
+    """
+    words = {
+        name: word
+        for kind in reversed(row.__mro__)
+        for name, word in getattr(kind, "__annotations__", {}).items()
+    }
+    named: dict[str, type] = {"int": int, "str": str, "bytes": bytes, "float": float}
+    return {field: named[words[field].partition(" ")[0]] for field in row.__struct_fields__}
+
+
+def name_columns(sql: str, fields: Sequence[str]) -> str:
+    """Return `sql` with each `*` of its result replaced by the `fields` that the other columns leave over.
+
+    For the fields a, b and c, `select t.*, 1 as c` becomes `select t.a, t.b, 1 as c`.
+
+    Raises:
+        ValueError: A list of result columns has more than one `*`.
+    """
+    if not _ANY_STAR.search(sql):
+        return sql
+    results = list(_RESULT_LIST.finditer(_outermost(sql)))
+    for result in reversed(results):  # a replacement moves the text that follows it
+        columns = result[1]
+        offset = result.start(1)
+        stars = list(_STAR.finditer(columns))
+        if len(stars) > 1:
+            raise ValueError(f"a result can have only one *, so name the other columns of: {sql}")
+        for star in stars:
+            first = columns[: star.start()].count(",")
+            end = len(fields) - columns[star.end() :].count(",")
+            names = ", ".join(star[1] + field for field in fields[first:end])
+            sql = sql[: offset + star.start()] + names + sql[offset + star.end() :]
+    return sql
+
+
+def _outermost(sql: str) -> str:
+    """Return `sql` with its strings and everything in brackets masked, without changing its length."""
+    sql = _STRING.sub(_mask, sql)
+    while _INNERMOST_BRACKETS.search(sql):
+        sql = _INNERMOST_BRACKETS.sub(_mask, sql)
+    return sql
+
+
+def _mask(found: re.Match[str]) -> str:
+    return "#" * len(found[0])

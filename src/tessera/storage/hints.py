@@ -4,11 +4,14 @@ On these databases every query costs a round trip, so the engine locks and reads
 operation runs. Only the package that implements an operation knows which rows it needs. That package declares
 them in a `Hints` constant named `POSTGRES` or `D1`, in its `locking.py` or `prefetch.py`. The SQLite engine
 uses no hints.
+
+Why: docs/decisions/postgres.md#locks-have-one-order
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from enum import IntEnum, auto
 from functools import cache
 from importlib import import_module
 from typing import Any, NamedTuple, Protocol
@@ -19,8 +22,46 @@ from msgspec.structs import astuple
 from tessera.core.rows import Row
 from tessera.storage.catalogue import FEATURES, PACKAGE
 from tessera.storage.jobs import Job, grouped, name_of
-from tessera.storage.lock_order import Kind, Lock, Locks
 from tessera.storage.port import Verb
+
+
+class Kind(IntEnum):
+    """The kinds of lock, in order. A transaction waits only for a later kind than any that it holds.
+
+    `storage/postgres/locks/statements.sql` describes the keys of each kind.
+    """
+
+    QUEUE_SETTINGS = auto()
+    REQUEUES = auto()
+    CLAIM_KEYS = auto()
+    SHARED_RULES = auto()
+    SHARED_LIMITS = auto()
+    TASKS = auto()
+    ROWS = auto()  # an entry of a `locks_postgres.sql`; the key is its name, followed by its parameters
+    BUDGET_FLAGS = auto()
+    BUDGET_NAMES = auto()
+    PERMITS = auto()  # a busy limit has many waiters, which must not hold the shared rows below
+    BUDGETS = auto()
+    QUEUE_USAGE = auto()
+    GROUPS = auto()
+    RESOURCE_USAGE = auto()
+
+
+class Lock(NamedTuple):
+    """A lock on one resource."""
+
+    kind: Kind
+    key: tuple[Any, ...] = ()
+
+
+class Locks(Struct):
+    """The locks that a transaction takes before its operations run."""
+
+    tasks: set[str] = set()
+    ending: set[str] = set()  # the `tasks` that may finish, and so unblock other tasks
+    families: set[str] = set()  # tasks to lock together with their descendants
+    ancestors: bool = False  # lock the `tasks` together with their ancestors
+    others: set[Lock] = set()
 
 
 class Read(NamedTuple):

@@ -1,10 +1,11 @@
-"""Engine metrics: operations per commit and disk sync durations."""
+"""Histograms, and those that every engine keeps: operations per commit and disk sync durations."""
 
 from __future__ import annotations
 
+from bisect import bisect_left
+from collections.abc import Sequence
 from typing import Final
 
-from tessera.core.histogram import Histogram
 from tessera.core.limits import SECOND_US
 
 SYNC_BOUNDS_US: Final = tuple(
@@ -30,3 +31,22 @@ class EngineMetrics:
         counted = min(took_us, _STALL * self.sync_us) if self.sync_us else took_us
         self.sync_us += (counted - self.sync_us) / (_SYNCS if self.sync_us else 1)
         self.syncs.add(took_us)
+
+
+class Histogram:
+    """A histogram that keeps a count for each bucket and the sum of all recorded values.
+
+    `bounds` are the buckets' upper bounds. One extra bucket counts the values above the highest bound.
+    """
+
+    __slots__ = ("bounds", "counts", "total")
+
+    def __init__(self, bounds: Sequence[float]) -> None:
+        self.bounds = bounds
+        self.counts = [0] * (len(bounds) + 1)
+        self.total = 0.0
+
+    def add(self, value: float) -> None:
+        """Record a value."""
+        self.counts[bisect_left(self.bounds, value)] += 1
+        self.total += value

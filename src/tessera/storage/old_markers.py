@@ -1,4 +1,4 @@
-"""Decode the markers with which versions before 0.5 gave questions and notes a meaning.
+"""Converts the markers with which versions before 0.5 gave questions and notes a meaning.
 
 They used a text's wording, a schema's `$comment` or an author's name. Only a store's upgrade and an import
 decode them, and store the meaning. The strings in this module are a stored format, and must not change.
@@ -7,10 +7,27 @@ decode them, and store the meaning. The strings in this module are a stored form
 from __future__ import annotations
 
 import re
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final
 
+import msgspec
+
+from tessera.core.canonical_json import json_text
 from tessera.core.purposes import NoteKind, Purpose, Subject
 
+# ruff: noqa: S608 - the statements contain only numbers, Tessera's own words and hexadecimal digits
+
+
+Rows = Callable[[str], Iterable[Sequence[Any]]]  # runs a query
+SQLITE_TEXT: Final = "cast(x'{}' as text)"
+POSTGRES_TEXT: Final = "convert_from(decode('{}', 'hex'), 'utf8')"
+_MARKED_QUESTIONS: Final = """
+select question, text, answer_schema, worker, answered_by, closed_as from questions
+where subject is null and coalesce(purpose, '') <> 'general'"""
+_MARKED_NOTES: Final = """
+select note, text, worker from notes
+where kind is null
+  and (worker like '% (person)' or text like 'The answer "always" %' or text like 'The issue %')"""
 _NOTE_TEXTS: Final[dict[NoteKind, str]] = {
     "revocation": 'The answer "always" to question {subject} is revoked.',
     "issue_closed": "The issue was closed or lost its label.",
@@ -21,7 +38,6 @@ _WITHDRAWERS: Final = {
     "problem": "Tessera (no longer blocked)",
     "review": "Tessera (landed with another task)",
 }
-
 # A schema's `$comment`. The first template that fits is used.
 _COMMENTS: Final[tuple[tuple[Purpose, str], ...]] = (
     ("acceptance", "acceptance:{task}"),
@@ -61,6 +77,32 @@ _APPROVALS: Final[tuple[tuple[Purpose, str], ...]] = (
         r"(\sIt changes files that decide what the sandbox allows: (?P<settings>.*))?\Z",
     ),
 )
+
+
+def with_conversion(name: str, script: str, rows: Rows, text_from_hex: str) -> str:
+    """Return the script of the migration `name`, preceded by the updates of the `rows` that it converts."""
+
+    def literal(text: str | None) -> str:
+        return "null" if text is None else text_from_hex.format(text.encode().hex())
+
+    return "".join([*(_meanings(rows, literal) if name == "meanings" else ()), script])
+
+
+def _meanings(rows: Rows, literal: Callable[[str | None], str]) -> Iterator[str]:
+    for number, text, schema, asker, author, closed_as in list(rows(_MARKED_QUESTIONS)):
+        purpose, subject = question_in(text, msgspec.json.decode(schema or "null"))
+        if purpose == "general":
+            continue
+        if is_withdrawal(purpose, author, asker):
+            closed_as = closed_as or "withdrawn"
+        yield (
+            f"update questions set purpose = '{purpose}', subject = {literal(json_text(subject))},"
+            f" closed_as = coalesce(closed_as, {literal(closed_as)}) where question = {number};\n"
+        )
+    for number, text, author in list(rows(_MARKED_NOTES)):
+        kind, about = note_in(text, author)
+        if kind != "general":
+            yield f"update notes set kind = '{kind}', subject = {literal(about)} where note = {number};\n"
 
 
 def question_in(text: str, schema: Any) -> tuple[Purpose, Subject]:

@@ -1,4 +1,4 @@
-"""The base engines that PostgreSQL and D1 share: one for threads and one for an event loop."""
+"""What PostgreSQL and D1 share: an engine for threads, an engine for an event loop, and a clock."""
 
 from __future__ import annotations
 
@@ -8,9 +8,10 @@ from collections.abc import Callable, Collection
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 from tessera.core.errors import Unavailable
+from tessera.core.runtime import Runtime
 from tessera.core.system.fork_detection import notice_fork
 from tessera.storage.forks import TO_REOPEN, USED_BY_PARENT, keep_alive, register_fork_hooks
 from tessera.storage.jobs import READ_THREADS, Job, answer, lane_of, resolve
@@ -18,6 +19,7 @@ from tessera.storage.metrics import EngineMetrics
 from tessera.storage.port import Answer, CommitSummary, LoopWrites, Verb
 
 Deliver = Callable[[list[Job]], None]  # passes the outcomes of finished jobs to their callers
+CLOCK_STEP_US: Final = 500_000  # a database clock that is this far behind is assumed to have been set back
 
 
 class Backend(Protocol):
@@ -261,3 +263,38 @@ class RemoteLoopEngine(_BaseEngine):
 
     def _deliver(self, jobs: list[Job]) -> None:
         self._loop.call_soon_threadsafe(answer, jobs)
+
+
+class Clock:
+    """A thread-safe clock that follows the database's time but never goes backwards.
+
+    A small backward jump in the database's time pauses this clock until the database catches up. After a
+    large jump, as in a failover, it keeps ticking on its own.
+
+    It never returns a time before the latest timestamp in the store.
+    """
+
+    def __init__(self, runtime: Runtime) -> None:
+        self._elapsed_us = runtime.elapsed_us
+        self._lock = threading.Lock()
+        self.last = 0  # the latest timestamp returned
+        self._last_elapsed = runtime.elapsed_us()
+        self.scripted = runtime.now_us if runtime.scripted else _never
+
+    def instant(self, reading: int, seen: int) -> int:
+        """Advance the clock and return the timestamp for a new transaction.
+
+        The result is never earlier than `reading` (the database's clock), `seen` (the latest timestamp in the
+        store) or the previous result.
+        """
+        with self._lock:
+            elapsed = self._elapsed_us()
+            advanced = self.last + elapsed - self._last_elapsed
+            stepped_back = advanced - reading >= CLOCK_STEP_US
+            self.last = max(reading, seen, advanced if stepped_back else self.last)
+            self._last_elapsed = elapsed
+            return self.last
+
+
+def _never() -> None:
+    """Return None, meaning that the database's real clock is used instead of a simulated test time."""

@@ -1,4 +1,4 @@
-"""Work that a transaction defers until it commits.
+"""Base classes for the engines' implementations of `Transaction`.
 
 New events and updated task counts are written just before the commit. Callbacks run after it.
 """
@@ -8,7 +8,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections import defaultdict
 from collections.abc import Callable
-from typing import Any
+from typing import Any, NoReturn
 
 from tessera.core.names import EVENT_NUMBER, EVENT_TYPES
 from tessera.core.states import READY, STATES
@@ -136,3 +136,17 @@ class RemoteTransaction(PendingTransaction):
         The operation then skips its usual check of the queue for expired leases and due retries.
         """
         return queue in self.passed_over
+
+
+class ReadOnly:
+    """A mixin whose `Transaction` write methods all raise `AssertionError`."""
+
+    __slots__ = ()
+    writable = True
+    overdue_processed = 0
+
+    def _reject(self, *_: object, **__: object) -> NoReturn:
+        raise AssertionError("a read-only operation must not write")
+
+    write = save = save_all = save_any = count = event = ready = after_commit = follow_up = _reject
+    alarm = quiet = skip_overdue = nothing_due_before = _reject

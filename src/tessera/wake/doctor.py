@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from tessera.agent_programs import PROGRAMS
 from tessera.core.runtime import Runtime
-from tessera.storage import file_systems
+from tessera.storage import disk_checks
 from tessera.wake import delay_reasons, on_demand, states
 from tessera.wake.client import Client
 from tessera.wake.errors import NoService, WakeError
@@ -57,7 +57,7 @@ def examine(client: Client, runtime: Runtime, *, is_on_demand: bool = False) -> 
 
 
 def _store() -> Iterator[Finding]:
-    if risk := file_systems.file_system_risk(str(state_directory() / "wake.db")):
+    if risk := disk_checks.file_system_risk(str(state_directory() / "wake.db")):
         yield Finding("store", False, f"{risk}: set TESSERA_WAKE_STATE to a directory on a local disk")
 
 

@@ -13,8 +13,7 @@ from tessera.maintenance.models import ExportEntries
 from tessera.retention.models import What
 from tessera.storage import catalogue
 from tessera.storage.sqlite.migrate import migrations, schema
-from tessera.storage.tables.declarations import TABLES
-from tessera.storage.tables.parts import Exported, Inherited, Omitted
+from tessera.storage.tables.declarations import TABLES, Exported, Inherited, Omitted
 from tessera.storage.transfer_tables import tables
 from tessera.testing import World
 from tests.maintenance.export_scenario import DAY, Scenario

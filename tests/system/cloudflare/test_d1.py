@@ -18,12 +18,11 @@ from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.core.runtime import real_runtime
 from tessera.library import Tessera
 from tessera.opening import LocalTransport
-from tessera.storage.d1 import copying, guards
-from tessera.storage.d1.database import Database
+from tessera.storage.d1 import guards, transfer
+from tessera.storage.d1.database import Database, lock_store
 from tessera.storage.d1.engine import D1Engine, opened
 from tessera.storage.d1.migrate import OWN, statements_of
 from tessera.storage.d1.statements import BoundStatement, Part, bind_values, prepared
-from tessera.storage.d1.store_locks import lock_store
 from tessera.storage.d1.worker import Answer
 from tessera.storage.hints import Read
 from tessera.storage.sqlite.migrate import migrations
@@ -163,7 +162,7 @@ def test_a_store_is_copied_while_others_write(
     databases: Iterator[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A backup is a consistent snapshot, despite concurrent writes and the remains of a crashed backup."""
-    monkeypatch.setattr(copying, "_BLOCKING_CHANGES_MAX", 5)
+    monkeypatch.setattr(transfer, "_BLOCKING_CHANGES_MAX", 5)
     url = next(databases)
     steps = itertools.count()
     done = list[str]()
@@ -179,7 +178,7 @@ def test_a_store_is_copied_while_others_write(
                 done.append(lease.task_id)
 
         _fill(store)
-        database.run([BoundStatement(copying._CHANGES), *copying._create_triggers()])
+        database.run([BoundStatement(transfer._CHANGES), *transfer._create_triggers()])
         work("copy", 0, 0)
         assert database.run([BoundStatement("select count(*) as rows from changes")]).rows == [[[0]]]
         assert store.backup(tmp_path / "backup.db", tell=work).verified.ok

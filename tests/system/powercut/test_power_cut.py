@@ -165,10 +165,10 @@ def test_power_cut_with_event_loop(
 ) -> None:
     """A power cut loses nothing acknowledged in group commits while checkpoints run concurrently."""
     monkeypatch.setattr("tessera.storage.sqlite.loop_engine.SPOT_SYNC_US_MAX", spot_sync_us)
-    monkeypatch.setattr("tessera.storage.sqlite.checkpoints.RESTART_PAGES", pages)
-    monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_BYTES", 1 << 16)
-    monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_SECONDS", 0.01)
-    monkeypatch.setattr("tessera.storage.sqlite.checkpoints.WAL_BYTES_LARGE", 1 << 18)
+    monkeypatch.setattr("tessera.storage.sqlite.wal.RESTART_PAGES", pages)
+    monkeypatch.setattr("tessera.storage.sqlite.wal.CHECKPOINT_BYTES", 1 << 16)
+    monkeypatch.setattr("tessera.storage.sqlite.wal.CHECKPOINT_SECONDS", 0.01)
+    monkeypatch.setattr("tessera.storage.sqlite.wal.WAL_BYTES_LARGE", 1 << 18)
     live = tmp_path / "live"
     live.mkdir()
     asyncio.run(run_callers(str(live / "s.db"), trace))
@@ -181,7 +181,7 @@ def test_power_cut_on_a_workers_loop(
     trace: DiskTrace, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A power cut loses nothing acknowledged to a loop that shares the library's writer."""
-    monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_COMMITS", 8)
+    monkeypatch.setattr("tessera.storage.sqlite.wal.CHECKPOINT_COMMITS", 8)
     live = tmp_path / "live"
     live.mkdir()
 

@@ -78,7 +78,7 @@ BANNED = {
         "wake/storage/store.py",
         "migrate.py",
         "postgres/upgrade.py",
-        "storage/conversions.py",
+        "storage/old_markers.py",
         "locks/attempts.py",
         "inbox_insertion.py",
         "transfer.py",

@@ -13,8 +13,7 @@ from typing import Any, Final
 
 import msgspec
 
-from tessera.storage.hints import Hints, Planner
-from tessera.storage.lock_order import Kind, Lock, Locks
+from tessera.storage.hints import Hints, Kind, Lock, Locks, Planner
 
 SHARED_RULES: Final = Lock(Kind.SHARED_RULES, ("shared",))  # no shared limit changes while this is held
 

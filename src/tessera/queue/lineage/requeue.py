@@ -34,8 +34,7 @@ from tessera.queue.state import tasks, transitions
 from tessera.queue.transcripts.appender import Appender
 from tessera.queue.waits import suspensions
 from tessera.storage.port import Transaction
-from tessera.storage.tables.declarations import TABLES
-from tessera.storage.tables.parts import Inherited
+from tessera.storage.tables.declarations import TABLES, Inherited
 
 
 def requeue(tx: Transaction, runtime: Runtime, caller: Caller, request: Requeue) -> Successor:

@@ -8,8 +8,7 @@ from tessera.queue.limits.locking import SHARED_RULES, charge_locks
 from tessera.queue.steps.metering import costs_of, has_amount
 from tessera.queue.steps.models import RecordCosts, RecordSteps, StartStep
 from tessera.queue.transcripts.rows import Relative
-from tessera.storage.hints import Hints, Planner
-from tessera.storage.lock_order import Kind, Lock, Locks
+from tessera.storage.hints import Hints, Kind, Lock, Locks, Planner
 
 _POOLS = dict.fromkeys(("record_steps", "record_costs", "start_step", "append_streams"), "holding")
 

@@ -21,7 +21,6 @@ from tessera.access.grants import Caller
 from tessera.access.guard import Guarded
 from tessera.api.operations import SURFACE
 from tessera.core.errors import MethodNotAllowed, NotFound, TesseraError
-from tessera.core.histogram import Histogram
 from tessera.core.limits import SECOND_US
 from tessera.core.loggers import get_logger
 from tessera.core.names import VERSION
@@ -36,7 +35,7 @@ from tessera.server.http import responses
 from tessera.server.http.builtin_routes import METRICS
 from tessera.server.http.request import Request
 from tessera.server.telemetry.metrics import Gauge, Metrics
-from tessera.storage.metrics import EngineMetrics
+from tessera.storage.metrics import EngineMetrics, Histogram
 from tessera.storage.port import AsyncEngine
 
 log = get_logger("tessera.service")

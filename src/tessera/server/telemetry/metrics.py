@@ -11,9 +11,9 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from tessera.core.histogram import Histogram
 from tessera.core.limits import SECOND_US
 from tessera.queue.models import Empty
+from tessera.storage.metrics import Histogram
 
 # Outcomes other than error codes.
 OK = "ok"

@@ -1,22 +1,30 @@
-"""The state shared by all threads of one D1 engine."""
+"""One process's handle on a D1 store: requests with retries, and locks on the whole store."""
 
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from typing import Any
+from enum import IntEnum
+from typing import Any, Final
 
-from tessera.core.limits import CACHED_ROWS_MAX
+from tessera.core.errors import TesseraError, Unavailable
+from tessera.core.limits import CACHED_ROWS_MAX, DATABASE_WAIT_SECONDS_MAX, SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.storage import hints
-from tessera.storage.d1.backoff import Backoff
-from tessera.storage.d1.statements import BoundStatement, Prepared, prepared
+from tessera.storage.d1.statements import BoundStatement, Prepared, bind_named, prepared
 from tessera.storage.d1.worker import Address, Answer, NoResponse, Unreachable, Worker
 from tessera.storage.hints import Read
 from tessera.storage.metrics import EngineMetrics
 from tessera.storage.port import CommitSummary
-from tessera.storage.remote_clock import Clock
+from tessera.storage.remote_engine import Clock
+
+CONFLICT_PAUSE_SECONDS_MAX: Final = 0.5
+OUTAGE_PAUSE_SECONDS_MAX: Final = 2.0
+_FIRST_PAUSE_SECONDS: Final = 0.02
+HELD_SECONDS: Final = 60  # a lock expires this long after its last renewal
+_RENEW_SECONDS: Final = 15
 
 
 @dataclass
@@ -120,3 +128,75 @@ class Database:
         """Stop all retries and close the HTTP connections."""
         self.closing.set()
         self.worker.close()
+
+
+class Backoff:
+    """The retry state of one database call.
+
+    Retries end `DATABASE_WAIT_SECONDS_MAX` after this object is created.
+    """
+
+    def __init__(self, runtime: Runtime, closing: threading.Event) -> None:
+        self._runtime = runtime
+        self._closing = closing
+        self._until_us = runtime.elapsed_us() + DATABASE_WAIT_SECONDS_MAX * SECOND_US
+        self._retries = 0
+        self._pause_seconds = _FIRST_PAUSE_SECONDS
+
+    def wait(self, seconds_max: float = OUTAGE_PAUSE_SECONDS_MAX, *, retries_min: int = 0) -> bool:
+        """Pause before a retry. Return False if the deadline has passed or the store is closing.
+
+        The first `retries_min` retries ignore the deadline, because a single attempt at a large operation can
+        take longer than the deadline allows.
+        """
+        if self._retries >= retries_min and self._runtime.elapsed_us() >= self._until_us:
+            return False
+        longest = min(self._pause_seconds, seconds_max)
+        self._retries = self._retries + 1
+        self._pause_seconds = 2 * longest
+        return not self._closing.wait(self._runtime.uniform(0, longest))
+
+
+class Hold(IntEnum):
+    """The kind of lock on a whole store. `WRITING` blocks other writers, and `COPYING` does not."""
+
+    WRITING = 1  # blocks other processes' writes
+    COPYING = 2  # other processes may write, and triggers record their changes
+
+
+@contextmanager
+def lock_store(database: Database, hold: Hold = Hold.WRITING) -> Iterator[None]:
+    """Hold a store lock for the duration of a `with` block, renewing the lock in the background.
+
+    Raises `Unavailable` on entry if another process has the lock, and on exit if the lock has expired.
+    """
+    if not _acquire_lock(database, "hold", hold):
+        raise Unavailable("another process is copying or verifying this store: wait for it", definite=True)
+    done = threading.Event()
+    renewing = threading.Thread(
+        target=_renew_lock, args=(database, hold, done), name="tessera-hold", daemon=True
+    )
+    renewing.start()
+    try:
+        yield
+        if not _acquire_lock(database, "keep_hold", hold):
+            raise Unavailable(
+                "could not finish copying or verifying the store: D1 was unreachable for so long that "
+                "this process lost its lock; try again",
+                definite=True,
+            )
+    finally:
+        done.set()
+        renewing.join()
+        database.ask([bind_named("let_go", hold=hold, holder=database.node)])
+
+
+def _acquire_lock(database: Database, name: str, hold: Hold) -> bool:
+    statement = bind_named(name, hold=hold, holder=database.node, seconds=HELD_SECONDS)
+    return bool(database.ask([statement]).rows[0])
+
+
+def _renew_lock(database: Database, hold: Hold, done: threading.Event) -> None:
+    while not done.wait(_RENEW_SECONDS):
+        with suppress(TesseraError):  # the next renewal is still in time
+            _acquire_lock(database, "keep_hold", hold)

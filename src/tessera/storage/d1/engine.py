@@ -17,8 +17,8 @@ from tessera.core.limits import D1_CHANGE_POLL_SECONDS
 from tessera.core.runtime import Runtime
 from tessera.storage.d1.database import Database
 from tessera.storage.d1.migrate import migrate
-from tessera.storage.d1.readers import run_query
 from tessera.storage.d1.statements import bind_values
+from tessera.storage.d1.transaction import run_query
 from tessera.storage.d1.worker import Unreachable
 from tessera.storage.d1.writer import Writer
 from tessera.storage.jobs import Job, answer, name_of

@@ -13,10 +13,10 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from tessera.core.errors import Unavailable
-from tessera.storage.conversions import SQLITE_TEXT, with_conversion
 from tessera.storage.d1.database import Database
 from tessera.storage.d1.statements import BoundStatement, bind_values
 from tessera.storage.d1.worker import NoResponse, Rejected, Unreachable
+from tessera.storage.old_markers import SQLITE_TEXT, with_conversion
 from tessera.storage.sqlite.migrate import Migration, migrations, schema
 
 # The tables that only D1 needs: commit markers and store locks.

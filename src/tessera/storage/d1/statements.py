@@ -19,7 +19,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.limits import D1_JSON_BYTES_MAX
 from tessera.core.rows import OptionalText, Row, Text
 from tessera.storage import catalogue, dialects, hints
-from tessera.storage.row_fields import field_types
+from tessera.storage.catalogue import field_types
 
 SAFE_INTEGER_MAX: Final = 2**53 - 1  # the largest integer that is safe in a double
 _BYTES = (bytes, bytearray, memoryview)

@@ -1,15 +1,19 @@
-"""The `Transaction` implementations for D1. Writes are buffered and sent in one batch at commit."""
+"""The `Transaction` implementations for D1: one that buffers writes, and a snapshot for queries."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
+from tessera.core.errors import Unavailable
 from tessera.storage.catalogue import row_binder
+from tessera.storage.d1 import guards
+from tessera.storage.d1.database import CONFLICT_PAUSE_SECONDS_MAX, Database
 from tessera.storage.d1.reads import Reads
+from tessera.storage.d1.worker import TooLarge
 from tessera.storage.hints import Read
-from tessera.storage.read_only import ReadOnly
-from tessera.storage.transactions import Pending, RemoteTransaction
+from tessera.storage.port import Verb
+from tessera.storage.transactions import Pending, ReadOnly, RemoteTransaction
 
 # Statements that operations run once per task. A sequence of statements from one group is merged into one
 # multi-row write for each, because their order does not matter.
@@ -17,6 +21,7 @@ _DEPENDENCIES: Final = frozenset({"mark_dependencies", "insert_dependencies"})
 _MERGED: Final = (_DEPENDENCIES, frozenset({"save_task", "open_groups", "index_label"}))
 # Reads of overdue work. If one returns fewer rows than requested, the next transaction handles the rest.
 _OVERDUE: Final = frozenset({"expired_in_queue", "lapsed_in_queue", "due_in_queue", "schedules_due"})
+_RETRIES_MIN: Final = 7  # after concurrent writes, however long each attempt takes
 
 
 class Write(NamedTuple):
@@ -145,3 +150,45 @@ class D1Snapshot(ReadOnly):
 
     def all(self, name: str, /, **params: object) -> list[Any]:
         return self._reads.rows(self._reads.read(name, params))
+
+
+def run_query(database: Database, query: Verb, *args: Any) -> Any:
+    """Run a read-only operation on a consistent snapshot.
+
+    D1 keeps no snapshot between round trips, so the operation is retried if a write commits in between. The
+    retry fetches all the rows needed so far in a single round trip, which makes them consistent.
+    """
+    earlier: Reads | None = None
+    backoff = database.backoff()
+    while earlier is None or backoff.wait(CONFLICT_PAUSE_SECONDS_MAX, retries_min=_RETRIES_MIN):
+        reads = Reads(database, args)
+        guessed = database.hints.reads_of(database, query, [args])
+        if earlier is None:
+            reads.prefetch(guessed)
+        else:
+            reads.repeat(earlier, guessed)
+        found = None
+        error = None
+        try:
+            found = query(D1Snapshot(reads), database.runtime, *args)
+        except TooLarge as too_large:
+            raise guards.request_too_large(too_large) from too_large
+        except Exception as raised:  # reported only if the rows were consistent
+            error = raised
+        reads.raise_failure()
+        # The first retry usually takes one round trip, which is no more than a comparison.
+        if reads.is_consistent or (earlier is not None and reads.are_current(reads.used_reads)):
+            if error is not None:
+                raise error
+            return found
+        earlier = reads
+    raise Unavailable("concurrent writes kept changing the data being read; try again", definite=True)
+
+
+def run_large_query(database: Database, query: Verb, *args: Any) -> Any:
+    """Run a large query without caching its rows.
+
+    Call this inside `store_locks.held()`. Otherwise concurrent writes could make the result inconsistent.
+    """
+    reads = Reads(database, keep=False)
+    return query(D1Snapshot(reads), database.runtime, *args)

@@ -17,9 +17,7 @@ from tessera.core.limits import LOST_RACES_MAX, OVERDUE_BATCH_MAX, OVERDUE_ROUND
 from tessera.core.loggers import get_logger
 from tessera.core.states import STATES
 from tessera.storage.d1 import guards
-from tessera.storage.d1.backoff import CONFLICT_PAUSE_SECONDS_MAX
-from tessera.storage.d1.conflicts import Conflicts
-from tessera.storage.d1.database import Database
+from tessera.storage.d1.database import CONFLICT_PAUSE_SECONDS_MAX, Database
 from tessera.storage.d1.reads import Reads
 from tessera.storage.d1.statements import BoundStatement, Part, as_rows, bind_named, for_one_row, pieces
 from tessera.storage.d1.transaction import D1Transaction, OperationLog, Write
@@ -30,7 +28,6 @@ from tessera.storage.port import LostRace, Overdue
 from tessera.storage.transactions import Pending
 
 log = get_logger("tessera.storage")
-
 _TRIES_TOGETHER: Final = 3  # attempts at a shared batch, whose operations may conflict with each other
 
 
@@ -344,3 +341,46 @@ class Writer:
         """Return a smaller version of `job`'s request, or None if the request cannot be reduced."""
         shrink = self._database.hints.shrink.get(type(job.args[-1])) if job.args else None
         return None if shrink is None else shrink(job.args[-1])
+
+
+class Conflicts:
+    """Tracks a transaction's aborted attempts, to decide whether to keep retrying."""
+
+    def __init__(self) -> None:
+        self._reason = ""
+        self._commits: set[int] = set()
+        self._rows: list[list[Any]] | None = None
+        self._rows_changed = False
+        self._unexplained = 0  # consecutive attempts between which nothing was committed
+
+    def add(self, reason: str, reads: Reads) -> None:
+        """Record that an attempt to commit a write was aborted.
+
+        `reason` names the commit-time check that failed. `reads` holds the rows that the attempt read.
+        """
+        rows = list(reads.used.values())
+        self._rows_changed |= self._rows is not None and rows != self._rows
+        is_unexplained = reason != guards.MARK and reads.commits == self._commits
+        self._unexplained = self._unexplained + 1 if is_unexplained else 0
+        self._reason = reason
+        self._commits = reads.commits
+        self._rows = rows
+
+    @property
+    def are_futile(self) -> bool:
+        """True if the transaction keeps being aborted although no other writer is active."""
+        return self._unexplained >= LOST_RACES_MAX
+
+    def error(self) -> TesseraError:
+        """Return the error to raise when the retries are abandoned. The aborted attempts changed nothing."""
+        if self._reason == guards.MARK:
+            detail = "writes are blocked while another process copies the store; try again"
+            return Unavailable(detail, definite=True)
+        if self._rows_changed and not self.are_futile:
+            return Unavailable("the operation kept conflicting with other writes; try again", definite=True)
+        detail = f"D1 rejected the write ({self._reason}) although the rows it read did not change"
+        if not self.are_futile:  # other writers were active, so a change may have been undone each time
+            return Unavailable(f"{detail}: try again, and run `tessera verify` if it persists", definite=True)
+        error = TesseraError(f"{detail}: run `tessera verify`")
+        error.definite = True
+        return error

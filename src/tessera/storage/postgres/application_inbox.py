@@ -8,29 +8,39 @@ Why: docs/decisions/postgres.md#applications-enqueue-through-an-inbox
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from typing import Any, Final
 
 import msgspec
+import psycopg
+from psycopg.rows import tuple_row
 
 from tessera.core.errors import InvalidRequest
-from tessera.storage.app_connections import OWN_SQL, Endpoint, Exchange, Query, Reply, Visibility
+from tessera.storage.app_connections import (
+    OWN_SQL,
+    Endpoint,
+    Exchange,
+    Query,
+    Reply,
+    Visibility,
+    is_sqlalchemy,
+)
 from tessera.storage.catalogue import fragment
 from tessera.storage.port import CommitSummary
-from tessera.storage.postgres import app_connection
-from tessera.storage.postgres.dsn import Dsn
+from tessera.storage.postgres.dsn import DEFAULT_PORT, Dsn
 from tessera.storage.postgres.notifications import encoded
 from tessera.storage.postgres.rows import InboxAddress
 from tessera.storage.sqlite.migrate import newest_version
 
+PARAMETER: Final = "$1"
 READ_TABLES: Final = (
     "briefs", "inbox", "keys", "lanes", "migrations", "queues", "record_heads", "records", "removed_tasks",
     "task_edits", "tasks",
 )  # fmt: skip
-_GIVEN: Final = f"cast(cast({app_connection.PARAMETER} as text) as json)"
+_GIVEN: Final = f"cast(cast({PARAMETER} as text) as json)"
 _NOW: Final = "cast(extract(epoch from clock_timestamp()) * 1000000 as bigint)"
 _VIEW_HASH: Final = fragment("view_key_hash", "g.key_sha256")
-
 # The channel is that of the statement `session`.
 _STORES: Final = """
 select cast(coalesce(json_agg(s), '[]') as text) from (
@@ -44,13 +54,11 @@ select cast(coalesce(json_agg(s), '[]') as text) from (
   from pg_class c join pg_namespace n on n.oid = c.relnamespace
   where c.relname = 'count_slots'
     and exists (select from pg_class t where t.relname = 'inbox' and t.relnamespace = n.oid)) s"""
-
 # It returns no row for a store that could not be opened.
 _STORE_ID: Final = """
 select words from json_to_record({given}) g (newest int), {schema}.meta
 where name = 'store_id' and not exists (select from {schema}.meta where name = 'moving')"""
 _UNLESS_NEWER: Final = " and not exists (select from {schema}.migrations where version > g.newest)"
-
 # One snapshot shows a task either in the inbox or in its queue. Serializable transactions must not read the
 # inbox, because they all write to it and would abort each other. No serializable one writes the other tables.
 _FACTS: Final = """
@@ -86,7 +94,6 @@ _TASKS: Final = """(
     from {schema}.removed_tasks r join {schema}.lanes l using (lane) join {schema}.queues q using (queue)
     where r.task = decode(j.value, 'hex')
     limit 1) found)"""
-
 # It returns a row only in the right store. A copy of the database has the same store id, so the database's
 # name is compared too. The id is invisible if this call created the store after the transaction's snapshot.
 _INSERT: Final = """
@@ -101,6 +108,74 @@ inserted as (
   from given, json_to_recordset(given.entries)
     e (task_id text, payload text, key_id text, created_at bigint, action text, problem text))
 select cast(pg_notify(channel, notice) as text) from given"""
+
+
+def run_query(connection: Any, query: Query) -> Reply:
+    """Run a statement on a synchronous connection, without committing."""
+    with _advising(query):
+        if is_sqlalchemy(connection):
+            statement = _for_sqlalchemy(query)
+            value = connection.execute(statement).scalar()
+            if hasattr(connection, "get_bind"):  # a session
+                connection = connection.connection(bind_arguments={"clause": statement})
+            url = connection.engine.url
+            named = Endpoint(url.host, url.port or DEFAULT_PORT, url.database) if url.host else None
+            return Reply(value, _endpoint(connection.connection.driver_connection) or named)
+        if isinstance(connection, psycopg.Connection):  # its own cursors may expect `$1`
+            with psycopg.Cursor(connection, row_factory=tuple_row) as cursor:
+                cursor.execute(_for_cursors(query), [query.given], prepare=False)
+                return Reply(_value(cursor.fetchone()), _endpoint(connection))
+        with connection.cursor() as cursor:
+            cursor.execute(_for_cursors(query), [query.given])
+            return Reply(_value(cursor.fetchone()), _endpoint(getattr(cursor, "connection", None)))
+
+
+async def run_query_async(connection: Any, query: Query) -> Reply:
+    """Run a statement on an asynchronous connection, without committing."""
+    if is_sqlalchemy(connection):
+        unscoped = connection() if callable(connection) else connection
+        return await unscoped.run_sync(run_query, query)
+    with _advising(query):
+        async with psycopg.AsyncCursor(connection, row_factory=tuple_row) as cursor:
+            await cursor.execute(_for_cursors(query), [query.given], prepare=False)
+            return Reply(_value(await cursor.fetchone()), _endpoint(connection))
+
+
+def _for_cursors(query: Query) -> str:
+    return query.sql.replace("%", "%%").replace(PARAMETER, "%s", 1)
+
+
+def _for_sqlalchemy(query: Query) -> Any:
+    from sqlalchemy import text
+
+    return text(query.sql.replace(":", r"\:").replace(PARAMETER, ":given", 1)).bindparams(given=query.given)
+
+
+def _value(row: Any) -> str | None:
+    if row is None:
+        return None
+    (value,) = row.values() if isinstance(row, dict) else row
+    return value.decode() if isinstance(value, bytes) else value  # bytes in the encoding SQL_ASCII
+
+
+def _endpoint(driver: Any) -> Endpoint | None:
+    """Return where a driver's connection leads, or None if it does not show that."""
+    with suppress(AttributeError):
+        return Endpoint(driver.info.host, int(driver.info.port), driver.info.dbname)
+    with suppress(AttributeError, TypeError, ValueError):  # asyncpg has no public interface for this
+        host, port = driver._addr.split("/.s.PGSQL.") if isinstance(driver._addr, str) else driver._addr
+        return Endpoint(host, int(port), driver._params.database)
+    return None
+
+
+@contextmanager
+def _advising(query: Query) -> Iterator[None]:
+    """Add advice to a driver's error. Its type stays, because applications retry by type."""
+    try:
+        yield
+    except Exception as error:
+        error.add_note(query.advice)
+        raise
 
 
 class _Store(msgspec.Struct, frozen=True):
@@ -122,8 +197,8 @@ class _Store(msgspec.Struct, frozen=True):
 class PostgresInbox:
     """The `AppInbox` of the store at a URL. It remembers the store's address."""
 
-    run = staticmethod(app_connection.run_query)
-    run_async = staticmethod(app_connection.run_query_async)
+    run = staticmethod(run_query)
+    run_async = staticmethod(run_query_async)
 
     def __init__(self, url: str) -> None:
         self._dsn = Dsn(url)

@@ -29,8 +29,7 @@ from tessera.core.rows import Row, Scalar
 from tessera.storage import catalogue, dialects
 from tessera.storage.port import LostRace
 from tessera.storage.postgres.dsn import Dsn
-from tessera.storage.postgres.locks.attempts import without_waiting
-from tessera.storage.postgres.prepared import for_one_row
+from tessera.storage.postgres.prepared import for_one_row, without_waiting
 from tessera.storage.postgres.rows import Session
 from tessera.storage.sqlite.migrate import UPGRADED
 

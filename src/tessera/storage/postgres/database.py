@@ -1,4 +1,7 @@
-"""The state shared by all connections of one PostgreSQL engine."""
+"""The state shared by all connections of one PostgreSQL engine.
+
+Why: docs/decisions/postgres.md#applications-enqueue-through-an-inbox
+"""
 
 from __future__ import annotations
 
@@ -6,21 +9,28 @@ import threading
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 from functools import cache
+from typing import Any, Final
 
 import psycopg
+from msgspec.structs import astuple
 
+from tessera.core.errors import Unavailable
+from tessera.core.limits import CACHED_ROWS_MAX
 from tessera.core.runtime import Runtime
 from tessera.storage import catalogue, dialects, hints
+from tessera.storage.jobs import Job
 from tessera.storage.metrics import EngineMetrics
-from tessera.storage.port import CommitSummary
-from tessera.storage.postgres import leased_tasks
+from tessera.storage.port import CommitSummary, Verb
 from tessera.storage.postgres.connection import ENGINE, Connection, Prepared, connect
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.durability import Disk
-from tessera.storage.postgres.inbox import Inbox
 from tessera.storage.postgres.pipeline import Pipeline
 from tessera.storage.postgres.rows import Session
-from tessera.storage.remote_clock import Clock
+from tessera.storage.remote_engine import Clock
+
+LEASED_TASK_QUERY: Final = "task_named"  # the statement whose results are cached
+LEASING_WRITES: Final = ("insert_lease", "extend_lease")  # the writes whose rows are the tasks' new versions
+DELIVERY_WAIT_SECONDS_MAX: Final = 5
 
 
 @cache
@@ -61,7 +71,7 @@ class Database:
         self.inbox = Inbox(self.hints.engine_operations["deliver"])
         statements = _statements()
         self.prepared = {name: Prepared(parsed) for name, parsed in {**statements, **ENGINE}.items()}
-        self.leased = leased_tasks.LeasedTasks(self.prepared[leased_tasks.LEASED_TASK_QUERY])
+        self.leased = LeasedTasks(self.prepared[LEASED_TASK_QUERY])
         self.forgets: dict[str, list[str]] = {}  # statement -> the cached statements that it invalidates
         for name, statement in statements.items():
             for writer in statement.remembered_until:
@@ -104,3 +114,65 @@ class Database:
         """Close the connection that was opened at startup, unless a writer has taken it over."""
         while self._spare:
             self._spare.pop()[0].close()
+
+
+class LeasedTasks:
+    """Committed task rows by id, shared by all connections. Any of them may be out of date."""
+
+    def __init__(self, query: Prepared) -> None:
+        self._query = query
+        self._rows: dict[object, tuple[object, ...]] = {}
+
+    def get(self, task_id: object) -> Any:
+        """Return a task's row, or None."""
+        columns = self._rows.get(task_id)
+        return columns and self._query.make(columns)
+
+    def update(self, committed: Mapping[str, Any]) -> None:
+        """Remember the rows that have a lease, and forget the other tasks."""
+        if len(self._rows) >= CACHED_ROWS_MAX:
+            self._rows.clear()
+        for task_id, row in committed.items():
+            if row is None or row.expires_at is None:
+                self._rows.pop(task_id, None)
+            else:
+                self._rows[task_id] = astuple(row)[: self._query.columns]  # without a claimed task's input
+
+
+class Undelivered(Exception):
+    """An operation must return its connection, wait for a delivery and start again."""
+
+    def __init__(self, ended: threading.Event) -> None:
+        super().__init__("the inbox has undelivered tasks")
+        self._ended = ended
+
+    def wait(self) -> None:
+        """Wait for the delivery. One that is slow or fails must not stop other work."""
+        self._ended.wait(DELIVERY_WAIT_SECONDS_MAX)
+
+
+class Inbox:
+    """Runs `deliver` in separate transactions, once an engine has set `add_job`."""
+
+    def __init__(self, deliver: Verb) -> None:
+        self.add_job: Callable[[Job], None] | None = None
+        self._deliver = deliver
+        self._running: set[threading.Event] = set()
+
+    def deliver(self, last: int | None, *, must_wait: bool) -> None:
+        """Start to deliver any rows up to the number `last`. With `must_wait`, then raise `Undelivered`."""
+        if last is None or self.add_job is None or (self._running and not must_wait):
+            return
+        ended = threading.Event()
+
+        def end(outcome: object) -> None:
+            self._running.remove(ended)
+            ended.set()
+
+        self._running.add(ended)
+        try:
+            self.add_job(Job(self._deliver, (last,), end))
+        except Unavailable as closed:
+            end(closed)
+        if must_wait:
+            raise Undelivered(ended)

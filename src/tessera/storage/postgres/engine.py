@@ -1,13 +1,20 @@
-"""The PostgreSQL engines: one for threads (library, CLI) and one for an event loop (service)."""
+"""The PostgreSQL engines: one for threads (library, CLI) and one for an event loop (service).
+
+After an upgrade, older versions cannot open the store. A look at it from a newer installation must not
+prevent a fleet's processes from restarting.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import threading
+from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Executor
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, Protocol
+from weakref import WeakValueDictionary
 
 import psycopg
 
@@ -17,21 +24,20 @@ from tessera.core.runtime import Runtime
 from tessera.storage.jobs import Job, answer, name_of
 from tessera.storage.port import CommitSummary, IdleWorker, LoopWrites, StoreStarting, Verb
 from tessera.storage.postgres.connection import Connection, Unreachable, may_be_starting, translate_error
-from tessera.storage.postgres.database import Database
+from tessera.storage.postgres.database import Database, Undelivered
 from tessera.storage.postgres.dsn import Dsn
-from tessera.storage.postgres.inbox import Undelivered
 from tessera.storage.postgres.listener import Listener
-from tessera.storage.postgres.loop_writes import PostgresLoopWrites
+from tessera.storage.postgres.migrate import is_part, set_up, version_of
 from tessera.storage.postgres.notifications import encoded_idle
+from tessera.storage.postgres.other_nodes import require
 from tessera.storage.postgres.pool import STALL_SECONDS, Pool, Use
 from tessera.storage.postgres.readers import PostgresSnapshot, Readers
 from tessera.storage.postgres.rows import InboxAddress
-from tessera.storage.postgres.schemas import set_up
 from tessera.storage.postgres.write_queue import WriteQueue
-from tessera.storage.remote_engine import Deliver, RemoteEngine, RemoteLoopEngine
+from tessera.storage.remote_engine import Deliver, RemoteEngine, RemoteLoopEngine, RemoteLoopWrites
+from tessera.storage.sqlite.migrate import newest_version
 
 SERVICE_POOL_CONNECTIONS: Final = 10  # the default `pool_size` of a service
-
 # Each type of write has its own queue, so that it shares no transaction with another type.
 _QUEUES = {
     "heartbeats": Use.HEARTBEAT,
@@ -41,6 +47,10 @@ _QUEUES = {
     "claiming": Use.WRITE,
     "other": Use.WRITE,
 }
+_TOO_OLD: Final = (
+    "the store must be upgraded before this version can use it, but other processes may be using it: "
+    "use their version, or follow the upgrade guide and run `tessera upgrade-store`"
+)
 
 
 def _set_up(database: Database, connection: Connection) -> None:
@@ -193,3 +203,69 @@ class PostgresLoopEngine(RemoteLoopEngine):
         super().__init__(
             partial(_Backend, self._database, SERVICE_POOL_CONNECTIONS), self._database.meter, loop
         )
+
+
+class GuardedEngine(PostgresEngine):
+    """Refuses an older store unless nothing else is connected to its database."""
+
+    def _set_up(self, database: Database, connection: Connection) -> None:
+        version = version_of(connection) if connection.session.has_store else None
+        if version is not None and version < newest_version() and not is_part(connection):
+            # A pooler hides the processes behind it.
+            require(
+                lambda: not (connection.is_pooled or connection.run("other_sessions")),
+                database.runtime,
+                _TOO_OLD,
+            )
+        super()._set_up(database, connection)
+
+
+class Channel(Protocol):
+    """A store's notification channel."""
+
+    @property
+    def is_listening(self) -> bool:
+        """False behind a connection pooler, and while no connection is available for listening."""
+
+    def publish(self, idle: IdleWorker) -> None:
+        """Send a notice, or drop it if the database is busy or unavailable."""
+
+
+class PostgresLoopWrites(RemoteLoopWrites):
+    """The implementation of `NotifyingLoopWrites`."""
+
+    def __init__(
+        self, engine: RemoteEngine, loop: asyncio.AbstractEventLoop, threads: Executor, channel: Channel
+    ) -> None:
+        super().__init__(engine, loop)
+        self._threads = threads
+        self._channel = channel
+        self._calls: WeakValueDictionary[str, asyncio.Event] = WeakValueDictionary()
+        self._subscriber: Callable[[CommitSummary], None] | None = None
+        self._unsent: deque[IdleWorker] = deque()
+        self._sending = threading.Lock()
+
+    def on_call(self, permit: str, called: asyncio.Event) -> bool:
+        self._calls[permit] = called
+        self._engine.watch(self._on_commit)
+        return self._channel.is_listening
+
+    def subscribe(self, callback: Callable[[CommitSummary], None]) -> None:
+        self._subscriber = callback
+
+    def publish(self, idle: IdleWorker) -> asyncio.Future[None] | None:
+        if not self._channel.is_listening:
+            return None
+        self._unsent.append(idle)
+        return self._loop.run_in_executor(self._threads, self._publish_oldest)
+
+    def _publish_oldest(self) -> None:
+        with self._sending:  # a worker would stay in line if its leaving overtook its joining
+            self._channel.publish(self._unsent.popleft())
+
+    def _on_commit(self, news: CommitSummary) -> None:
+        if news.called and (called := self._calls.get(news.called)):
+            self._call_on_loop(called.set)
+        if self._subscriber and (news.foreign or news.ready or news.idle):
+            self._call_on_loop(self._subscriber, news)
+        super()._on_commit(news)

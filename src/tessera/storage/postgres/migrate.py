@@ -9,15 +9,18 @@ Migrations are additive and share SQLite's version numbers.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
 import psycopg
+from psycopg import errors
 
 from tessera.core.errors import Unavailable
 from tessera.core.runtime import Runtime
-from tessera.storage.migration_dialects import migration_for_postgres
-from tessera.storage.postgres.connection import ADVISORY_CLASS
+from tessera.storage.dialects import migration_for_postgres
+from tessera.storage.postgres.connection import ADVISORY_CLASS, Connection
+from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.upgrade import MIGRATING, Upgrade
 from tessera.storage.sqlite import migrate as migrate_files
 
@@ -27,6 +30,31 @@ MOVE_IN_PROGRESS: Final = "a store is being moved to this database"
 FINISH_MOVE_HINT: Final = "run `tessera migrate-store` again to finish the move"
 _BEGUN_WITH = 4  # the version of the first PostgreSQL migration
 _EARLIER = ("queue", "blobs", "feeds", "parks")  # the SQLite migrations that it includes
+
+
+def set_up(connection: Connection, dsn: Dsn, runtime: Runtime, *, whole: bool = True) -> None:
+    """Create the URL's `schema` if it is missing, then create or upgrade the store with `migrate`."""
+    session = connection.session
+    if dsn.schema and session.missing_schema:
+        # Another node may be creating it too. A lack of privileges is reported below.
+        with suppress(errors.DuplicateSchema, errors.UniqueViolation, errors.InsufficientPrivilege):
+            connection.execute(f"create schema {session.search_path}")
+        session = connection.read_session(dsn)
+    if not session.has_store:
+        if session.default_store and not dsn.schema and connection.info.backend_pid != session.process:
+            raise Unavailable(
+                f"search_path {session.search_path} has no store, but schema {session.default_store} has "
+                "one, perhaps because the connection pooler used to ignore `options`: choose a schema in "
+                f"the URL, such as schema={session.default_store}",
+                definite=True,
+            )
+        if session.missing_schema:
+            raise Unavailable(
+                f"schema {session.missing_schema} does not exist, or this role may not use it: create the "
+                f'schema with `create schema "{session.missing_schema}" authorization ROLE`',
+                definite=True,
+            )
+    migrate(connection, runtime, whole=whole, lock_class=session.lock_class)
 
 
 def migrate(

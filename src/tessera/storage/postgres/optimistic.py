@@ -14,14 +14,14 @@ from typing import Any
 
 from tessera.core.errors import TesseraError
 from tessera.core.limits import NEVER_US
+from tessera.storage.hints import Kind, Lock
 from tessera.storage.jobs import Job, name_of, run_grouped
-from tessera.storage.lock_order import Kind, Lock
 from tessera.storage.port import Overdue
-from tessera.storage.postgres import leased_tasks
-from tessera.storage.postgres.batching import Batching
+from tessera.storage.postgres import database
 from tessera.storage.postgres.locks.held import LockBusy
 from tessera.storage.postgres.pipeline import PendingResult
 from tessera.storage.postgres.rows import Opening
+from tessera.storage.postgres.transaction import Batching
 from tessera.storage.transactions import Pending, RemoteTransaction
 
 
@@ -112,7 +112,7 @@ class OptimisticTransaction(RemoteTransaction):
         row = self._writer.recall(name, **params)
         if row is None:
             raise NeedsDatabase
-        if name == leased_tasks.LEASED_TASK_QUERY:
+        if name == database.LEASED_TASK_QUERY:
             self.tasks[row.serial] = row
         self.deadline = min(self.deadline, getattr(row, "expires_at", None) or NEVER_US)
         return row

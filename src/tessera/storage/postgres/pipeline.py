@@ -5,6 +5,12 @@ This uses libpq's pipeline mode without psycopg's cursors. A statement then cost
 
 Each message ends with a pipeline sync point, so that the server counts the connection as idle. If the
 client then freezes, the server's idle-transaction timeout frees the client's locks.
+
+A plan that was made while a table had a few rows may scan that table. PostgreSQL keeps the plan until the
+table is analyzed again, however much it grows. The statement `expire_plans` discards a session's plans once a
+table has grown eightfold, but costs too much to run in every transaction.
+
+Why: docs/decisions/postgres.md#plans-expire-as-tables-grow
 """
 
 from __future__ import annotations
@@ -14,7 +20,7 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import closing, suppress
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 import psycopg
 from psycopg.adapt import Transformer
@@ -23,15 +29,16 @@ from psycopg.pq import ExecStatus
 from psycopg.pq.abc import PGresult
 
 from tessera.core.errors import Unavailable
-from tessera.core.limits import CONNECT_SECONDS_MAX
+from tessera.core.limits import CONNECT_SECONDS_MAX, SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.storage.postgres.connection import ENGINE, POLL_SECONDS, Connection, Prepared
-from tessera.storage.postgres.plan_expiry import PlanExpiry
 from tessera.storage.sqlite.migrate import UPGRADED
 
 _GOOD = (ExecStatus.TUPLES_OK, ExecStatus.COMMAND_OK)
 _CONFIGURE = Prepared(ENGINE["configure"])
 _EXPIRE_PLANS = ENGINE["expire_plans"]
+UNCHECKED_SECONDS_MAX: Final = 1  # for growth that other connections cause
+UNCHECKED_ROWS_MAX: Final = 2_000  # for growth that this connection causes, even within one transaction
 
 
 class PendingResult:
@@ -250,3 +257,38 @@ def _encoded(params: tuple[object, ...]) -> tuple[list[bytes | None], list[int] 
             formats = formats or [0] * len(params)
             formats[index] = 1
     return values, formats
+
+
+class PlanExpiry:
+    """Tracks the time that has passed, and the rows that a connection has sent, since its last check."""
+
+    def __init__(self, runtime: Runtime) -> None:
+        self._elapsed_us = runtime.elapsed_us
+        self._checked_us = self._elapsed_us()
+        self._rows = 0
+        self._in_transaction = False
+
+    def is_due_before(self, statement: Prepared, params: tuple[object, ...]) -> bool:
+        """Count a statement. Return True if a check must precede it, within its transaction."""
+        if statement.name in ("begin", "begin_snapshot", "commit", "rollback"):
+            self._in_transaction = statement.name.startswith("begin")
+            return False
+        if not self._in_transaction:
+            return False
+        rows = _rows_in(statement, params) if statement.takes_lists else 0
+        now_us = self._elapsed_us()
+        self._rows += rows
+        is_recent = now_us - self._checked_us < UNCHECKED_SECONDS_MAX * SECOND_US
+        if is_recent and self._rows < UNCHECKED_ROWS_MAX:
+            return False
+        self._checked_us = now_us
+        self._rows = rows  # the check does not see what this statement writes
+        return True
+
+
+def _rows_in(statement: Prepared, params: tuple[object, ...]) -> int:
+    """Estimate the length of a statement's lists. Commas within items only bring the next check forward."""
+    commas = [each.count(",") for each in params if isinstance(each, str) and each.startswith(("{", "["))]
+    if statement.as_rows:  # all its arrays have the same length
+        return min(commas, default=0)
+    return max(commas, default=0)

@@ -20,7 +20,7 @@ from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.durability import READ_NOT_REPLICATED
 from tessera.storage.postgres.pipeline import Pipeline
 from tessera.storage.postgres.pool import Busy, Loan, Pool, Use
-from tessera.storage.read_only import ReadOnly
+from tessera.storage.transactions import ReadOnly
 
 STANDBY_QUERY_SECONDS_MAX: Final = 2  # how long a query waits for a standby that is already lagging
 

@@ -13,9 +13,9 @@ from __future__ import annotations
 
 import re
 import select
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import psycopg
 from psycopg import errors
@@ -26,12 +26,10 @@ from tessera.core.errors import Unavailable
 from tessera.core.limits import CONNECT_SECONDS_MAX, SECOND_US
 from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
-from tessera.storage.conversions import POSTGRES_TEXT, with_conversion
-from tessera.storage.postgres.migration_steps import Step, new_tables, next_step
+from tessera.storage.old_markers import POSTGRES_TEXT, with_conversion
 from tessera.storage.sqlite.migrate import Migration
 
 log = get_logger("tessera.storage")
-
 MIGRATING: Final = 1  # the advisory lock for schema changes
 LOCK_WAIT_MS: Final = 250  # how long running work can be held up by one statement's wait
 BLOCKED_SECONDS_MAX: Final = 60
@@ -63,6 +61,9 @@ do $$ declare given record; begin
       coalesce(nullif(given.grantee, 0)::regrole::text, 'public'));
   end loop;
 end $$"""
+_TOKEN: Final = re.compile(r"""--[^\n]*|'[^']*'|"[^"]*"|(\$\w*\$).*?\1|\w+|.""", re.DOTALL)
+_NEW_TABLE: Final = re.compile(r"create (?:table|view) (\w+)")
+_NEW_INDEX: Final = re.compile(r"create (?:unique )?index (?P<index>\w+)\s+on (?P<table>\w+)")
 
 
 class Blocked(Unavailable):
@@ -238,3 +239,41 @@ def _send(connection: psycopg.Connection[Any], batches: list[list[str]], on_wait
     pg.exit_pipeline_mode()
     if failures:
         raise failures[0]
+
+
+class Step(NamedTuple):
+    """Statements that commit together, or one statement that builds an index."""
+
+    statements: list[str]
+    index_name: str | None  # set if the step builds an index
+    is_last: bool  # this step completes its migration
+
+
+def next_step(script: str, applied: int) -> Step:
+    """Return the step that follows the first `applied` statements of a migration."""
+    remaining = list(statements_of(script))[applied:]
+    for position, statement in enumerate(remaining):
+        new = _NEW_INDEX.match(statement)
+        if new is None or new["table"] in new_tables(script):
+            continue
+        if position > 0:
+            return Step(remaining[:position], None, is_last=False)
+        return Step([statement], new["index"], is_last=len(remaining) == 1)
+    return Step(remaining, None, is_last=True)
+
+
+def new_tables(script: str) -> set[str]:
+    """Return the names of the tables and views that a migration creates."""
+    return set(_NEW_TABLE.findall(script))
+
+
+def statements_of(script: str) -> Iterator[str]:
+    """Split an SQL script into statements, and remove its comments."""
+    statement = ""
+    for token in _TOKEN.finditer(script + "\n;"):
+        if token[0] == ";":
+            if statement.strip():
+                yield statement.strip()
+            statement = ""
+        elif not token[0].startswith("--"):
+            statement += token[0]

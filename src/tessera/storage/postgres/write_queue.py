@@ -1,4 +1,4 @@
-"""Queues of write operations, and the threads that run them on borrowed connections.
+"""Queues of write operations, and the threads that run and retry them on borrowed connections.
 
 The operations in a queue share one transaction, and larger batches cost less per operation. So normally only
 one thread per queue works, while the next batch builds up. More threads join in if operations have waited a
@@ -8,6 +8,7 @@ borrowed for only one transaction.
 
 from __future__ import annotations
 
+import logging
 import threading
 from collections import deque
 from contextlib import ExitStack
@@ -16,14 +17,13 @@ from typing import Final
 import psycopg
 
 from tessera.core.errors import TesseraError, Unavailable
-from tessera.core.limits import SECOND_US
+from tessera.core.limits import DATABASE_WAIT_SECONDS_MAX, LOST_RACES_MAX, SECOND_US
 from tessera.core.loggers import get_logger
-from tessera.storage.jobs import Job
+from tessera.storage.jobs import AGAIN, Job, name_of
 from tessera.storage.port import LostRace
-from tessera.storage.postgres.connection import Lost, UnknownOutcome
-from tessera.storage.postgres.inbox import Undelivered
+from tessera.storage.postgres.connection import Lost, UnknownOutcome, translate_error
+from tessera.storage.postgres.database import Database, Undelivered
 from tessera.storage.postgres.pool import Loan, Pool, Use
-from tessera.storage.postgres.retries import Write
 from tessera.storage.remote_engine import Deliver
 
 POSTGRES_BACKLOG_THRESHOLD: Final = 24  # start a second writer thread when this many operations are waiting
@@ -31,14 +31,13 @@ LATE_SECONDS: Final = 0.004  # or when operations have waited this long
 # Delays before a claim retries tasks that were locked by other transactions.
 CLAIM_RETRY_DELAYS_SECONDS: Final = (0.01, 0.03, 0.1)
 WRITE_THREADS_MAX: Final = 3  # concurrent transactions for each type of write operation
-
 log = get_logger("tessera.storage")
-
 _PAUSE_SECONDS = 0.1  # before an unavailable database is tried again
 # A slower transaction has probably queued for a lock. More connections would lengthen that queue, whereas
 # a larger batch takes the lock only once.
 _CONGESTED_SECONDS = 0.25
 _CONGESTED_WAIT_SECONDS_MAX = 4
+POSTGRES_BATCH_MAX: Final = 128  # operations per transaction on PostgreSQL
 
 
 class WriteQueue:
@@ -241,3 +240,91 @@ class WriteQueue:
     def _finish(self, writes: list[Write]) -> None:
         if writes:
             self._deliver([write.job for write in writes])
+
+
+class Write:
+    """A queued job, and the record of its attempts.
+
+    Attributes:
+        is_optimistic: Whether the job may run on cached rows.
+        batch_max: The most jobs that its next transaction may have.
+    """
+
+    def __init__(self, job: Job, database: Database) -> None:
+        self.job = job
+        self.is_optimistic = database.hints.is_optimistic(job)
+        # Unless they run as one, the later jobs of a batch would read while a deferred lock is held.
+        runs_alone = not getattr(job.verb, "for_many", None) and database.hints.locks_to_defer([job])
+        self.batch_max = 1 if runs_alone else POSTGRES_BATCH_MAX
+        self.empty_claims = 0
+        self._database = database
+        self._reset()
+
+    def retries_after_commit(self) -> bool:
+        """Return True if the committed transaction only processed overdue work that precedes the job."""
+        if self.job.outcome is not AGAIN:
+            return False
+        self.batch_max = 1
+        self._reset()  # only consecutive failures count, however many transactions the job needs
+        return True
+
+    def retries_after(self, error: Exception, *, batch_size: int = 1, on_reserve: bool = False) -> bool:
+        """Return True if the job should run again after `error`. Otherwise, set the job's outcome.
+
+        Args:
+            error: Why the transaction failed, or could not begin.
+            batch_size: The number of jobs in the transaction, any of which may have caused the error.
+            on_reserve: Whether it ran on the pool's reserve, where lock waits end early.
+        """
+        job = self.job
+        job.overdue_processed = self._overdue_processed
+        job.has_conflicted |= isinstance(error, LostRace)
+        if isinstance(error, UnknownOutcome):
+            job.outcome = error
+            return False
+        if batch_size > 1:
+            # A brief wait may only have met a busy lock, for which every separate job would queue again.
+            was_brief = on_reserve and isinstance(error, psycopg.errors.LockNotAvailable)
+            self.batch_max = (batch_size + 1) // 2 if was_brief else 1
+        if batch_size > 1 or self._is_transient(error, on_reserve):
+            job.outcome = None
+            return True
+        job.outcome = _reported(error)
+        if isinstance(error, Lost | LostRace | Unavailable):
+            log.warning("operation %s failed: %s", name_of(job.verb), job.outcome)
+        elif job.outcome is not error:
+            level = logging.ERROR if type(job.outcome) is TesseraError else logging.WARNING
+            log.log(level, "operation %s failed", name_of(job.verb), exc_info=error)
+        return False
+
+    def _reset(self) -> None:
+        self._races = self._losses = 0
+        self._overdue_processed = self.job.overdue_processed
+        self._until = self._database.runtime.elapsed_us() + DATABASE_WAIT_SECONDS_MAX * SECOND_US
+        self.job.until = self._until
+
+    def _is_transient(self, error: Exception, on_reserve: bool) -> bool:
+        if isinstance(error, LostRace):
+            log.debug("an operation lost a race: %s", error)
+            self._races += 1
+            return self._races < LOST_RACES_MAX
+        has_time = self._database.runtime.elapsed_us() < self._until
+        if isinstance(error, psycopg.errors.LockNotAvailable):
+            return on_reserve and has_time
+        if self._database.closing.is_set():
+            return False
+        if isinstance(error, Lost):
+            self._losses += 1
+            return has_time or self._losses == 1  # noticing the first loss may have taken all the time
+        return isinstance(error, Unavailable) and has_time
+
+
+def _reported(error: Exception) -> TesseraError:
+    """Return the error that the caller of a failed operation sees."""
+    if isinstance(error, TesseraError):
+        return error
+    if isinstance(error, LostRace):
+        return Unavailable("the operation kept conflicting with other writes; try again", definite=True)
+    if isinstance(error.__cause__, psycopg.errors.ReadOnlySqlTransaction):  # why the connection was closed
+        return translate_error(error.__cause__)
+    return translate_error(error)

@@ -11,6 +11,8 @@ Task counts, events and a row that records the commit are sent with the commit, 
 locked for a round trip.
 
 Why: docs/decisions/postgres.md#operations-lock-the-rows-that-they-read
+
+Why: docs/decisions/postgres.md#unknown-commits-are-resolved
 """
 
 from __future__ import annotations
@@ -27,6 +29,7 @@ from psycopg.pq import TransactionStatus
 from tessera.core.errors import TesseraError
 from tessera.core.limits import (
     CLOSING_DISK_SECONDS_MAX,
+    DATABASE_WAIT_SECONDS_MAX,
     IDLE_WRITE_SECONDS_MAX,
     OPTIMISTIC_PAUSE_TRANSACTIONS,
     OVERDUE_ROUNDS_MAX,
@@ -34,26 +37,22 @@ from tessera.core.limits import (
 )
 from tessera.core.loggers import get_logger
 from tessera.core.states import READY, STATES
-from tessera.storage.hints import Read
+from tessera.storage.hints import Locks, Read
 from tessera.storage.jobs import AGAIN, Backlog, Job, run_grouped
-from tessera.storage.lock_order import Locks
 from tessera.storage.port import LostRace, Overdue
-from tessera.storage.postgres.batching import Batching
-from tessera.storage.postgres.commit_status import was_committed
-from tessera.storage.postgres.connection import Lost, conflict_of, give_up_after, is_lost
+from tessera.storage.postgres.connection import Lost, UnknownOutcome, conflict_of, give_up_after, is_lost
 from tessera.storage.postgres.database import Database
-from tessera.storage.postgres.locks.held import LockBusy
-from tessera.storage.postgres.missing_locks import MissingLocks
+from tessera.storage.postgres.locks.held import LockBusy, MissingLocks
 from tessera.storage.postgres.notifications import EVERYTHING, encoded
 from tessera.storage.postgres.optimistic import OptimisticTransaction
 from tessera.storage.postgres.pipeline import Pipeline
 from tessera.storage.postgres.rows import Opening
-from tessera.storage.postgres.transaction import PostgresTransaction
+from tessera.storage.postgres.transaction import Batching, PostgresTransaction
 from tessera.storage.transactions import Pending
 
 RELOCKS_MAX: Final = 8  # reruns of an operation that read rows it had not locked
-
 log = get_logger("tessera.storage")
+_PAUSE_SECONDS = 0.2
 
 
 class Writer(Batching):
@@ -422,3 +421,35 @@ class Writer(Batching):
         for unsent in (self.pending, self.deferred, self.wanted, self.held_back, self.notices):
             unsent.clear()
         self.invalidates_caches = self.wrote = False
+
+
+def was_committed(database: Database, writer: str, number: int) -> bool:
+    """Find out whether a transaction committed, after its connection was lost.
+
+    Every transaction that writes also inserts a marker row, keyed by its connection's name (`writer`) and its
+    sequence `number`. The check looks for that row, so it works even after a restart or failover. If the row
+    is missing, the check inserts a placeholder that keeps the transaction from committing later.
+
+    True means committed and on disk. False means that the transaction did not commit and never will. Raises
+    `UnknownOutcome` if the database does not respond in time.
+    """
+    until = database.runtime.elapsed_us() + DATABASE_WAIT_SECONDS_MAX * SECOND_US
+    find_mark = database.prepared["find_mark"]
+    mark = find_mark.bind({"writer": writer, "number": number, "at": database.clock.last})
+    while True:
+        try:
+            with database.borrow(DATABASE_WAIT_SECONDS_MAX) as pipeline:
+                connection = pipeline.connection
+                connection.warnings.clear()
+                with database.disk.bounded(connection):
+                    found = pipeline.run(find_mark, mark).only().value
+                if not connection.warnings:
+                    return bool(found >= 0)
+        except (TesseraError, psycopg.Error) as error:
+            log.info("could not check the outcome of a commit yet: %s", type(error).__name__)
+        if database.closing.is_set() or database.runtime.elapsed_us() > until:
+            detail = (
+                "lost the database connection during a commit, so its outcome is unknown: retry the request"
+            )
+            raise UnknownOutcome(detail, definite=False)
+        database.closing.wait(_PAUSE_SECONDS)

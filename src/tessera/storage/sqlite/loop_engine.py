@@ -38,12 +38,11 @@ from tessera.core.system.fork_detection import notice_fork
 from tessera.storage.forks import USED_BY_PARENT, forbid_reopen, register_fork_hooks
 from tessera.storage.jobs import AGAIN, READ_THREADS, Job, answer, lane_of, resolve
 from tessera.storage.port import CommitSummary, Verb
-from tessera.storage.sqlite.checkpoints import Checkpointer
 from tessera.storage.sqlite.connection import Busy
 from tessera.storage.sqlite.lasting_locks import wal_position
 from tessera.storage.sqlite.readers import Readers
-from tessera.storage.sqlite.run_alone import run_alone
-from tessera.storage.sqlite.writer import Writer
+from tessera.storage.sqlite.wal import Checkpointer
+from tessera.storage.sqlite.writer import Writer, run_alone
 
 CLAIMS_PER_TURN_MAX: Final = 12  # per event loop iteration, so that other requests are not starved
 

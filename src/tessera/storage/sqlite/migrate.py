@@ -20,7 +20,7 @@ import apsw
 
 from tessera.core.errors import Unavailable
 from tessera.core.runtime import Runtime
-from tessera.storage.migration_dialects import migration_for_sqlite
+from tessera.storage.dialects import migration_for_sqlite
 
 APPLICATION_ID = 0x54455353  # "TESS", stored in the file header
 SCHEMA = Path(__file__).parents[1] / "schema.sql"
@@ -135,7 +135,7 @@ def _step(connection: apsw.Connection, runtime: Runtime, known: list[Migration])
             f"this version supports {len(known)}): upgrade Tessera, or open an older backup",
             definite=True,
         )
-    from tessera.storage.conversions import SQLITE_TEXT, with_conversion  # deferred: upgrades are rare
+    from tessera.storage.old_markers import SQLITE_TEXT, with_conversion  # deferred: upgrades are rare
 
     missing = known[version : version + 1]
     for _, name, text in missing:

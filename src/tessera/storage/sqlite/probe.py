@@ -9,7 +9,7 @@ from typing import Any
 import apsw
 from msgspec import Struct
 
-from tessera.storage import catalogue, disk_checks, file_systems, store_files
+from tessera.storage import catalogue, disk_checks, store_files
 from tessera.storage.sqlite import lasting_locks, lock_holders
 from tessera.storage.sqlite.connection import connect_read_only, translate_error
 from tessera.storage.sqlite.migrate import APPLICATION_ID, migrations
@@ -57,7 +57,7 @@ def probe(path: str, timeout_ms: int) -> Facts:
         "schema_known": len(migrations()),
         "holders": lock_holders.holders(path),
         "sqlite": apsw.sqlite_lib_version(),
-        "file_system_risk": file_systems.file_system_risk(path),
+        "file_system_risk": disk_checks.file_system_risk(path),
     }
     with suppress(OSError):
         facts["left_behind"] = sorted(

@@ -16,13 +16,11 @@ from tessera.core.limits import LOOK_SECONDS_MAX, LOST_RACES_MAX, READERS_MAX
 from tessera.core.loggers import logger
 from tessera.core.runtime import Runtime
 from tessera.storage.port import Verb
-from tessera.storage.read_only import ReadOnly
-from tessera.storage.sqlite.clock import Clock
-from tessera.storage.sqlite.connection import connect, connect_read_only, translate_error
+from tessera.storage.sqlite.connection import Prepared, connect, connect_read_only, prepare, translate_error
 from tessera.storage.sqlite.lasting_locks import block_checkpoints, has_read_mark, wal_position
 from tessera.storage.sqlite.migrate import upgraded
-from tessera.storage.sqlite.prepared_statements import Prepared, prepare
-from tessera.storage.sqlite.writer import Writer
+from tessera.storage.sqlite.writer import Clock, Writer
+from tessera.storage.transactions import ReadOnly
 
 log = logger("tessera.storage")
 

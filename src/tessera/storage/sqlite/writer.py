@@ -5,10 +5,13 @@ before the commit. An operation raises errors only before its first write, so a 
 to undo and needs no savepoint.
 
 A commit does not sync the disk. The caller must wait for a sync (see `wal.py`) before it returns a result.
+
+Why: docs/decisions/sqlite.md#the-clock-never-runs-backwards
 """
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import chain
@@ -17,20 +20,17 @@ from typing import Any, Final
 import apsw
 
 from tessera.core.errors import TesseraError, Unavailable
-from tessera.core.limits import BUSY_SECONDS_MAX, OVERDUE_ROUNDS_MAX
+from tessera.core.limits import BUSY_SECONDS_MAX, LOST_RACES_MAX, OVERDUE_ROUNDS_MAX
 from tessera.core.loggers import logger
 from tessera.core.runtime import Runtime
 from tessera.core.states import STATES
 from tessera.storage.disk_checks import Disk
-from tessera.storage.jobs import AGAIN, Backlog, Job, run_grouped
+from tessera.storage.jobs import AGAIN, Backlog, Job, name_of, run_grouped
 from tessera.storage.port import CommitSummary, LostRace, Overdue, Verb
-from tessera.storage.sqlite.checkpoints import AfterCommits
-from tessera.storage.sqlite.clock import Clock
-from tessera.storage.sqlite.connection import HELD, Busy, connect, translate_error
+from tessera.storage.sqlite.connection import HELD, Busy, Remembered, connect, prepare, translate_error
 from tessera.storage.sqlite.lasting_locks import LastingLocks, hold, release_locks, wal_position
-from tessera.storage.sqlite.migrate import migrate
-from tessera.storage.sqlite.prepared_statements import Remembered, prepare
-from tessera.storage.sqlite.wal import Wal
+from tessera.storage.sqlite.migrate import migrate, upgraded
+from tessera.storage.sqlite.wal import AfterCommits, Wal
 from tessera.storage.transactions import EVENT_FIELDS, Pending, PendingTransaction
 
 log = logger("tessera.storage")
@@ -334,3 +334,75 @@ def _open(path: str, runtime: Runtime) -> tuple[apsw.Connection, LastingLocks]:
         release_locks(locks, connection)
         raise
     return connection, locks
+
+
+def run_alone(writer: Writer, job: Job) -> None:
+    """Run one job in its own transaction, retrying after a write conflict.
+
+    Any error becomes the job's outcome, so that one failing operation cannot affect others.
+    """
+    overdue_processed = job.overdue_processed if job.outcome is AGAIN else 0
+    races = 0
+    while races < LOST_RACES_MAX:
+        try:
+            job.outcome = AGAIN
+            while job.outcome is AGAIN:
+                job.overdue_processed = overdue_processed
+                writer.begin()
+                writer.attempt([job])
+                job.number = writer.commit()
+                overdue_processed = job.overdue_processed
+                races = 0  # only consecutive failures count
+        except LostRace:
+            races += 1
+            writer.rollback()
+            job.outcome = Unavailable(
+                "the operation kept conflicting with other writes; try again", definite=True
+            )
+        except TesseraError as rejection:
+            writer.rollback()
+            job.outcome = rejection
+            return
+        except Exception as error:
+            writer.rollback()
+            job.outcome = upgraded(writer.connection) or translate_error(error)
+            name = name_of(job.verb)
+            if type(job.outcome) is TesseraError:
+                log.exception("operation %s failed", name)
+            else:  # no traceback: this error may repeat for every operation, and the disk may be full
+                log.warning("operation %s failed: %s", name, job.outcome)
+            return
+        else:
+            return
+
+
+class Clock:
+    """A thread-safe wall clock that never goes backwards.
+
+    If the system time steps back, this clock keeps advancing from its last value. An expired lease therefore
+    never becomes valid again.
+    """
+
+    def __init__(self, runtime: Runtime) -> None:
+        self._now_us = runtime.now_us
+        self._elapsed_us = runtime.elapsed_us
+        self._lock = threading.Lock()
+        self._last = 0
+        self._last_elapsed = runtime.elapsed_us()
+
+    def instant(self) -> int:
+        """Return the current time in microseconds since the Unix epoch."""
+        with self._lock:
+            elapsed = self._elapsed_us()
+            now = self._now_us()
+            least = self._last + elapsed - self._last_elapsed
+            self._last = now = least if now < least else now
+            self._last_elapsed = elapsed
+            return now
+
+    def outlive(self, instant: int) -> None:
+        """Advance the clock to at least `instant`, a time stored by an earlier run or another process."""
+        with self._lock:
+            elapsed = self._elapsed_us()
+            self._last = max(instant, self._last + elapsed - self._last_elapsed)
+            self._last_elapsed = elapsed

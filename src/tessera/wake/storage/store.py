@@ -15,8 +15,7 @@ import apsw
 
 from tessera.core.runtime import Runtime
 from tessera.storage import catalogue
-from tessera.storage.sqlite.connection import connect, translate_error
-from tessera.storage.sqlite.prepared_statements import prepare
+from tessera.storage.sqlite.connection import connect, prepare, translate_error
 from tessera.wake.errors import Storage
 from tessera.wake.limits import EVENTS_KEPT_MAX
 from tessera.wake.storage.task_texts import TaskTexts

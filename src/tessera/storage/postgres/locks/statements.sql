@@ -1,4 +1,4 @@
--- One statement for each kind of lock in storage/lock_order.py. `keys` is a JSON array of keys, each of which is an array.
+-- One statement for each kind of lock in storage/hints.py. `keys` is a JSON array of keys, each of which is an array.
 -- Every statement sorts what it locks.
 --
 -- Limits and budgets may have no row, so their names are advisory locks. The empty name stands for all names of its kind.
