@@ -20,6 +20,7 @@ from tessera.access.api_keys import caller_for, digest
 from tessera.access.grants import OWNER, Caller
 from tessera.api.operations import SURFACE
 from tessera.claims.configured_log import lazy_log, open_local_log
+from tessera.core import trace_context
 from tessera.core.credentials import key_files
 from tessera.core.errors import InvalidRequest, ScopeDenied, Unauthorized, Unavailable
 from tessera.core.limits import SECOND_US
@@ -34,8 +35,7 @@ from tessera.core.locations.store_urls import (
     is_service,
     resolve_store_url,
 )
-from tessera.core.network import trace_context
-from tessera.core.operations.progress import ProgressCallback, ignore_progress
+from tessera.core.progress import ProgressCallback, ignore_progress
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.system.install_hints import HOW_TO_GET_POSTGRES
 from tessera.core.system.user_name import user_name

@@ -10,7 +10,7 @@ from opentelemetry import trace
 from opentelemetry.trace import NonRecordingSpan, SpanContext, TraceFlags
 
 import tessera
-from tessera.core.network import trace_context
+from tessera.core import trace_context
 from tessera.library import Tessera
 from tessera.models import Raw
 from tessera.queue.models import Claim, TaskBatch, TaskSpec

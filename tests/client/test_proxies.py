@@ -9,7 +9,7 @@ import pytest
 
 import tessera
 from tessera.core.errors import InvalidRequest, Unavailable
-from tessera.core.network.proxies import proxy_for
+from tessera.core.proxies import proxy_for
 
 VARIABLES = ("http_proxy", "https_proxy", "all_proxy", "no_proxy")
 
@@ -42,7 +42,7 @@ def test_remote_service_uses_the_proxy(fake_server, http_response, monkeypatch) 
 
 
 def test_a_socks_proxy_resolves_the_name(monkeypatch) -> None:
-    monkeypatch.setattr("tessera.core.network.proxies.find_spec", bool)
+    monkeypatch.setattr("tessera.core.proxies.find_spec", bool)
 
     def refuse():
         with proxy.accept()[0] as connection:

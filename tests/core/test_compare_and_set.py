@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from tessera.core import compare_and_set
 from tessera.core.errors import VersionConflict
-from tessera.core.operations import compare_and_set
 
 
 def test_the_next_version() -> None:

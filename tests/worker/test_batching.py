@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 import tessera
 from tessera.core.errors import Unavailable
-from tessera.core.network.trace_context import current
+from tessera.core.trace_context import current
 from tessera.library import Door, Tessera
 from tessera.worker import Context, Worker
 from tessera.worker.worker import wake_on_arrival

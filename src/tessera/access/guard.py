@@ -7,8 +7,8 @@ from typing import Any
 
 from tessera.access import api_keys
 from tessera.access.grants import Caller
+from tessera.core.batch_outcomes import result_or_error
 from tessera.core.models import Model
-from tessera.core.operations.batch_outcomes import result_or_error
 from tessera.core.runtime import Runtime
 from tessera.storage.port import Transaction, Verb
 

@@ -31,7 +31,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, Unauthorized
 from tessera.core.limits import DAY_SECONDS, SECOND_US, SESSION_SECONDS, SIGN_IN_LINK_SECONDS
 from tessera.core.names import EFFECT_CLASSES
-from tessera.core.network.proxies import is_loopback
+from tessera.core.proxies import is_loopback
 from tessera.core.runtime import Runtime
 from tessera.core.system.user_name import user_name
 from tessera.storage.port import Transaction

@@ -8,7 +8,7 @@ from typing import Any
 from msgspec import structs
 
 from tessera import models
-from tessera.core.operations.progress import ProgressCallback, ignore_progress
+from tessera.core.progress import ProgressCallback, ignore_progress
 
 
 class DataErasureMethods:

@@ -8,7 +8,7 @@ from typing import Any, Protocol
 
 from tessera import models
 from tessera.core.errors import InvalidRequest
-from tessera.core.operations.progress import ProgressCallback, ignore_progress
+from tessera.core.progress import ProgressCallback, ignore_progress
 
 
 class Keeper(Protocol):

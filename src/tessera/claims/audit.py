@@ -33,7 +33,7 @@ from tessera.claims.workspaces import decode_names
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest, NotFound, Unavailable
 from tessera.core.limits import INTEGER_MAX, PAGE_MAX
-from tessera.core.operations.progress import ProgressCallback
+from tessera.core.progress import ProgressCallback
 from tessera.core.runtime import Runtime
 from tessera.storage.operations import Operation, ReadStep, Work
 from tessera.storage.port import Transaction

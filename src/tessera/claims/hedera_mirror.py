@@ -26,7 +26,7 @@ from tessera.claims.ordered_log import AppendResult
 from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.core.limits import CONTESTS_PER_CLAIM, PAGE_MAX, SECOND_US
 from tessera.core.loggers import get_logger
-from tessera.core.network.proxies import proxy_for
+from tessera.core.proxies import proxy_for
 from tessera.core.retries import retry_after_seconds
 from tessera.core.rows import Text
 from tessera.core.runtime import Runtime

@@ -40,7 +40,7 @@ from tessera.core.errors import Forbidden, InvalidRequest, NotFound, TesseraErro
 from tessera.core.limits import PAGE_DEFAULT
 from tessera.core.loggers import logger
 from tessera.core.names import DEFAULT_MAILBOX, OCTETS
-from tessera.core.operations.progress import ProgressCallback, ignore_progress
+from tessera.core.progress import ProgressCallback, ignore_progress
 from tessera.core.purposes import NoteKind, Purpose, Subject
 from tessera.core.runtime import runtime_of
 from tessera.core.states import ENDED_STATES, state_word

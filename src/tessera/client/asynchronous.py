@@ -16,7 +16,7 @@ from tessera.client.retries import RETRIES, RetryPolicy
 from tessera.client.timeouts import SILENCE_SECONDS
 from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.names import LEASE_KEEPERS, OMIT_BRIEF
-from tessera.core.network.proxies import proxy_for
+from tessera.core.proxies import proxy_for
 from tessera.core.runtime import Runtime, real_runtime
 
 CONNECTIONS_MAX: Final = 1_000  # each long-polling claim holds one

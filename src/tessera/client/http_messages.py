@@ -26,13 +26,12 @@ from tessera.api.operations import SURFACE, Row
 from tessera.client import error_responses
 from tessera.client.endpoint import Endpoint
 from tessera.client.retries import repeatable
-from tessera.core import retries
+from tessera.core import retries, trace_context
 from tessera.core.credentials import key_files
 from tessera.core.errors import InvalidRequest, TesseraError, Unauthorized, Unavailable
 from tessera.core.limits import BLOB_BYTES_MAX, SECOND_US
 from tessera.core.models import NULL, Model
 from tessera.core.names import API_VERSION, OTHER_BRIEFS
-from tessera.core.network import trace_context
 from tessera.core.runtime import Runtime
 from tessera.core.text.text_decoding import NotText, setting
 

@@ -10,7 +10,7 @@ from tessera.client.endpoint import Endpoint
 from tessera.client.http_messages import Received, Sent, Wire, closed_error, key_or_none
 from tessera.client.retries import RETRIES, RetryPolicy
 from tessera.core.errors import RateLimited, TesseraError, Unavailable
-from tessera.core.network.proxies import proxy_for
+from tessera.core.proxies import proxy_for
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.library import Tessera
 

@@ -22,7 +22,7 @@ from tessera import models
 from tessera.core import limits
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.limits import SECOND_US, STREAMS_PER_REQUEST_MAX
-from tessera.core.network.asgi_servers import EXIT_POLL_SECONDS, is_server_exiting
+from tessera.core.system.asgi_shutdown import EXIT_POLL_SECONDS, is_server_exiting
 from tessera.core.system.fork_detection import after_fork, notice_fork
 from tessera.durable.deploying.connection import Connection
 from tessera.queue.transcripts import stream_format

@@ -30,7 +30,7 @@ from tessera.claims.ordered_log import OrderedLog
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.names import EVENT_NUMBER
-from tessera.core.operations.progress import ProgressCallback, ignore_progress
+from tessera.core.progress import ProgressCallback, ignore_progress
 from tessera.core.rows import Numbers
 from tessera.core.runtime import Runtime
 from tessera.core.settings import log_from_environ

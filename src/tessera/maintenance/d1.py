@@ -9,7 +9,7 @@ from tempfile import TemporaryDirectory
 
 from tessera.claims.ordered_log import OrderedLog
 from tessera.core.errors import InvalidRequest, NotFound, TesseraError
-from tessera.core.operations.progress import ProgressCallback
+from tessera.core.progress import ProgressCallback
 from tessera.core.rows import Numbers
 from tessera.core.runtime import Runtime
 from tessera.core.times.timestamps import rfc3339_or_none

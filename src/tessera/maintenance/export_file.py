@@ -24,8 +24,8 @@ from tessera.core.errors import Forbidden, InvalidRequest, NotFound, Unavailable
 from tessera.core.limits import BATCH_BYTES_MAX, INTEGER_MAX
 from tessera.core.models import decode
 from tessera.core.names import VERSION
-from tessera.core.operations.progress import ProgressCallback
 from tessera.core.paging import all_pages
+from tessera.core.progress import ProgressCallback
 from tessera.maintenance.entries import FORMAT, read_entry, references
 from tessera.maintenance.models import Imported
 from tessera.queue.models import DefineLimit, DefineQueue, DefineSharedLimit, QueueConfig

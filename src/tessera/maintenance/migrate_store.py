@@ -16,7 +16,7 @@ from msgspec.structs import asdict
 
 from tessera.core.errors import Unavailable
 from tessera.core.names import REFLEXES, TOMBSTONES
-from tessera.core.operations.progress import ProgressCallback
+from tessera.core.progress import ProgressCallback
 from tessera.core.runtime import Runtime
 from tessera.data.recall import index
 from tessera.maintenance.models import Moved, Verified

@@ -13,7 +13,7 @@ from tessera.core.canonical_json import receipt_hash
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import VERIFY_BYTES_PAGE, VERIFY_ROWS_PAGE
 from tessera.core.names import EVENT_NUMBER, TOMBSTONES
-from tessera.core.operations.progress import ProgressCallback
+from tessera.core.progress import ProgressCallback
 from tessera.core.runtime import Runtime
 from tessera.core.states import DEAD, STATES
 from tessera.core.times.timestamps import rfc3339

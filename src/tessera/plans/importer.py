@@ -25,8 +25,8 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final
 from tessera.core import text_tasks
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import PAGE_MAX
-from tessera.core.operations.progress import ProgressCallback
 from tessera.core.paging import all_items
+from tessera.core.progress import ProgressCallback
 from tessera.core.text.text_decoding import TextReader
 from tessera.plans import structured
 from tessera.plans.identity import digest

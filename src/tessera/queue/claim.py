@@ -15,13 +15,19 @@ from functools import partial
 from msgspec import Struct, field, structs
 
 from tessera.access.grants import Caller, may_claim, reject_workspace_queue, require_queue_access, sees_queue
+from tessera.core.batch_outcomes import only, result_or_error
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import RETRY_AFTER_SECONDS_MAX
-from tessera.core.operations.batch_outcomes import only, result_or_error
 from tessera.core.runtime import Runtime
-from tessera.queue.claiming import candidates, queue_shares
-from tessera.queue.claiming.candidates import CandidateTasks, LimitCapacity, addresses_of, tasks_wanted
+from tessera.queue.claiming import queue_shares
+from tessera.queue.claiming.candidates import (
+    CandidateTasks,
+    LimitCapacity,
+    addresses_of,
+    retry_after,
+    tasks_wanted,
+)
 from tessera.queue.claiming.startable_tasks import Filters
 from tessera.queue.lifecycle import handover, leases, overdue
 from tessera.queue.limits import budgets, shared_usage
@@ -424,7 +430,7 @@ def _empty(
         earliest = tx.one("earliest_due", queue=queue.queue).value
         slot = _next_scheduled(tx, runtime, queue.queue)
         for due in (earliest, slot, group.assignments.first_expiry(queue)):
-            seconds = min(seconds, candidates.retry_after(due, tx.now))
+            seconds = min(seconds, retry_after(due, tx.now))
     return Empty(retry_after_seconds=seconds)
 
 

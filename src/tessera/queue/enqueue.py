@@ -15,10 +15,10 @@ from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, IdempotencyConflict, InvalidRequest, NotFound, TesseraError
 from tessera.core.limits import DEPENDENCIES_PER_TASK_MAX, DETAIL_CHARS_MAX, SECOND_US
 from tessera.core.names import EFFECT_RANK
-from tessera.core.network.trace_context import well_formed
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED, FAILED
 from tessera.core.text import label_text
+from tessera.core.trace_context import well_formed
 from tessera.queue.limits import resources, task_groups
 from tessera.queue.models import (
     Enqueued,

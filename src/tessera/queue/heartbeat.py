@@ -11,11 +11,11 @@ from types import SimpleNamespace
 from msgspec import Struct, structs
 
 from tessera.access.grants import Caller
+from tessera.core.batch_outcomes import with_problems
 from tessera.core.canonical_json import canonical
 from tessera.core.errors import Forbidden, InvalidRequest, TesseraError
 from tessera.core.limits import CHECKPOINT_BYTES_MAX, PROGRESS_BYTES_MAX
 from tessera.core.models import NULL
-from tessera.core.operations.batch_outcomes import with_problems
 from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED
 from tessera.core.text import text_sizes

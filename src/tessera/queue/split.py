@@ -17,10 +17,10 @@ from tessera.core import task_addresses
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest, ScopeDenied
 from tessera.core.names import EFFECT_RANK, LITE
-from tessera.core.network.trace_context import well_formed
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED
 from tessera.core.text import label_text
+from tessera.core.trace_context import well_formed
 from tessera.queue.lifecycle import leases
 from tessera.queue.limits import resources, task_groups
 from tessera.queue.models import Child, Children, FanOut, Split

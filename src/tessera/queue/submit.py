@@ -10,10 +10,10 @@ from collections.abc import Sequence
 from msgspec import Struct
 
 from tessera.access.grants import Caller, require_task_access, sees_workspace
+from tessera.core.batch_outcomes import only, result_or_error, with_problems
 from tessera.core.canonical_json import canonical, json_text, receipt_hash
 from tessera.core.errors import IdempotencyConflict, InvalidRequest, NotFound, StaleLease, TesseraError
 from tessera.core.limits import ERROR_BYTES_MAX, OUTPUT_BYTES_MAX
-from tessera.core.operations.batch_outcomes import only, result_or_error, with_problems
 from tessera.core.runtime import Runtime
 from tessera.core.states import STATES
 from tessera.core.text import text_sizes

@@ -13,7 +13,7 @@ from typing import Any
 from msgspec import structs
 
 from tessera.access.grants import Caller
-from tessera.core.operations.batch_outcomes import result_or_error, with_problems
+from tessera.core.batch_outcomes import result_or_error, with_problems
 from tessera.core.runtime import Runtime
 from tessera.core.states import WAITING
 from tessera.queue import claim, submit

@@ -20,7 +20,7 @@ from tessera.core import text_tasks
 from tessera.core.canonical_json import json_text
 from tessera.core.grouping import group_by
 from tessera.core.names import LANDING_KIND
-from tessera.core.operations.progress import ProgressCallback, ignore_progress
+from tessera.core.progress import ProgressCallback, ignore_progress
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes
 from tessera.data.recall import plain_text

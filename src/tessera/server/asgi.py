@@ -15,7 +15,7 @@ from tessera.core.errors import Unavailable
 from tessera.core.limits import STOP_SECONDS_MAX
 from tessera.core.loggers import get_logger
 from tessera.core.names import API_KEY_PATTERN
-from tessera.core.network.asgi_servers import EXIT_POLL_SECONDS, is_server_exiting
+from tessera.core.system.asgi_shutdown import EXIT_POLL_SECONDS, is_server_exiting
 from tessera.server.http import responses
 from tessera.server.http.exchange import Exchange, Receive, Scope, Send
 from tessera.server.http.request import Request

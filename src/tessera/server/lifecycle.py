@@ -24,7 +24,7 @@ from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.locations import service_address
 from tessera.core.locations.git_layout import is_agents_process
 from tessera.core.loggers import get_logger
-from tessera.core.network.proxies import is_loopback
+from tessera.core.proxies import is_loopback
 from tessera.core.settings import Settings
 from tessera.server import open_files
 from tessera.server.endpoints.prometheus import LocalMetricsApp

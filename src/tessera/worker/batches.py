@@ -23,10 +23,9 @@ import msgspec
 from tessera.api.json_to_python import with_values
 from tessera.client import AsyncTessera
 from tessera.client.error_responses import Intercepted
-from tessera.core import errors
+from tessera.core import errors, trace_context
 from tessera.core.canonical_json import encode_with_models
 from tessera.core.limits import SUBMITS_PER_BATCH_MAX
-from tessera.core.network import trace_context
 from tessera.queue.models import Lease
 from tessera.worker.slots import Slot
 

@@ -34,8 +34,8 @@ from tessera.core.limits import (
     RECLAIM_SECONDS_MAX,
     SECOND_US,
 )
-from tessera.core.network.trace_context import carrying, current
 from tessera.core.runtime import Runtime
+from tessera.core.trace_context import carrying, current
 from tessera.library import Tessera
 from tessera.queue.models import Announced, Empty, Lease, Leases
 from tessera.worker.activity import has_too_many_threads

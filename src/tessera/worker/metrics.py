@@ -14,7 +14,7 @@ from typing import Final
 
 from prometheus_client import REGISTRY, CollectorRegistry, Gauge, Histogram, MetricsHandler
 
-from tessera.core.network.proxies import LOOPBACK_NAMES
+from tessera.core.proxies import LOOPBACK_NAMES
 from tessera.worker import claim_loop, reports
 
 STUCK: Final = "tessera_worker_stuck"

@@ -5,7 +5,7 @@ from contextlib import closing
 import pytest
 
 from tessera.core.names import APP_SIGNATURES, TOMBSTONES
-from tessera.core.operations.progress import ignore_progress
+from tessera.core.progress import ignore_progress
 from tessera.data.recall import backfill
 from tests.data.recall.scenes import TRACEBACK, fail, keys, put
 from tests.support import raw_sql

@@ -16,12 +16,12 @@ import click
 import tessera
 from tessera.cli.common import new_stores, options
 from tessera.core.locations.store_paths import is_file
-from tessera.core.operations.progress import ignore_progress
+from tessera.core.progress import ignore_progress
 from tessera.core.text.safe_text import visible
 from tessera.core.text.text_decoding import decoded_with_replacements
 
 if TYPE_CHECKING:
-    from tessera.core.operations.progress import ProgressCallback
+    from tessera.core.progress import ProgressCallback
     from tessera.library import Tessera
 
 

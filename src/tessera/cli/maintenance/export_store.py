@@ -17,7 +17,7 @@ from tessera.core.text.safe_text import visible
 from tessera.core.text.text_decoding import TextReader
 
 if TYPE_CHECKING:
-    from tessera.core.operations.progress import ProgressCallback
+    from tessera.core.progress import ProgressCallback
     from tessera.library import Tessera
 
 _RESUME: Final = "Earlier lines may have been imported. To resume, import an intact copy of the file."

@@ -10,9 +10,9 @@ import click
 from tessera import models
 from tessera.cli.common import options
 from tessera.cli.tasks.file_options import Reading, file_options
+from tessera.core.batch_outcomes import with_problems
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import HEARTBEATS_PER_BATCH_MAX
-from tessera.core.operations.batch_outcomes import with_problems
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

@@ -10,11 +10,10 @@ from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from tessera.access.grants import Caller, require_store_scope
-from tessera.core import paging
+from tessera.core import compare_and_set, paging
 from tessera.core.errors import NotFound
 from tessera.core.limits import DESCRIPTION_BYTES_MAX
 from tessera.core.models import ListNames
-from tessera.core.operations import compare_and_set
 from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.text.text_sizes import check_text_size

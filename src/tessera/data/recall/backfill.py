@@ -15,7 +15,7 @@ import msgspec
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import RECORD_BYTES_MAX
 from tessera.core.names import TOMBSTONES
-from tessera.core.operations.progress import ProgressCallback
+from tessera.core.progress import ProgressCallback
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes
 from tessera.data.files.rows import BucketRow, ObjectRow

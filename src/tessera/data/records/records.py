@@ -8,13 +8,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from tessera.access.grants import Caller, require_store_scope
-from tessera.core import paging
+from tessera.core import compare_and_set, paging
+from tessera.core.batch_outcomes import only, result_or_error
 from tessera.core.canonical_json import canonical
 from tessera.core.errors import NotFound, TesseraError
 from tessera.core.limits import DETAIL_CHARS_MAX, PAGE_BYTES_MAX, RECORD_BYTES_MAX
 from tessera.core.models import ListNames
-from tessera.core.operations import compare_and_set
-from tessera.core.operations.batch_outcomes import only, result_or_error
 from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes

@@ -26,7 +26,7 @@ import httpx
 
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.names import VERSION
-from tessera.core.network.proxies import is_loopback, proxy_for
+from tessera.core.proxies import is_loopback, proxy_for
 from tessera.core.retries import retry_after_seconds
 from tessera.core.system.install_hints import HOW_TO_GET_APPRISE
 from tessera.monitoring.alerts.messages import Message, Section, combine

@@ -10,7 +10,7 @@ from decimal import Decimal
 from typing import Any, BinaryIO, Final, NamedTuple
 
 from tessera.core.errors import InvalidRequest
-from tessera.core.operations.progress import ProgressCallback
+from tessera.core.progress import ProgressCallback
 from tessera.plans.records import csv_cells
 
 SUFFIXES: Final = (".xlsx", ".xlsm")

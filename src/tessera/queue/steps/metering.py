@@ -16,10 +16,10 @@ from typing import Final
 from msgspec import Struct
 
 from tessera.access.grants import Caller, require_task_access
+from tessera.core.batch_outcomes import only, result_or_error
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import SECOND_US
-from tessera.core.operations.batch_outcomes import only, result_or_error
 from tessera.core.runtime import Runtime
 from tessera.queue.lifecycle import leases
 from tessera.queue.limits import budgets, lines

@@ -14,10 +14,10 @@ from msgspec.structs import replace
 
 from tessera.access.grants import Caller
 from tessera.core import limits
+from tessera.core.batch_outcomes import only, result_or_error
 from tessera.core.canonical_json import LEVELS_MAX, call_on_fresh_stack, json_text, step_hash
 from tessera.core.errors import InvalidRequest, TesseraError, Unavailable
 from tessera.core.models import After, Name
-from tessera.core.operations.batch_outcomes import only, result_or_error
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes
 from tessera.core.times.timestamps import rfc3339

@@ -21,7 +21,7 @@ import msgspec
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
-from tessera.core.network.proxies import proxy_for
+from tessera.core.proxies import proxy_for
 from tessera.core.runtime import Runtime
 from tessera.core.sized_cache import SizedCache
 from tessera.repository.forges.address import Address

@@ -24,7 +24,7 @@ from tessera.core.errors import MethodNotAllowed, NotFound, TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.core.loggers import get_logger
 from tessera.core.names import VERSION
-from tessera.core.network.proxies import LOOPBACK_NAMES
+from tessera.core.proxies import LOOPBACK_NAMES
 from tessera.core.states import STATES
 from tessera.maintenance.health import file_figures, time_figures
 from tessera.models import ExpiringKey, FileFigures, Health, Nothing, QueueConfig, TimeFigures

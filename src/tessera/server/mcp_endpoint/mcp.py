@@ -26,7 +26,7 @@ from tessera.core.errors import (
     TesseraError,
     Unauthorized,
 )
-from tessera.core.network.proxies import is_loopback
+from tessera.core.proxies import is_loopback
 from tessera.core.settings import Settings
 from tessera.mcp import declarations, tool_server
 from tessera.server.http.builtin_routes import MCP, MCP_SHORT

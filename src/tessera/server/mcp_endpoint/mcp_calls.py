@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from tessera.access.grants import Caller
 from tessera.core.errors import TesseraError
 from tessera.core.loggers import get_logger
-from tessera.core.network.trace_context import well_formed
+from tessera.core.trace_context import well_formed
 from tessera.models import Claim, Empty, Model
 from tessera.queue.task_traces import of_tasks
 from tessera.server.claims.waiting import until_disconnect

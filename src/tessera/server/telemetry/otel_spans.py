@@ -19,7 +19,7 @@ from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapProp
 from tessera.core.loggers import get_logger
 from tessera.core.models import Model
 from tessera.core.names import VERSION
-from tessera.core.network.trace_context import of_span
+from tessera.core.trace_context import of_span
 from tessera.queue.models import Lease, Leases, SubmittedAndClaimed
 
 LAST_SPANS_SECONDS: Final = 2.0  # how long a stopping service waits to export its remaining trace spans

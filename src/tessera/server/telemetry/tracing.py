@@ -8,9 +8,9 @@ from typing import Any, Final
 
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.models import Model
-from tessera.core.network.trace_context import well_formed
 from tessera.core.settings import Settings
 from tessera.core.system.install_hints import HOW_TO_GET_OTEL
+from tessera.core.trace_context import well_formed
 from tessera.queue.state import briefs
 from tessera.server.http.builtin_routes import GUIDE, HEALTHZ, METRICS, OPENAPI, READYZ
 from tessera.server.http.request_parsing import Headers

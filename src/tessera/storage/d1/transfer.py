@@ -20,7 +20,7 @@ from typing import Any, Final
 import msgspec
 
 from tessera.core.errors import Unavailable
-from tessera.core.operations.progress import ProgressCallback
+from tessera.core.progress import ProgressCallback
 from tessera.core.runtime import Runtime
 from tessera.storage.d1.database import Database, Hold, lock_store
 from tessera.storage.d1.migrate import FINISH_MOVE_HINT, MOVE_IN_PROGRESS, migrate

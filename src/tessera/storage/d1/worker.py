@@ -18,7 +18,7 @@ import msgspec
 from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.core.limits import CONNECT_SECONDS_MAX, STATEMENT_SECONDS_MAX
 from tessera.core.names import VERSION
-from tessera.core.network.proxies import is_loopback, proxy_for
+from tessera.core.proxies import is_loopback, proxy_for
 from tessera.core.text.text_decoding import setting
 from tessera.storage.d1.statements import BoundStatement
 

@@ -11,7 +11,7 @@ from typing import Any, Final
 import apsw
 
 from tessera.core.errors import Unavailable
-from tessera.core.operations.progress import ProgressCallback
+from tessera.core.progress import ProgressCallback
 from tessera.core.rows import Numbers
 from tessera.storage import catalogue, store_files
 from tessera.storage.sqlite import lock_holders

@@ -9,7 +9,7 @@ from contextlib import closing, suppress
 from typing import Final, Literal, NamedTuple
 from urllib.parse import urlsplit
 
-from tessera.core.network.proxies import is_loopback
+from tessera.core.proxies import is_loopback
 from tessera.repository import config
 from tessera.repository.forges import tokens
 from tessera.repository.forges.address import GITHUB

@@ -1,1 +1,0 @@
-"""HTTP conventions that clients and servers share."""

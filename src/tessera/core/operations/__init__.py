@@ -1,1 +1,0 @@
-"""Patterns that the operations of several features share, such as pages and batches."""
