@@ -1,6 +1,6 @@
 -- name: inbox_start
 -- row: Scalar
--- Get the number of the first row that needs an action, or null. See prerequisites.py for 'needs'.
+-- Get the number of the first row that needs an action, or null. See delivery.py for 'needs'.
 select (select number from inbox where {is_pending_in_inbox} order by number limit 1) as value;
 
 -- name: inbox_end

@@ -24,7 +24,7 @@ case when t.state = 1 then true
   else true end
 
 -- name: recipient_position
--- Where a `uses` column names its recipient, or 0 (see `recipients.py`).
+-- Where a `uses` column names its recipient, or 0 (see `resources.py`).
 instr($1, '"~ *')
 
 -- name: has_recipient

@@ -34,7 +34,7 @@ where queue = :queue and limited = 2
 
 -- name: add_limit_state
 -- Create the usage row of a queue, kind or resource, unless it exists.
--- A recipient's row is locked (see `recipients.py`).
+-- A recipient's row is locked (see `resources.py`).
 insert into limit_states (queue, resource, kind, alone) values (:queue, :resource, :kind, {is_recipient(:resource)})
 on conflict (queue, resource, kind) do nothing;
 

@@ -1,7 +1,7 @@
 -- name: add_limit_state
 -- rows: as arrays
 -- Create the usage row of a queue, kind or resource, unless it exists.
--- A recipient's row is locked (see `recipients.py`).
+-- A recipient's row is locked (see `resources.py`).
 insert into limit_states (queue, resource, kind, alone)
 select :queue, :resource, :kind, {is_recipient(:resource)} from given_rows j where true
 on conflict (queue, resource, kind) do nothing;

@@ -1,7 +1,7 @@
 -- name: add_limit_state
 -- rows: as arrays
 -- Create the usage row of a queue, kind or resource, unless it exists. `on conflict` alone would wait for its writers.
--- A recipient's row is locked (see `recipients.py`).
+-- A recipient's row is locked (see `resources.py`).
 with added as (
   insert into limit_states (queue, resource, kind, alone)
   select distinct queue, resource, kind, ({is_recipient(resource)})::int
