@@ -73,7 +73,7 @@ def user(project, seed, monkeypatch):
     def interrupted(function):
         return lambda *args, **kwargs: user.act() or function(*args, **kwargs)
 
-    for owner, name in (results, "commit_work"), (Checker, "run"), (Destination, "advance"):
+    for owner, name in (results, "_commit_work"), (Checker, "run"), (Destination, "advance"):
         monkeypatch.setattr(owner, name, interrupted(getattr(owner, name)))
     return user
 

@@ -114,7 +114,7 @@ def running(
 
     @worker.handles()
     def poll(_: Lease, context: Context) -> dict[str, Any]:
-        # A released task would look like work that nobody takes.
+        # A released task would look like work that no worker claims.
         with suppress(Stopped), recording.attempt(context, known_secrets.of_worker(spec, runtime)):
             _Poller(forge, spec, context, say, runtime).run()
         return {}
@@ -152,11 +152,11 @@ class Mirror:
     def poll(self, confirm: Callable[[str], bool]) -> bool:
         """Poll once. Return False if steps remain for the next poll. `confirm` is as for `IssueSource`."""
         threads = {each.number: each.updated_at for each in self._watcher.poll()} if self._watcher else {}
-        is_settled = self._issues is None or self._issues.poll(confirm)
+        is_in_sync = self._issues is None or self._issues.poll(confirm)
         if self._issues is not None:
             threads |= {number: each.updated_at for number, each in self._issues.listed.items()}
         self._conversation.poll(threads)
-        return is_settled
+        return is_in_sync
 
 
 class _Question:
@@ -239,7 +239,7 @@ class _Poller:
         counts = self._context.store.counts()
         ended = _ended_in(counts, self._queues)
         try:
-            is_settled = self._mirror.poll(lambda text: self._withdrawal.ask(text) == CANCEL)
+            is_in_sync = self._mirror.poll(lambda text: self._withdrawal.ask(text) == CANCEL)
         except (Unavailable, RateLimited):
             raise
         except (ForgeError, TesseraError) as error:
@@ -261,9 +261,9 @@ class _Poller:
         self._failures = 0
         self._problem.ask("")
         context.progress(f"polling every {self._seconds:g} s")
-        progress = Progress(counts.as_of, ended if is_settled else None, self._queues)
+        progress = Progress(counts.as_of, ended if is_in_sync else None, self._queues)
         context.checkpoint(msgspec.to_builtins(progress))
-        self._wait(self._seconds if is_settled else min(self._seconds, SOON_SECONDS), ended)
+        self._wait(self._seconds if is_in_sync else min(self._seconds, SOON_SECONDS), ended)
 
     def _wait(self, seconds: float, ended: int) -> None:
         """Wait up to `seconds` for the next poll.

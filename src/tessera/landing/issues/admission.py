@@ -46,15 +46,15 @@ class Admission:
     listed: Mapping[int, Issue]  # the open issues with the label
     active: dict[int, str]  # the ids of their tasks
     ended: Mapping[int, str]  # the ids of tasks from before an issue was closed or lost its label
-    cleared: set[int]  # the listed issues that may be admitted now
+    admissible: set[int]  # the listed issues that may be admitted now
     room: int  # how many more may be admitted
     others: OtherTeams | None  # None if the team uses no pull requests
     decisions: dict[int, Decision] = field(default_factory=dict)
 
     def consider(self, number: int, depth: int = 0) -> None:
         """Try to create tasks for issue `number` and its dependencies. Record results in `decisions`."""
-        if number in self.cleared and self.room > 0 and depth <= DEPENDENCIES_MAX:
-            self.cleared.remove(number)  # which also ends a cycle
+        if number in self.admissible and self.room > 0 and depth <= DEPENDENCIES_MAX:
+            self.admissible.remove(number)  # which also ends a cycle
             if decision := self._decide(self.listed[number], depth):
                 self.decisions[number] = decision
 

@@ -135,7 +135,7 @@ class Conversation:
                 return
 
     def _use(self, number: int, topic: Topic, reply: Comment, comments: list[Comment]) -> bool:
-        """Give a reply to the topic, and acknowledge it. Return True if that has settled the topic."""
+        """Give a reply to the topic, and acknowledge it. Return True if that has resolved the topic."""
         text = without_untrusted(reply, comments, self._forge.is_trusted)
         is_command = addressing.word_in(text).isalpha()  # anything longer is kept for the agent
         try:
@@ -163,8 +163,8 @@ class Topic:
     """Something that a person should read, and may reply to.
 
     Attributes:
-        hint: The response to a reply that does not settle the topic.
-        respond: Takes a reply and its author. Returns an acknowledgement, or None if the reply is not an answer.
+        hint: The response to a reply that does not resolve the topic.
+        respond: Takes a reply and its author. Returns an acknowledgement, or None if it is not an answer.
     """
 
     key: str
@@ -180,10 +180,8 @@ def _question_topic(store: Tessera, asked: Question) -> Topic | None:
     schema = asked.answer_schema or {}
     kind = kind_of(asked)
     topic = partial(Topic, asked.question_id, asked.task_id)
-    if kind is Kind.IDLE or asked.purpose in (
-        "pull_request",
-        "take_over",
-    ):  # a merge task posts its own
+    # A merge task posts its own questions about a pull request.
+    if kind is Kind.IDLE or asked.purpose in ("pull_request", "take_over"):
         return None
     if kind not in (None, Kind.DEPENDENCY):
         text = f"This task is blocked:\n\n{texts.quotation(blockers.description(asked)[1])}"

@@ -1,4 +1,4 @@
-"""Tell whether a comment on the forge is meant for Tessera, and whether it is a command."""
+"""Determine whether a comment on the forge is meant for Tessera, and whether it is a command."""
 
 from __future__ import annotations
 

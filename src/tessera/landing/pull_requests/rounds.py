@@ -157,7 +157,7 @@ class Round:
             f" to the agent, or `{PREFIX} {ACCEPT}` to {accepts}."
         )
         count = min(self._comment_count, NOTICES_MAX)
-        oldest = "".join(self._unread[:1])  # tells new comments from those that a person has waived
+        oldest = "".join(self._unread[:1])  # distinguishes new comments from waived ones
         subject = f"{visit.candidate.task.task_id} {keys} {count}{oldest}"
         texts.comment_once(visit.forge, pull_request.number, "handover", subject, notice)
         if self._question is None:

@@ -347,6 +347,7 @@ class TaskHandler(ABC):
         return self._first_prompt(context, saved, [*unfinished, *news])
 
     def _first_prompt(self, context: Context, saved: Checkpoint, situation: list[str]) -> str:
+        """Return the prompt for a new conversation, with all messages to the task."""
         if saved.answer is None:  # otherwise no agent runs
             saved.sent = saved.heard = []  # a new conversation needs every message
             situation = [*situation, *Mailbox(context, saved).take()]

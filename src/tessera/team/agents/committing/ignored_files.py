@@ -55,7 +55,7 @@ _ENTRY_POINTS: Final = ("index", "__init__", "mod")  # code refers to these by t
 
 
 def record(worktree: Worktree) -> None:
-    """Record which ignored files exist after setup, to tell them apart from the agent's files."""
+    """Record which ignored files exist after setup, to distinguish them from the agent's files."""
     (worktree.git_dir / _RECORD).write_bytes(joined(worktree.ignored_files()))
     (worktree.git_dir / _START).write_text(worktree.head())
 
