@@ -34,7 +34,7 @@ KEY: Final = "a"
 
 
 class WatchedPlans:
-    """Watches the plan of `tessera up`, earlier plans with unfinished tasks, and those that `--apply` adds."""
+    """Watches the plan of `tessera up`, earlier plans with unfinished tasks, and those of `--apply`."""
 
     def __init__(
         self,
