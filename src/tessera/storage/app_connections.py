@@ -61,7 +61,7 @@ class AppInbox(Protocol):
         """Find the store. Call `opened` for its engine only if the connection cannot identify it."""
 
     def facts(self, wanted: object) -> Exchange[str]:
-        """Return the JSON of a `StoreSnapshot` (see `queue/inbox`), which the connection must be allowed to read."""
+        """Return the JSON of a `StoreSnapshot` (see `queue/inbox`). The connection needs read access."""
 
     def insert(self, entries: Sequence[Any], queue: str) -> Exchange[None]:
         """Add rows to the inbox, and wake the queue's workers if the transaction commits."""
