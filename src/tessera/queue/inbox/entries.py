@@ -2,8 +2,8 @@
 
 The application's transaction cannot run Tessera's operations. So it reads what the checks need into a
 `StoreSnapshot`: the queue, the API key and the tasks that the new one names. The checks then use only that
-snapshot. `storage/postgres/application_inbox.py` reads it on the application's connection, and `read_snapshot`
-on the store's own.
+snapshot. `storage/postgres/application_inbox.py` reads it on the application's connection, and
+`read_snapshot` on the store's own.
 
 Unique keys and unknown dependencies are left to `delivery.py`, because they depend on when the commit
 happens.
