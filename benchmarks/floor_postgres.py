@@ -25,9 +25,10 @@ import tessera
 from benchmarks.peers.product import BATCH_TASKS, payload
 from benchmarks.postgres import report, server
 from tessera.library import Tessera
-from tessera.storage.postgres.connection import Connection, Prepared, connect
+from tessera.storage.postgres.connection import Connection, connect
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.pipeline import PendingResult, Pipeline, _encoded
+from tessera.storage.postgres.prepared import Prepared
 from tessera.testing.postgres import database
 
 TURNS = 20

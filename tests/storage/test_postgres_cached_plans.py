@@ -7,9 +7,10 @@ import pytest
 
 import tessera
 from benchmarks import young_store
-from tessera.storage.postgres.connection import ENGINE, Prepared, connect
+from tessera.storage.postgres.connection import ENGINE, connect
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.pipeline import Pipeline
+from tessera.storage.postgres.prepared import Prepared
 from tessera.testing.postgres import Server, database
 from tests.storage.query_plans import GROWING, SEARCHES, STATEMENTS, UPKEEP, walked
 from tests.storage.server_state import OTHERS

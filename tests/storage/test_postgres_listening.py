@@ -13,13 +13,14 @@ from msgspec.structs import replace
 
 from tessera.core.runtime import real_runtime
 from tessera.storage.port import CommitSummary
-from tessera.storage.postgres.connection import ENGINE, Prepared
+from tessera.storage.postgres.connection import ENGINE
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.listener import Listener
 from tessera.storage.postgres.notifications import encoded
 from tessera.storage.postgres.pipeline import Pipeline
 from tessera.storage.postgres.pool import Pool
+from tessera.storage.postgres.prepared import Prepared
 from tests.support.waiting import until
 
 FILES = 1_100  # more than `select` supports

@@ -17,11 +17,12 @@ from conformance.backends.pgbouncer import pgbouncer
 from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.core.runtime import real_runtime
 from tessera.storage.jobs import Job
-from tessera.storage.postgres.connection import ENGINE, SESSION, Prepared
+from tessera.storage.postgres.connection import ENGINE, SESSION
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.listener import Listener
 from tessera.storage.postgres.pool import Busy, Pool, Use
+from tessera.storage.postgres.prepared import Prepared
 from tessera.storage.postgres.readers import Readers
 from tessera.storage.postgres.write_queue import WriteQueue
 from tests.storage.verified_store import LOCK_LOG, verified_store

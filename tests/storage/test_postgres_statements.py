@@ -14,8 +14,9 @@ import pytest
 
 from tessera.storage import catalogue, dialects
 from tessera.storage.catalogue import Statement
-from tessera.storage.postgres.connection import PLANS, Prepared
+from tessera.storage.postgres.connection import PLANS
 from tessera.storage.postgres.migrate import migrate
+from tessera.storage.postgres.prepared import Prepared
 from tessera.testing import World
 from tessera.testing.postgres import database
 from tests.storage.query_plans import SEARCHES, STATEMENTS, UPKEEP, walked

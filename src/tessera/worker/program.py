@@ -16,13 +16,14 @@ import msgspec
 
 from tessera.core.account_errors import AccountError, diagnose_output
 from tessera.core.canonical_json import canonical
+from tessera.core.documents.exact_json import json_value
 from tessera.core.error_causes import ANALYZED_BYTES_MAX, truncate_error
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import OUTPUT_BYTES_MAX, PAGE_MAX, SECOND_US
 from tessera.core.system.child_process import ChildProcess, Stream
 from tessera.core.system.disk_writes import atomic_write
 from tessera.core.system.temporary_directories import TemporaryDirectory
-from tessera.core.text.safe_text import json_value, shortened
+from tessera.core.text.safe_text import shortened
 from tessera.core.text.text_decoding import NotText, decoded, decoded_with_replacements
 from tessera.core.times.timestamps import format_duration, instant_us
 from tessera.worker.agent_runs import AgentRun, parse_run

@@ -22,7 +22,16 @@ def document(text: str) -> Any:
     return decoder.decode(text)
 
 
-def reject_constant(word: str) -> NoReturn:
+
+def json_value(text: str) -> Any:
+    """Parse exactly one JSON document. Raises `ValueError` or `RecursionError` if it is invalid.
+
+    This rejects NaN and infinity, but accepts duplicate keys.
+    """
+    return json.loads(text, parse_constant=_reject_constant)
+
+
+def _reject_constant(word: str) -> NoReturn:
     """Raise `ValueError` for NaN or infinity, which Python's parser would otherwise accept."""
     raise ValueError(f"{word} is not a valid JSON value")
 
@@ -36,7 +45,7 @@ def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     return fields
 
 
-decoder: Final = json.JSONDecoder(parse_constant=reject_constant, object_pairs_hook=_object)
+decoder: Final = json.JSONDecoder(parse_constant=_reject_constant, object_pairs_hook=_object)
 
 
 class DocumentTooLarge(ValueError):

@@ -14,16 +14,6 @@ _STYLES: Final = re.compile(r"\x1b\[[0-9;:]*+[mK]|\x1b\(B")
 _CONTROLS: Final = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
 
 
-def json_value(text: str) -> Any:
-    """Parse exactly one JSON document. Raises `ValueError` or `RecursionError` if it is invalid.
-
-    Unlike `json.loads`, this rejects NaN and infinity.
-    """
-    import json  # imported lazily: a claim does not need it
-
-    from tessera.core.documents.exact_json import reject_constant
-
-    return json.loads(text, parse_constant=reject_constant)
 
 
 def visible(text: str) -> str:

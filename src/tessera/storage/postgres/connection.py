@@ -29,7 +29,7 @@ from tessera.core.rows import Row, Scalar
 from tessera.storage import catalogue, dialects
 from tessera.storage.port import LostRace
 from tessera.storage.postgres.dsn import Dsn
-from tessera.storage.postgres.prepared import for_one_row, without_waiting
+from tessera.storage.postgres.prepared import Prepared
 from tessera.storage.postgres.rows import Session
 from tessera.storage.sqlite.migrate import UPGRADED
 
@@ -489,57 +489,7 @@ def _is_of_nul(error: psycopg.DataError) -> bool:
     return "NUL" in str(error) or "\\u0000" in detail or primary.endswith(": 0x00")
 
 
-Execute = Callable[[str, Any], "psycopg.Cursor[tuple[Any, ...]]"]
 
 
-class Prepared:
-    """A statement with its parameter binding and row type. It is not tied to a connection."""
-
-    def __init__(self, statement: catalogue.Statement) -> None:
-        self._statement = statement
-        self.name = statement.name
-        self.values_of = catalogue.row_binder(statement.params)
-        self.text = statement.text
-        self.params = statement.params
-        self.bind = statement.bind
-        self.make = _maker(statement.row)
-        self.columns = len(statement.row.__struct_fields__) if statement.row else None
-        self.until = statement.remembered_until
-        self.as_rows = statement.as_rows
-        self.reads_server_now = "tessera.now" in statement.text
-        self.takes_lists = "[]" in statement.text or "json" in statement.text
-        locks = statement.locks
-        self.lock = None if locks is None else Prepared(replace(locks, name=f"lock_{locks.name}"))
-
-    @cached_property
-    def checked(self) -> Prepared:
-        """A version of this write that fails if it changes no row, so that a commit can be sent with it."""
-        text = f"with changed as ({self.text} returning 1) select 1 / count(*) from changed"  # noqa: S608
-        return Prepared(replace(self._statement, name=f"checked_{self.name}", text=text))
-
-    @cached_property
-    def checked_empty(self) -> Prepared:
-        """A version of this query that fails if it finds a row, so that a commit can be sent with it."""
-        text = f"select 1 / (count(*) = 0)::int from ({self.text}) found"  # noqa: S608
-        return Prepared(replace(self._statement, name=f"empty_{self.name}", text=text, row=None))
-
-    @cached_property
-    def attempt(self) -> Prepared:
-        """A version of this locking statement that never waits, and returns 1 if it got all its locks."""
-        text = without_waiting(self.text)
-        return Prepared(replace(self._statement, name=f"try_{self.name}", text=text, row=Scalar))
-
-    @cached_property
-    def single(self) -> Prepared:
-        """A version of this multi-row statement that takes one row's values instead of arrays."""
-        return Prepared(replace(self._statement, name=f"single_{self.name}", text=for_one_row(self.text)))
-
-    def one(self, execute: Execute, params: dict[str, object]) -> Any:
-        row = execute(self.text, self.bind(params)).fetchone()
-        return None if row is None else self.make(row)
 
 
-def _maker(row: type[Row] | None) -> Callable[[Sequence[Any]], Any]:
-    if row is None:
-        return tuple
-    return lambda columns: row(*columns)

@@ -29,9 +29,10 @@ from tessera.core.limits import (
     STATEMENT_SECONDS_MAX,
 )
 from tessera.core.loggers import get_logger
-from tessera.storage.postgres.connection import ENGINE, Connection, Prepared, UnknownOutcome, connect
+from tessera.storage.postgres.connection import ENGINE, Connection, UnknownOutcome, connect
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.pipeline import PendingResult, Pipeline
+from tessera.storage.postgres.prepared import Prepared
 from tessera.storage.postgres.rows import Opening
 
 log = get_logger("tessera.storage")

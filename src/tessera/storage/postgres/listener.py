@@ -21,10 +21,11 @@ from tessera.core.errors import TesseraError
 from tessera.core.limits import IDLE_WRITE_SECONDS_MAX, SECOND_US
 from tessera.core.loggers import get_logger
 from tessera.storage.port import CommitSummary
-from tessera.storage.postgres.connection import ENGINE, Prepared
+from tessera.storage.postgres.connection import ENGINE
 from tessera.storage.postgres.notifications import EVERYTHING, decoded
 from tessera.storage.postgres.pipeline import Pipeline
 from tessera.storage.postgres.pool import STALL_SECONDS, Busy, Loan, Pool, Use
+from tessera.storage.postgres.prepared import Prepared
 
 POOLED_POLL_SECONDS: Final = 0.25  # how often a process behind a connection pooler polls for new events
 LISTEN_SECONDS: Final = 5  # how often waiters poll when the database sends no notification
