@@ -84,7 +84,7 @@ def test_only_a_flag_or_a_person_accepts_less_confinement(
     assert files(home) == before
 
     run("team", "--yes", flag)
-    assert config.read(FILE).sandbox == approved().workers.sandbox == expected
+    assert config.read(FILE).sandbox == approved().settings.sandbox == expected
     assert "idle" in run("team").stdout
     run("team", "--remove", "--yes")
     assert FILE.exists() == has_file
@@ -98,7 +98,7 @@ def test_the_dialog_gives_the_reason_and_offers_to_run_without_a_sandbox(run):
     result = run("team", input="y\n")
     assert "none, so agents run with your permissions" in result.stdout
     assert (result.stderr.count("[y/N]"), "Allow this without a sandbox?" in result.stderr) == (1, True)
-    assert not approved().workers.sandbox.enabled
+    assert not approved().settings.sandbox.enabled
 
 
 def test_no_secret_is_copied_unless_it_is_named_and_the_consent_lists_every_copy(run):
@@ -107,11 +107,11 @@ def test_no_secret_is_copied_unless_it_is_named_and_the_consent_lists_every_copy
         Path(name).write_text("secret")
     Path(".gitignore").write_text(".env*\n.npmrc\nsamples/\ndata/\n")
     assert "copies:" not in run("team", "--yes").stdout
-    assert approved().workers.workspace.copy == ()
+    assert approved().settings.workspace.copy == ()
 
     Path(".worktreeinclude").write_text("# Test data\nsamples/\n.env.*\n")
     FILE.write_text(FILE.read_text().replace('# copy = [".env"]', 'copy = ["/data/a"]'))
-    assert (approved().workers.workspace.include, ".worktreeinclude" in approved().notice) == ((), True)
+    assert (approved().settings.workspace.include, ".worktreeinclude" in approved().notice) == ((), True)
     copies = row(run("team", "--yes").stdout, "copies")
     assert (
         ".env.live, data/a, 1,200 files in samples/, any ignored file that matches samples/ .env.*;" in copies
@@ -153,7 +153,7 @@ def test_without_a_terminal_earlier_settings_stop_the_command(run, command, monk
     assert "only the user" in run(*command, "--keep-settings", code=1).stderr.lower()
     monkeypatch.delenv("CLAUDECODE")
     run("team", "--yes", "--keep-settings")
-    assert (FILE.read_text(), approved().workers.sandbox.network) == (EARLIER, "open")
+    assert (FILE.read_text(), approved().settings.sandbox.network) == (EARLIER, "open")
     assert "idle" in run("team").stdout
 
 
@@ -168,7 +168,7 @@ def test_one_question_covers_the_earlier_settings_and_the_consent(run, answer, l
 
     assert run("team", input=f"{answer}\n").stderr.count("?") == 1
 
-    workers = approved().workers
+    workers = approved().settings
     if answer == "keep":
         assert (FILE.read_bytes(), workers.sandbox.enabled) == (text.encode(), False)
     else:

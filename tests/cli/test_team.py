@@ -199,12 +199,12 @@ def test_only_tighter_limits_need_no_new_consent(run, monkeypatch, old, new, cha
     monkeypatch.setattr(Bubblewrap, "problem", lambda _: None)
     Path("swarm.toml").write_text(SETTINGS)
     run("team", "--yes")
-    before = approved().workers
+    before = approved().settings
     Path("swarm.toml").write_text(SETTINGS.replace(old, new))
 
     if changed:
         assert f"({changed})" in approved().notice
-        assert approved().workers == before
+        assert approved().settings == before
         assert f"changed:  {changed} in swarm.toml" in run("team", "--yes").stdout
     assert approved()[1:] == (consent.read(Path.cwd()), "")
 
@@ -240,9 +240,9 @@ def test_a_lower_limit_applies_beside_an_edit_that_does_not(run):
     edited = SETTINGS.replace("day_usd = 8.0", "day_usd = 1.0").replace("make test", "make other")
     Path("swarm.toml").write_text(edited)
 
-    workers = approved().workers
+    settings = approved().settings
 
-    assert (workers.budgets["team-agents"].day_usd, workers.landing.check) == (1.0, "make test")
+    assert (settings.budgets["team-agents"].day_usd, settings.landing.check) == (1.0, "make test")
 
 
 def test_lower_limits_outlast_their_file_and_follow_their_block(run, monkeypatch):
@@ -255,7 +255,7 @@ def test_lower_limits_outlast_their_file_and_follow_their_block(run, monkeypatch
 
     for edit in (lambda: None, lambda: file.write_text("<<<<<<< ours"), file.unlink):
         edit()
-        assert [(block.model, block.count) for block in approved().workers.agents] == [("a", 3), ("b", 1)]
+        assert [(block.model, block.count) for block in approved().settings.agents] == [("a", 3), ("b", 1)]
 
 
 def test_the_agreed_settings_outlast_their_file(run):
@@ -264,7 +264,7 @@ def test_the_agreed_settings_outlast_their_file(run):
     before = approved()
 
     Path("swarm.toml").write_text("<<<<<<< ours")
-    assert approved().workers == before.workers
+    assert approved().settings == before.settings
     assert "cannot be read" in approved().notice
 
     Path("swarm.toml").unlink()

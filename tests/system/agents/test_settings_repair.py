@@ -36,7 +36,7 @@ def test_the_user_accepts_only_what_the_dialog_shows(team):
     team.terminal.until(DIALOG)
     team.terminal.close_dialog("Escape", DIALOG)
     reply(team, "The user has not accepted")
-    assert consent.approved(team.records).workers.workspace.setup is None
+    assert consent.approved(team.records).settings.workspace.setup is None
 
     team.call("propose_settings", settings=FIX, ask_user=True)
     screen = team.terminal.until(DIALOG)

@@ -39,7 +39,7 @@ def sandboxed(team, project):
 
 
 def agreed(team):
-    return consent.approved(team.records).workers
+    return consent.approved(team.records).settings
 
 
 @pytest.mark.external
