@@ -79,13 +79,13 @@ def test_a_supervised_program_does_not_outlive_an_owner_that_is_killed_at_its_st
     script = (
         "import os\n"
         "from tessera.core.runtime import real_runtime\n"
-        "from tessera.core.system import child_process, supervised_process\n"
+        "from tessera.core.system import child_process\n"
         "def die(watchdog, group):\n"
         "    print(group, file=open('pid', 'w'), flush=True)\n"
         "    os.kill(os.getpid(), 9)\n"
         "child_process._Watchdog.watch = die\n"
         "argv = ['/bin/sh', '-c', 'touch ran; while test -e pid; do sleep 1; done']\n"
-        "supervised_process.SupervisedProcess('one', argv, os.environ, real_runtime()).start_if_due()"
+        "child_process.SupervisedProcess('one', argv, os.environ, real_runtime()).start_if_due()"
     )
     assert subprocess.run([sys.executable, "-c", script], cwd=tmp_path, check=False).returncode == -9
     child = read_pid(tmp_path / "pid")

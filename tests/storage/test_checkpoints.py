@@ -52,7 +52,7 @@ def test_a_failed_database_sync_ends_the_process(tmp_path: Path, monkeypatch: py
     """After a failed database sync, the process exits before the WAL can restart."""
     ended: SimpleQueue[str] = SimpleQueue()
     monkeypatch.setattr(wal, "exit_process", ended.put)
-    monkeypatch.setattr(wal, "disk_sync", Mock(fdatasync=Mock(side_effect=OSError(errno.EIO, "lost"))))
+    monkeypatch.setattr(wal, "disk_writes", Mock(fdatasync=Mock(side_effect=OSError(errno.EIO, "lost"))))
     monkeypatch.setattr(wal, "RESTART_PAGES", 1)
     monkeypatch.setattr(wal, "CHECKPOINT_BYTES", 1)
 

@@ -120,7 +120,7 @@ def test_unconfirmed_writes_are_hidden(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_a_frozen_server_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     """Requests time out if the server's host accepts connections but the server never responds."""
-    for module in ("retries", "readers"):
+    for module in ("write_queue", "readers"):
         monkeypatch.setattr(f"tessera.storage.postgres.{module}.DATABASE_WAIT_SECONDS_MAX", 1)
     monkeypatch.setattr("tessera.storage.postgres.connection.SILENCE_SECONDS_MAX", 0.1)
     monkeypatch.setattr("tessera.storage.postgres.connection.CONNECT_SECONDS_MAX", 2)

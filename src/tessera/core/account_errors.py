@@ -16,27 +16,6 @@ from tessera.core.text.safe_text import strip_escapes
 
 MESSAGE_CHARS_MAX: Final = 600
 Kind = Literal["limit", "outage", "credit", "login"]
-UNKNOWN_RESET_SECONDS: Final = 600.0  # the pause if the message has no reset time
-_LONGEST_LIMIT: Final = timedelta(days=8)  # a weekly limit, and a day for time zones
-_SHORTEST: Final = timedelta(seconds=1)
-_JUST_PASSED: Final = timedelta(minutes=5)  # a reset time is rounded down, and clocks differ
-_EPOCH: Final = re.compile(r"\|(\d{10})\b")
-_PART: Final = re.compile(
-    r"(\d{1,9}(?:\.\d+)?) ?(ms|milli(?=sec)|[dhms])(?:ays?|ours?|rs?|in(?:ute)?s?|s?ec(?:ond)?s?)?(?![a-z])",
-    re.IGNORECASE,
-)
-_AFTER: Final = re.compile(
-    rf"(?:try again|retry|resets?) (?:in|after) ((?:{_PART.pattern}[ ,]*(?:and )?)+)", re.IGNORECASE
-)
-_SECONDS: Final = {"d": 86_400, "h": 3_600, "m": 60, "s": 1, "ms": 0.001, "milli": 0.001}
-_AT: Final = re.compile(
-    r"(?:resets?|try again)(?: at| on)?\s+(?:(?P<month>[A-Z][a-z]{2})[a-z]* (?P<day>\d{1,2})(?:st|nd|rd|th)?"
-    r"(?:,? (?P<year>\d{4}))?(?:,| at)*\s+)?(?P<hour>\d{1,2})(?::(?P<minute>\d\d))?\s?(?P<half>[ap]m)?"
-    r"(?:\s\((?P<zone>[A-Za-z_+\-/0-9]+)\))?",
-    re.IGNORECASE,
-)
-_UNIX_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
-_MONTHS: Final = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
 
 
 class _Known(NamedTuple):
@@ -79,21 +58,17 @@ _KNOWN: Final = (
         "login",
         (
             *("401", "authentication_failed", "oauth_org_not_allowed", "cloud_credential_error"),
-            *(
-                "account_on_hold",
-                "verification_required",
-                "unauthorized",
-                "provider.auth",
-                "ProviderAuthError",
-            ),
+            "account_on_hold",
+            "verification_required",
+            "unauthorized",
+            "provider.auth",
+            "ProviderAuthError",
         ),
         (
-            *(
-                rf"{_STATUS}401\b",
-                r"API Error: 403\b",
-                "[\\w ]{0,40}\u00b7 Please run /login",
-                "Failed to authenticate[.:] ",
-            ),
+            rf"{_STATUS}401\b",
+            r"API Error: 403\b",
+            "[\\w ]{0,40}\u00b7 Please run /login",
+            "Failed to authenticate[.:] ",
             *("Invalid API key \u00b7", "Incorrect API key", "Your access token could not be refreshed"),
             "workspace routing (discovery unauthorized|requires a ChatGPT account)",
         ),
@@ -105,10 +80,8 @@ _KNOWN: Final = (
         ("402", "billing_error"),
         (
             *(rf"{_STATUS}402\b", "(Your )?credit balance is too low", r"Quota exceeded\. Check your plan"),
-            *(
-                "You exceeded your current quota",
-                "API Error: 400 You have reached your specified .{0,20}usage",
-            ),
+            "You exceeded your current quota",
+            "API Error: 400 You have reached your specified .{0,20}usage",
             *("Your (org|workspace) is out of (usage|credits)", "You hit your spend cap"),
             *("Your seat type doesn.t include", "Your usage allocation has been disabled"),
             *("Your group.s usage limit is set to", r"\w{1,20} [\d.]{1,5} requires usage credits"),
@@ -139,10 +112,8 @@ _KNOWN: Final = (
             "API Error: (Repeated 529|Overloaded|Server error|Connection |Unable to connect|Can.t reach)",
             "API Error: (Your computer went to sleep|(Part of t|T)he response (st|never))",
             *("(API Error: )?Request timed out", "Connection failed: error sending", "Cannot connect to API"),
-            *(
-                "stream disconnected before completion(?!: Incomplete response)",
-                "Selected model is at capacity",
-            ),
+            "stream disconnected before completion(?!: Incomplete response)",
+            "Selected model is at capacity",
             *("We.re currently experiencing high demand", "Policy-restricted capacity is unavailable"),
             *("workspace routing discovery (failed|timed out)", r"Codex can.t reach chatgpt\.com"),
         ),
@@ -164,6 +135,30 @@ _AMBIGUOUS: Final = re.compile(
 )
 # The body of a response can spread Codex's error over several lines, and its count of tokens follows.
 _CODEX_ERROR: Final = re.compile(r"ERROR: [^\n]*(\n.*, url: http[^\n]*)?(?=(\ntokens used\n[^\n]+)?\Z)", re.S)
+
+
+# Reset times, as messages state them.
+UNKNOWN_RESET_SECONDS: Final = 600.0  # the pause if the message has no reset time
+_LONGEST_LIMIT: Final = timedelta(days=8)  # a weekly limit, and a day for time zones
+_SHORTEST_LIMIT: Final = timedelta(seconds=1)
+_JUST_PASSED: Final = timedelta(minutes=5)  # a reset time is rounded down, and clocks differ
+_UNIX_TIME: Final = re.compile(r"\|(\d{10})\b")
+_DELAY_PART: Final = re.compile(
+    r"(\d{1,9}(?:\.\d+)?) ?(ms|milli(?=sec)|[dhms])(?:ays?|ours?|rs?|in(?:ute)?s?|s?ec(?:ond)?s?)?(?![a-z])",
+    re.IGNORECASE,
+)
+_DELAY: Final = re.compile(
+    rf"(?:try again|retry|resets?) (?:in|after) ((?:{_DELAY_PART.pattern}[ ,]*(?:and )?)+)", re.IGNORECASE
+)
+_UNIT_SECONDS: Final = {"d": 86_400, "h": 3_600, "m": 60, "s": 1, "ms": 0.001, "milli": 0.001}
+_CLOCK_TIME: Final = re.compile(
+    r"(?:resets?|try again)(?: at| on)?\s+(?:(?P<month>[A-Z][a-z]{2})[a-z]* (?P<day>\d{1,2})(?:st|nd|rd|th)?"
+    r"(?:,? (?P<year>\d{4}))?(?:,| at)*\s+)?(?P<hour>\d{1,2})(?::(?P<minute>\d\d))?\s?(?P<half>[ap]m)?"
+    r"(?:\s\((?P<zone>[A-Za-z_+\-/0-9]+)\))?",
+    re.IGNORECASE,
+)
+_UNIX_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+_MONTHS: Final = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
 
 
 class Signal(NamedTuple):
@@ -189,7 +184,7 @@ class AccountError(NamedTuple):
     @property
     def is_subscription_limit(self) -> bool:
         """True if the message has the very words of a plan of Claude Code or Codex, and a reset time."""
-        return bool(_SUBSCRIPTION.match(self.message)) and names_reset(self.message)
+        return bool(_SUBSCRIPTION.match(self.message)) and _names_reset_time(self.message)
 
     @property
     def is_ambiguous(self) -> bool:
@@ -229,7 +224,7 @@ def diagnose(message: str, signal: Signal = NO_SIGNAL) -> AccountError | None:
     if known is None:
         return None
     is_for_model = signal.is_for_model or signal.code == _ONE_MODEL_CODE or bool(_ONE_MODEL.match(message))
-    if known.kind == "credit" and names_reset(message):
+    if known.kind == "credit" and _names_reset_time(message):
         return AccountError("limit", message, "", signal.resets_at, is_for_model)
     return AccountError(known.kind, message, known.remedy, signal.resets_at, is_for_model)
 
@@ -269,9 +264,9 @@ def _with_code(code: str) -> _Known | None:
     return next((each for each in _KNOWN if code and re.fullmatch("|".join(each.codes), code, re.I)), None)
 
 
-def names_reset(message: str) -> bool:
+def _names_reset_time(message: str) -> bool:
     """Return True if a message says when a limit resets."""
-    return any(each.search(message) for each in (_EPOCH, _AFTER, _AT))
+    return any(each.search(message) for each in (_UNIX_TIME, _DELAY, _CLOCK_TIME))
 
 
 def reset_of(message: str, now_us: int, local_zone: tzinfo | None = None) -> int | None:
@@ -280,31 +275,37 @@ def reset_of(message: str, now_us: int, local_zone: tzinfo | None = None) -> int
     Times without a zone are in `local_zone`, which defaults to the system's time zone.
     """
     now = (_UNIX_EPOCH + timedelta(microseconds=now_us)).astimezone(local_zone)
-    reset = _epoch(message) or _after(message, now) or _at(message, now)
+    reset = (
+        _reset_from_unix_time(message)
+        or _reset_from_delay(message, now)
+        or _reset_from_clock_time(message, now)
+    )
     if reset is None or not now < reset <= now + _LONGEST_LIMIT:
         return None
     return (reset - _UNIX_EPOCH) // timedelta(microseconds=1)
 
 
-def _epoch(message: str) -> datetime | None:
-    found = _EPOCH.search(message)
+def _reset_from_unix_time(message: str) -> datetime | None:
+    found = _UNIX_TIME.search(message)
     return datetime.fromtimestamp(int(found[1]), UTC) if found else None
 
 
-def _after(message: str, now: datetime) -> datetime | None:
-    found = _AFTER.search(message)
+def _reset_from_delay(message: str, now: datetime) -> datetime | None:
+    found = _DELAY.search(message)
     if found is None:
         return None
-    seconds = sum(float(number) * _SECONDS[unit.lower()] for number, unit in _PART.findall(found[1]))
+    seconds = sum(
+        float(number) * _UNIT_SECONDS[unit.lower()] for number, unit in _DELAY_PART.findall(found[1])
+    )
     return (
-        now + max(_SHORTEST, timedelta(seconds=seconds))
+        now + max(_SHORTEST_LIMIT, timedelta(seconds=seconds))
         if seconds <= _LONGEST_LIMIT.total_seconds()
         else None
     )
 
 
-def _at(message: str, now: datetime) -> datetime | None:
-    found = _AT.search(message)
+def _reset_from_clock_time(message: str, now: datetime) -> datetime | None:
+    found = _CLOCK_TIME.search(message)
     if found is None or not (found["half"] or found["minute"]):
         return None
     local = now.astimezone(_zone(found["zone"]) or now.tzinfo)

@@ -198,6 +198,53 @@ def request_json(operation: str, fields: object) -> bytes:
     return ordered_json(fields) if operation in ("ask", "park", "update_waits") else strict_json(fields)
 
 
+def encode_with_models(fields: Any) -> bytes:
+    """Encode a request as JSON, converting typed values such as dataclasses to plain JSON.
+
+    Dataclasses, msgspec structs, Pydantic models, dates, times, UUIDs, decimals and enums are converted.
+
+    JSON cannot represent sets, bytes or non-string keys. These are allowed only inside a dataclass, struct or
+    model, whose field types say how to restore them.
+
+    Raises:
+        InvalidRequest: A value cannot be stored as JSON.
+    """
+    try:
+        return strict_json(fields)
+    except InvalidRequest as rejection:
+        try:
+            converted = _with_plain_values(fields, "")
+        except RecursionError:
+            raise rejection from None
+    return strict_json(converted)
+
+
+def _with_plain_values(value: Any, path: str) -> Any:
+    if value is None or isinstance(value, str | int | float):
+        return value
+    if isinstance(value, dict):
+        return {key: _with_plain_values(item, f"{path}.{key}") for key, item in value.items()}
+    if isinstance(value, list | tuple):
+        return [_with_plain_values(item, f"{path}[{index}]") for index, item in enumerate(value)]
+    return _plain_object(value, path)
+
+
+def _plain_object(value: object, path: str) -> Any:
+    from tessera.core.documents.plain_json import (  # most requests are plain JSON
+        InvalidValue,
+        fields_of,
+        plain_json,
+    )
+
+    is_scalar = any(kind.__module__ in _SCALAR_MODULES for kind in type(value).__mro__)
+    if not is_scalar and fields_of(value) is None:
+        return value
+    try:
+        return plain_json(value)
+    except InvalidValue as error:
+        raise InvalidRequest(f"{path.lstrip('.')}{error.path}: {error.reason}") from None
+
+
 def json_text(value: object) -> str:
     """Encode a trusted value as compact JSON with sorted keys. Use `strict_json` for user input."""
     return _encode(value).decode()
@@ -418,50 +465,3 @@ def _error_at(where: str, fault: _Fault) -> InvalidRequest:
     if len(path) > room:
         path = path[: room - 1] + "…"
     return InvalidRequest(f"{path}: {reason}")
-
-
-def encode_with_models(fields: Any) -> bytes:
-    """Encode a request as JSON, converting typed values such as dataclasses to plain JSON.
-
-    Dataclasses, msgspec structs, Pydantic models, dates, times, UUIDs, decimals and enums are converted.
-
-    JSON cannot represent sets, bytes or non-string keys. These are allowed only inside a dataclass, struct or
-    model, whose field types say how to restore them.
-
-    Raises:
-        InvalidRequest: A value cannot be stored as JSON.
-    """
-    try:
-        return strict_json(fields)
-    except InvalidRequest as rejection:
-        try:
-            converted = _converted(fields, "")
-        except RecursionError:
-            raise rejection from None
-    return strict_json(converted)
-
-
-def _converted(value: Any, path: str) -> Any:
-    if value is None or isinstance(value, str | int | float):
-        return value
-    if isinstance(value, dict):
-        return {key: _converted(item, f"{path}.{key}") for key, item in value.items()}
-    if isinstance(value, list | tuple):
-        return [_converted(item, f"{path}[{index}]") for index, item in enumerate(value)]
-    return _converted_object(value, path)
-
-
-def _converted_object(value: object, path: str) -> Any:
-    from tessera.core.documents.plain_json import (  # most requests are plain JSON
-        InvalidValue,
-        fields_of,
-        plain_json,
-    )
-
-    is_scalar = any(kind.__module__ in _SCALAR_MODULES for kind in type(value).__mro__)
-    if not is_scalar and fields_of(value) is None:
-        return value
-    try:
-        return plain_json(value)
-    except InvalidValue as error:
-        raise InvalidRequest(f"{path.lstrip('.')}{error.path}: {error.reason}") from None

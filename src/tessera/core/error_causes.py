@@ -1,14 +1,11 @@
 """Summarize the error texts of failed tasks, and recognize those with the same cause.
 
-The id is computed in three steps. `error_lines` picks the lines that say what went wrong, `error_signature`
-removes their variable parts, and the result is hashed.
+Two errors count as the same if `cause_of` returns the same id for them. It picks the lines that say what went
+wrong (`_key_lines`), replaces their variable parts (`signature`), and hashes the result.
 
-An error may be one message, a Python traceback, the output of a test run or a whole log. Logs can be large,
-so keep the regular expressions here linear in the length of the text.
-
-The running time is linear in the line's length, because every regular expression starts matching only at the
-start of a token and never rescans a token. Keep the time linear: any worker that holds a lease can submit
-arbitrary error text.
+An error may be one message, a Python traceback, the output of a test run or a whole log, and any worker that
+holds a lease can submit arbitrary text. So keep the regular expressions linear in the length of the text:
+each starts matching only at the start of a token, and never rescans one.
 """
 
 from __future__ import annotations
@@ -35,6 +32,7 @@ _CACHED_MAX: Final = 20_000
 # Causes by the error's hash. The web UI groups the same errors every few seconds.
 _cached: Final[dict[bytes, str]] = {}
 _FAILED_TASK: Final = re.compile(r"TaskFailed: task (\S+) is dead: ")
+# Patterns that find the lines which say what went wrong.
 # A test's id in pytest's short summary. Parameters may contain anything, even the " - " before the message.
 PYTEST_RESULT: Final = re.compile(r"(FAILED|ERROR) ([^\s\[]++(?:\[.*?\](?= - |$))?)(?: - (.*))?$")
 UNITTEST_RESULT: Final = re.compile(r"(?:FAIL|ERROR): \w++ \([\w.]++\)")
@@ -48,6 +46,7 @@ _MENTIONS_ERROR: Final = re.compile(
 )
 _CONTINUES: Final = re.compile(r"[:{\[]$|validation errors? for ")
 _CONTINUATION_LINES_MAX: Final = 20
+# Patterns for the parts of a line that vary between occurrences, and for the codes that do not.
 _NUMBER: Final = "<n>"
 _FILE_TYPES: Final = (
     "csv|tsv|txt|jsonl?|ya?ml|toml|xml|html?|md|pdf|png|jpe?g|log|zip|gz|db|py|[jt]sx?|parquet"
@@ -109,7 +108,7 @@ def error_summary(error: str | None) -> str:
     """
     if truncated := _TRUNCATED.match(error or ""):
         error = truncated[1]
-    first, *others = key_lines(redact(error or "")) or [NO_ERROR]
+    first, *others = _key_lines(redact(error or "")) or [NO_ERROR]
     more = f" (and {len(others):,} more)" if others and first.startswith(("FAILED ", "ERROR ")) else ""
     first = redact(first)  # again, because it has lost color codes and line breaks that could split a secret
     return first[: ERROR_SHOWN_CHARS_MAX - len(more)] + more
@@ -134,7 +133,7 @@ def cause_of(error: str | None) -> str:
     if cause is None:
         if len(_cached) >= _CACHED_MAX:
             _cached.clear()
-        signatures = set(map(signature, key_lines(error) or [NO_ERROR]))
+        signatures = set(map(signature, _key_lines(error) or [NO_ERROR]))
         cause = _cached[key] = _sha256("\n".join(sorted(signatures))).hex()[:12]
     return cause
 
@@ -192,7 +191,7 @@ def readable_error(error: str) -> str:
     return _FAILED_TASK.sub("", error)
 
 
-def key_lines(error: str) -> list[str]:
+def _key_lines(error: str) -> list[str]:
     """Return the lines that identify a failure, most informative first.
 
     The list is empty if `error` is blank.
@@ -317,8 +316,10 @@ def signature(line: str) -> str:
         names.append(test[2])
     elif test := UNITTEST_RESULT.match(line):
         names.append(test[0])
-    kept += [name for name in map(_without_ids, names) if _general(name) != name and not name.isdigit()]
-    return " ".join([*_general(line).split(), *kept])
+    kept += [
+        name for name in map(_without_ids, names) if _with_placeholders(name) != name and not name.isdigit()
+    ]
+    return " ".join([*_with_placeholders(line).split(), *kept])
 
 
 def codes(line: str) -> list[str]:
@@ -327,7 +328,7 @@ def codes(line: str) -> list[str]:
     return statuses + _CODE.findall(line) + _DIAGNOSTIC.findall(line)
 
 
-def _general(text: str) -> str:
+def _with_placeholders(text: str) -> str:
     for pattern, placeholder in _LOCATIONS:
         text = pattern.sub(placeholder, text)
     text = _LABELED_ID.sub(r"\g<1>0", _without_ids(text))

@@ -1,7 +1,4 @@
-"""Base classes, shared field types and the strict decoder for request and response models.
-
-Their fields default to `UNSET`, which keeps the current value, so the default on creation is an annotation.
-"""
+"""Base classes, shared field types and the strict decoder for request and response models."""
 
 from __future__ import annotations
 
@@ -90,6 +87,42 @@ class Listing(Answer, frozen=True):
 AnyModel = TypeVar("AnyModel", bound=Model)
 
 
+class Nothing(Model, frozen=True):
+    """A request without fields."""
+
+
+class ListNames(Model, frozen=True):
+    """A request for one page of a listing, such as the queues or the schedules.
+
+    Entries are sorted by name or id, in byte order. `after` is the last name or id of the previous page.
+    """
+
+    limit: Limit = limits.PAGE_DEFAULT
+    after: Prefix | None = None
+
+
+class Initial(Struct, frozen=True):
+    """A field's default on creation, as in `Annotated[int, Initial(60)] | UnsetType`.
+
+    This is for requests that either create or update something, such as `DefineQueue`. Their fields default
+    to `UNSET`, which keeps the current value.
+    """
+
+    value: object
+
+
+@cache
+def initial_values(model: type[Struct]) -> Mapping[str, Any]:
+    """Return the value of each `Initial` in a model, by field name."""
+    return {
+        field.name: annotation.value
+        for field in structs.fields(model)
+        for member in get_args(field.type)
+        for annotation in get_args(member)
+        if isinstance(annotation, Initial)
+    }
+
+
 def decode(document: bytes, model: type[AnyModel], elsewhere: Collection[str] = ()) -> AnyModel:
     """Decode a JSON request into `model`.
 
@@ -175,35 +208,3 @@ def _format_error(detail: str, path: str) -> str:
     if path:
         detail = f"{path}: {detail[0].lower()}{detail[1:]}"
     return detail[: limits.DETAIL_CHARS_MAX]
-
-
-class Nothing(Model, frozen=True):
-    """A request without fields."""
-
-
-class ListNames(Model, frozen=True):
-    """A request for one page of a listing, such as the queues or the schedules.
-
-    Entries are sorted by name or id, in byte order. `after` is the last name or id of the previous page.
-    """
-
-    limit: Limit = limits.PAGE_DEFAULT
-    after: Prefix | None = None
-
-
-class Initial(Struct, frozen=True):
-    """A field's default on creation, as in `Annotated[int, Initial(60)] | UnsetType`."""
-
-    value: object
-
-
-@cache
-def initial_values(model: type[Struct]) -> Mapping[str, Any]:
-    """Return the value of each `Initial` in a model, by field name."""
-    return {
-        field.name: annotation.value
-        for field in structs.fields(model)
-        for member in get_args(field.type)
-        for annotation in get_args(member)
-        if isinstance(annotation, Initial)
-    }

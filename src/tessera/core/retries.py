@@ -1,7 +1,4 @@
-"""Decide whether and when to try again after a failure that is likely to pass.
-
-Why other retry loops are written out: docs/decisions/libraries.md#text-files-and-commands
-"""
+"""Decide whether and when to try again after a failure that is likely to pass."""
 
 from __future__ import annotations
 
@@ -23,6 +20,8 @@ def retried(
     """Call `attempt` until it no longer raises `error`, and call `pause` between tries.
 
     The error is raised once `gives_up`, which gets the number of failed tries, returns True.
+
+    Why other retry loops are written out: docs/decisions/libraries.md#text-files-and-commands
     """
     from tenacity import Retrying, retry_if_exception_type  # imported lazily: it would slow short commands
 

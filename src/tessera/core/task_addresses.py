@@ -1,8 +1,7 @@
 """Who sent a task, whom it is for, and what the agent that works on it is called.
 
-The keys contain a colon, which a user's own keys cannot.
-
-Why: docs/decisions/team.md#a-started-agent-is-named-after-its-task
+The sender and the recipient are stored as labels, so retries and exports keep them. The labels' keys contain
+a colon, which a user's own keys cannot.
 """
 
 from __future__ import annotations
@@ -123,6 +122,8 @@ def agent_name(worker: str | None, task_id: str, queue: str | None = None) -> st
     """Return the name of the agent with which `worker` works on a task, such as `claude#7b52`.
 
     Any other worker's name is returned as it is. `queue` identifies a retry, whose id is arbitrary.
+
+    Why: docs/decisions/team.md#a-started-agent-is-named-after-its-task
     """
     started = STARTED_WORKER.fullmatch(worker or "")
     if not (started and (queue == TEAM_QUEUE or _DELEGATED.match(task_id))):

@@ -15,25 +15,13 @@ three optional files adapt it, matching statements by name:
 
 A feature's `fragments.sql` names SQL that any statement can include, as `{name}` or `{name(argument)}`.
 
-`{TaskFacts}` stands for the fields of that row type (see `row_fields.py`).
+`{TaskFacts}` stands for the fields of that row type (see `_expand_row_types`).
 
 A statement marked `-- rows: as arrays` writes many rows at once. PostgreSQL receives an array for each
 parameter. D1 receives one JSON array, which the SQL reads as the table `given_rows`. SQLite runs the
 statement once per row.
 
-For a type with the fields `a: int` and `b: str | None`:
-
-    {RowType}       a, b
-    {t.RowType}     t.a, t.b
-    {:RowType}      :a, :b
-    {:RowType[]}    :a::bigint[], :b::text[]
-
-A `*` would return one more column as soon as a newer version of Tessera added one to the table, and every
-running process of this version would fail. A `*` in a subquery is left alone: it does not shape the result.
-
 Why: docs/decisions/postgres.md#one-sql-catalogue
-
-Why: docs/decisions/backup-and-moving.md#statements-name-their-columns
 """
 
 from __future__ import annotations
@@ -235,7 +223,7 @@ def _params(sql: str) -> tuple[str, ...]:
 
 
 def _expanded(block: Block) -> str:
-    return expand_row_types(_sql(block.text), partial(_row_type, block.feature))
+    return _expand_row_types(_sql(block.text), partial(_row_type, block.feature))
 
 
 def _sql(text: str) -> str:
@@ -275,8 +263,16 @@ def _binder(params: tuple[str, ...]) -> Bind:
     return itemgetter(*params)
 
 
-def expand_row_types(sql: str, row_type: Callable[[str], type[Row]]) -> str:
-    """Return `sql` with each row type replaced by its fields. `row_type` finds a type by its name."""
+def _expand_row_types(sql: str, row_type: Callable[[str], type[Row]]) -> str:
+    """Return `sql` with each row type replaced by its fields. `row_type` finds a type by its name.
+
+    For a type with the fields `a: int` and `b: str | None`:
+
+        {RowType}       a, b
+        {t.RowType}     t.a, t.b
+        {:RowType}      :a, :b
+        {:RowType[]}    :a::bigint[], :b::text[]
+    """
 
     def fields(found: re.Match[str]) -> str:
         prefix, name, array = found.groups()
@@ -306,6 +302,12 @@ def name_columns(sql: str, fields: Sequence[str]) -> str:
     """Return `sql` with each `*` of its result replaced by the `fields` that the other columns leave over.
 
     For the fields a, b and c, `select t.*, 1 as c` becomes `select t.a, t.b, 1 as c`.
+
+    A `*` would return one more column as soon as a newer version of Tessera added one to the table, and every
+    running process of this version would fail. A `*` in a subquery is left alone: it does not shape the
+    result.
+
+    Why: docs/decisions/backup-and-moving.md#statements-name-their-columns
 
     Raises:
         ValueError: A list of result columns has more than one `*`.

@@ -69,9 +69,7 @@ class Job:
         self.urgent = getattr(verb, "urgent", False)
         self.has_conflicted = False  # on PostgreSQL, an earlier transaction of the job lost a race
         self.is_large = False  # on PostgreSQL, the job runs beside others instead of in their transaction
-        self.awaits_inbox = (
-            False  # on PostgreSQL, the job must see the tasks that applications have committed
-        )
+        self.awaits_inbox = False  # on PostgreSQL, it must see the tasks that applications have committed
         self.number = 0  # the commit that must be on disk before the outcome is delivered
         self.overdue_processed = 0
         self.backlog: Backlog | None = None  # set between the operation's transactions

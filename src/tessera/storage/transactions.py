@@ -1,19 +1,22 @@
 """Base classes for the engines' implementations of `Transaction`.
 
-New events and updated task counts are written just before the commit. Callbacks run after it.
+A write transaction defers some work, which `Pending` holds: new events and updated task counts are written
+just before the commit, and callbacks run after it.
 """
 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, NoReturn
 
+from tessera.core.loggers import logger
 from tessera.core.names import EVENT_NUMBER, EVENT_TYPES
 from tessera.core.states import READY, STATES
 from tessera.storage.port import CommitSummary
 
+log = logger("tessera.storage")
 EVENT_FIELDS = ("at", "type", "queue", "task_id", "worker", "fencing_token", "key_id", "data")
 
 
@@ -50,6 +53,14 @@ class Pending:
         """
         due, self._due = self._due, []
         return due
+
+    def run_callbacks(self) -> None:
+        """Run the callbacks of committed transactions. Log a failure, which must not cause a retry."""
+        for call in self.take_callbacks():
+            try:
+                call()
+            except Exception:
+                log.exception("an after-commit callback failed")
 
     def news(self, name_of: Callable[[int], str], *, foreign: bool = False) -> CommitSummary:
         """Summarize the transaction's changes. `name_of` maps a queue number to its name."""
@@ -122,6 +133,13 @@ class RemoteTransaction(PendingTransaction):
 
     __slots__ = ()
 
+    @abstractmethod
+    def save_all(self, name: str, rows: Sequence[Any]) -> None:
+        """Buffer a write statement for each of `rows`."""
+
+    def save(self, name: str, row: Any) -> None:
+        self.save_all(name, [row])
+
     def alarm(self, queue: int, at: int) -> None:
         """Do nothing. Remote engines cannot cache deadlines, because other machines may change them.
 
@@ -138,12 +156,20 @@ class RemoteTransaction(PendingTransaction):
         return queue in self.passed_over
 
 
-class ReadOnly:
-    """A mixin whose `Transaction` write methods all raise `AssertionError`."""
+class ReadOnly(ABC):
+    """The base class for the transactions of read-only operations. Every write raises `AssertionError`."""
 
     __slots__ = ()
     writable = True
     overdue_processed = 0
+
+    @abstractmethod
+    def all(self, name: str, /, **params: object) -> list[Any]:
+        """Run the query named `name` and return all its rows."""
+
+    def one(self, name: str, /, **params: object) -> Any:
+        rows = self.all(name, **params)
+        return rows[0] if rows else None
 
     def _reject(self, *_: object, **__: object) -> NoReturn:
         raise AssertionError("a read-only operation must not write")

@@ -38,7 +38,7 @@ def problems(connection):
             parts = f'"{name}", Erasure.X, Exported(...) or Omitted(...) or Rebuilt()'
             if is_of_tasks:
                 parts += ', with_task=("serial",), retry=Inherited(...) or "a reason"'
-            found.append(f"Add Table({parts}) to {FILE}, which parts.py explains. Then run `make generate`.")
+            found.append(f"Add Table({parts}) to {FILE}, which explains it. Then run `make generate`.")
         elif is_of_tasks and not table.retry:
             found.append(f"In {FILE}, give {name} a `retry`: Inherited(...), or why a retry lacks its rows.")
         elif is_of_tasks and not table.with_task and name not in OUTLIVE_NO_TASK:

@@ -1,9 +1,7 @@
 """Recognise credentials by the name of the field, variable or option that holds them.
 
-`holds_secret` decides what is hidden from displayed text, and may be improved freely. The two rules at the
-end decide what programs do, so changing them would break recorded histories.
-
-Such a word often names a database or a directory too. Hiding it there would garble errors, and give it away.
+`holds_secret` decides what is hidden from displayed text, and may be improved freely. `UNRECORDED` and
+`is_secret_variable` decide what programs do, so changing them would break recorded histories.
 """
 
 from __future__ import annotations
@@ -32,10 +30,12 @@ _ORDINARY: Final = (
     r"|(^|_)(NEXT|PAGE|PAGINATION|CONTINUATION|IDEMPOTENCY|FENCING|MAX|PER|FIRST|STOP|[BE]OS|PAD)_TOKEN$"
 )
 _OPAQUE: Final = r"(?![a-z]+/|[a-z_]+$)[\w+/=:-]{12,}+(\.[\w.-]{8,})?"  # not a phrase, path or identifier
+# Values of environment variables that are too common to be secrets.
 _PLACEHOLDER: Final = re.compile(
     r"password|secret|changeme|example|postgres|testing|default|(en|dis)abled|required|optional|\d{1,7}", re.I
 )
 _URL_PASSWORD: Final = re.compile(r"://[^\s/:@]*:([^\s/]+)@")
+# Patterns for passwords that are plain words, and for the text before them.
 _CONTEXT_CHARS: Final = 120
 _WORD: Final = r"[A-Za-z][a-z]{1,13}|[A-Z]{2,14}"
 _RANDOM_LETTERS: Final = r"(?i)[^aeiouy]{5}|q[^ul]|[jv][^aeiouy]|[^aeiouyn]x|[^aeiouyntz]z"
@@ -89,7 +89,7 @@ def _words(name: str) -> str:
     return re.sub(r"(?<=[a-z])(?=[A-Z])|[-.]", "_", name).upper()
 
 
-# Fixed rules
+# Recorded histories depend on the next three patterns, so they must not change.
 
 # What a step's record omits from a library's private attributes, and so what a replay cannot read.
 UNRECORDED: Final = (
@@ -139,7 +139,11 @@ def is_plain_word(secret: str) -> bool:
 
 
 def is_used_as_credential(text: str, start: int, end: int) -> bool:
-    """Return True if `text[start:end]` is a whole word after a credential's name, a user's name or `-p`."""
+    """Return True if `text[start:end]` is a whole word after a credential's name, a user's name or `-p`.
+
+    A password that is a plain word, such as `billing`, often names a database or a directory too. Hiding it
+    there would garble errors, and give it away.
+    """
     before = text[max(0, start - _CONTEXT_CHARS) : start]
     after = text[end : end + 2]
     if re.match(r"-?\w", after):

@@ -1,7 +1,4 @@
-"""Read and edit the configuration files of agent programs, preserving their formatting and encoding.
-
-Adding a value and then removing it restores the original text.
-"""
+"""Read and edit the configuration files of agent programs, preserving their formatting and encoding."""
 
 from __future__ import annotations
 
@@ -106,6 +103,8 @@ def edited_json(text: str, after: Any) -> str:
     """Make the minimal edits to JSON `text` so that it parses to the value `after`, and return the result.
 
     If `text` is blank or an empty document such as `{}`, `after` is formatted from scratch.
+
+    Adding a value and then removing it restores the original text.
     """
     if not text.strip() or not json.loads(text):
         ending = text[len(text.rstrip()) :] if text.strip() else "\n"

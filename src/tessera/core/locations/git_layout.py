@@ -1,8 +1,7 @@
 """Find a git repository's directories by reading its files, without running git.
 
-The files are described in gitrepository-layout(5).
-
-Agents' worktrees are kept outside the checkout, in `~/tessera-worktrees` or in Tessera's state directory.
+The files are described in gitrepository-layout(5). Agents' worktrees are kept outside the user's checkout, in
+`~/tessera-worktrees` or in Tessera's state directory, with a file that names the checkout which owns them.
 """
 
 from __future__ import annotations
@@ -79,6 +78,37 @@ def checkout_of(git_dir: Path) -> Path:
         return home_of(git_dir)
 
 
+def is_agents_process() -> bool:
+    """Return True if this process appears to have been started by one of Tessera's coding agents.
+
+    The usual sign is the TESSERA_WORKTREE variable. Some agent programs do not pass that variable to the MCP
+    servers that they start, so a current directory inside an agent's worktree also counts.
+    """
+    if os.environ.get("TESSERA_WORKTREE"):
+        return True
+    with suppress(OSError):  # the current directory was deleted
+        return git_directory_of_owner(Path.cwd()) is not None and not is_tried(Path.cwd())
+    return False
+
+
+def is_tried(directory: Path) -> bool:
+    """Return True if `directory` is in a worktree that `tessera try` has prepared for the user."""
+    candidates = (parent.parent for parent in directory.parents if parent.name == TRY_DIRECTORY)
+    return any(map(_holds_worktrees, candidates))
+
+
+def git_directory_of_owner(directory: Path) -> Path | None:
+    """Return the git directory of the user's checkout, given a `directory` inside an agent's worktree.
+
+    Return None if `directory` is not inside an agent's worktree.
+    """
+    for parent in directory.parents:
+        if _holds_worktrees(parent):
+            with suppress(OSError):
+                return Path(os.fsdecode((parent / OWNER_FILE).read_bytes()))
+    return None
+
+
 def _read_layout(root: Path) -> Layout | None:
     marker = root / ".git"
     git_dir = _resolved(marker)
@@ -144,36 +174,5 @@ def _resolved(path: Path) -> Path:
     return Path(os.path.realpath(path))  # `Path.resolve` raises on a loop of links
 
 
-def is_agents_process() -> bool:
-    """Return True if this process appears to have been started by one of Tessera's coding agents.
-
-    The usual sign is the TESSERA_WORKTREE variable. Some agent programs do not pass that variable to the MCP
-    servers that they start, so a current directory inside an agent's worktree also counts.
-    """
-    if os.environ.get("TESSERA_WORKTREE"):
-        return True
-    with suppress(OSError):  # the current directory was deleted
-        return git_directory_of_owner(Path.cwd()) is not None and not is_tried(Path.cwd())
-    return False
-
-
-def is_tried(directory: Path) -> bool:
-    """Return True if `directory` is in a worktree that `tessera try` has prepared for the user."""
-    areas = (parent.parent for parent in directory.parents if parent.name == TRY_DIRECTORY)
-    return any(map(_is_area, areas))
-
-
-def git_directory_of_owner(directory: Path) -> Path | None:
-    """Return the git directory of the user's checkout, given a `directory` inside an agent's worktree.
-
-    Return None if `directory` is not inside an agent's worktree.
-    """
-    for parent in directory.parents:
-        if _is_area(parent):
-            with suppress(OSError):
-                return Path(os.fsdecode((parent / OWNER_FILE).read_bytes()))
-    return None
-
-
-def _is_area(directory: Path) -> bool:
+def _holds_worktrees(directory: Path) -> bool:
     return directory.parts[-3:-1] == ("tessera", REPOSITORIES) or directory.parent.name == VISIBLE_HOME

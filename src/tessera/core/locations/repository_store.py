@@ -1,7 +1,7 @@
 """Give a git repository one store, which all of its subdirectories and linked worktrees share.
 
 Setting up a repository records the store's location in the git directory, where `git clean` cannot delete it.
-Every command looks for that record, so this module only reads files, and imports little.
+Every command looks for that record, so the lookup only reads files, and imports little.
 """
 
 from __future__ import annotations
@@ -95,32 +95,6 @@ def record(repository: Repository, location: str) -> None:
     sync_directory(repository.state.parent)
 
 
-def _portable(repository: Repository, path: Path) -> str:
-    """Make a path inside the repository relative, so that a moved or copied repository uses its own store."""
-    git_dir = repository.state.parent
-    if path.is_relative_to(git_dir):
-        return str(_GIT / path.relative_to(git_dir))
-    home = git_layout.home_of(git_dir)
-    return str(path.relative_to(home) if path.is_relative_to(home) else path)
-
-
-def _read(file: Path) -> str:
-    advice = "delete that file and run `tessera team` or `tessera mcp install` again, or pass --store"
-    try:
-        location = os.fsdecode(file.read_bytes()).rstrip("\r\n")
-    except OSError as error:
-        raise InvalidRequest(
-            f"cannot read {file}, which names this repository's store ({error.strerror}): {advice}"
-        ) from error
-    if not _is_line(location):
-        raise InvalidRequest(f"{file} should name this repository's store, but is damaged: {advice}")
-    return location
-
-
-def _is_line(text: str) -> bool:
-    return bool(text) and not any(character in text for character in "\0\r\n")
-
-
 def store_of_current_repository() -> str | None:
     """Return the store to use in place of `./tessera.db`, in a repository that has recorded one.
 
@@ -134,8 +108,9 @@ def store_of_current_repository() -> str | None:
     except OSError:  # the current directory was deleted
         return None
     repository = repository_of(here)
-    is_agents = git_directory_of_owner(here) and not is_tried(here)  # it controls its worktree's files
-    if repository is None or is_agents:
+    # An agent controls the files in its worktree, so they must not choose the store.
+    is_agents_worktree = git_directory_of_owner(here) and not is_tried(here)
+    if repository is None or is_agents_worktree:
         return None
     location = recorded(repository)
     of_team = repository.root / DEFAULT_STORE
@@ -167,7 +142,10 @@ def find_team_store(path: str) -> str:
 
 
 def ignore_store(checkout: Path, git_dir: Path, store: Path) -> None:
-    """Make git ignore a store if it is in the checkout. `git_dir` is the one that all worktrees share."""
+    """Make git ignore a store if it is in the checkout. `git_dir` is the one that all worktrees share.
+
+    The rule goes into the repository's private `info/exclude`.
+    """
     if not store.is_relative_to(checkout) or store.is_relative_to(git_dir):
         return
     rule = _exclude_rule(checkout, store)
@@ -190,3 +168,29 @@ def unignore_store(checkout: Path, git_dir: Path, store: Path) -> None:
 def _exclude_rule(checkout: Path, store: Path) -> bytes:
     literal = re.sub(r"[\\*?\[]", r"\\\g<0>", str(store.relative_to(checkout))).replace("\n", "?")
     return os.fsencode(f"/{literal}*\n")
+
+
+def _portable(repository: Repository, path: Path) -> str:
+    """Make a path inside the repository relative, so that a moved or copied repository uses its own store."""
+    git_dir = repository.state.parent
+    if path.is_relative_to(git_dir):
+        return str(_GIT / path.relative_to(git_dir))
+    home = git_layout.home_of(git_dir)
+    return str(path.relative_to(home) if path.is_relative_to(home) else path)
+
+
+def _read(file: Path) -> str:
+    advice = "delete that file and run `tessera team` or `tessera mcp install` again, or pass --store"
+    try:
+        location = os.fsdecode(file.read_bytes()).rstrip("\r\n")
+    except OSError as error:
+        raise InvalidRequest(
+            f"cannot read {file}, which names this repository's store ({error.strerror}): {advice}"
+        ) from error
+    if not _is_line(location):
+        raise InvalidRequest(f"{file} should name this repository's store, but is damaged: {advice}")
+    return location
+
+
+def _is_line(text: str) -> bool:
+    return bool(text) and not any(character in text for character in "\0\r\n")

@@ -1,8 +1,8 @@
 """Run child processes that never outlive the current process, and restart those that must keep running.
 
-A small watchdog process kills the group if the current process dies. It learns the group's id just after
-the child has started, so a kill in between misses the child. `SupervisedProcess` closes that gap for programs
-that never end by themselves.
+Each child leads its own process group. A small watchdog process kills the group if the current process dies.
+It learns the group's id just after the child has started, so a kill in between misses the child.
+`SupervisedProcess` closes that gap for programs that never end by themselves.
 
 Signals are sent to a process group by its id, which the system can reuse once the group's leader is reaped.
 To avoid signalling an unrelated group, cleanup always happens in this order: wait without reaping, signal the

@@ -1,4 +1,8 @@
-"""Write files so that they survive a crash or a power failure, on both Linux and macOS."""
+"""Write files so that they survive a crash or a power failure, on both Linux and macOS.
+
+`atomic_write` replaces a file so that readers see either the old content or the new, never a part. The other
+functions flush files and directories to disk.
+"""
 
 from __future__ import annotations
 

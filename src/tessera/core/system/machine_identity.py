@@ -1,6 +1,8 @@
 """Identify this machine, with a stable name for people and an id for programs.
 
-The host name is stored at first use. Each machine has its own file, because several may share a home.
+A Mac's host name follows the network, so the name is stored at first use. Each machine has its own file,
+because several may share a home. The id says where agents run: unlike the name, it differs between two homes
+or containers.
 """
 
 from __future__ import annotations
@@ -37,6 +39,24 @@ def host_name(environ: Mapping[str, str] = os.environ, *, per_boot: bool = False
     return platform.node()
 
 
+def machine_id(state_directory: Path) -> str:
+    """Return the id that the processes with this state directory on this system have in common."""
+    return f"{_system()}.{_digest(os.fsencode(state_directory.resolve()))}"
+
+
+def has_exited(machine: str, pid: int) -> bool:
+    """Return True if `machine` is on this system, and has no process `pid`."""
+    import psutil
+
+    return machine.startswith(f"{_system()}.") and not psutil.pid_exists(pid)
+
+
+@cache
+def system_id() -> bytes:
+    """Return bytes that identify this machine, which are empty if it has no known id."""
+    return (sys.platform == "darwin" and _hardware_uuid()) or _linux_id()
+
+
 def _stored(path: Path) -> str:
     with suppress(FileNotFoundError):
         if name := path.read_text(encoding="utf-8").strip():
@@ -45,12 +65,6 @@ def _stored(path: Path) -> str:
     path.parent.mkdir(parents=True, exist_ok=True)
     write_atomically(path, f"{name}\n".encode())
     return name
-
-
-@cache
-def system_id() -> bytes:
-    """Return what tells this machine from others, or nothing if that is unknown."""
-    return (sys.platform == "darwin" and _hardware_uuid()) or _linux_id()
 
 
 def _linux_id() -> bytes:
@@ -73,18 +87,6 @@ def _hardware_uuid() -> bytes:
     one_second = (ctypes.c_long * 2)(1, 0)
     read = getattr(ctypes.CDLL(None), "gethostuuid", None)
     return uuid.raw if read is not None and read(uuid, one_second) == 0 else b""
-
-
-def machine_id(state_directory: Path) -> str:
-    """Return the id that the processes with this state directory on this system have in common."""
-    return f"{_system()}.{_digest(os.fsencode(state_directory.resolve()))}"
-
-
-def has_exited(machine: str, pid: int) -> bool:
-    """Return True if `machine` is on this system, and has no process `pid`."""
-    import psutil
-
-    return machine.startswith(f"{_system()}.") and not psutil.pid_exists(pid)
 
 
 @cache

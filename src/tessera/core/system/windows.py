@@ -13,9 +13,9 @@ USE_WSL: Final = (
 )
 _POSIX_ONLY: Final = (
     *("durable", "landing", "messages", "plans", "repository", "server", "team", "testing", "wake", "worker"),
-    *("core.locations.service_address", "core.system.disk_sync", "core.system.file_lock"),
+    *("core.locations.service_address", "core.system.disk_writes", "core.system.file_lock"),
     "client.task_socket",
-    *("storage.d1", "storage.disk_state", "storage.forks", "storage.postgres", "storage.sqlite"),
+    *("storage.d1", "storage.disk_checks", "storage.forks", "storage.postgres", "storage.sqlite"),
 )
 
 

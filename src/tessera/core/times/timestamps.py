@@ -18,7 +18,7 @@ UNITS: Final = (("d", 86_400), ("h", 3_600), ("min", 60), ("s", 1))
 def rfc3339_uncached(instant_us: int) -> str:
     """Format a time as an RFC 3339 timestamp in UTC, with six fractional digits. Not cached."""
     seconds, micros = divmod(instant_us, SECOND_US)
-    return f"{_second(seconds)}.{str(micros).zfill(6)}Z"
+    return f"{_format_second(seconds)}.{str(micros).zfill(6)}Z"
 
 
 # The cached variant. Operations in one transaction format the same times repeatedly.
@@ -34,11 +34,6 @@ def rfc3339_or_none(instant_us: int | None) -> str | None:
 def instant_us(stamp: str) -> int:
     """Parse an RFC 3339 timestamp into microseconds since 1970. Raises `ValueError` if it is invalid."""
     return (datetime.fromisoformat(stamp) - _EPOCH) // _MICROSECOND
-
-
-@lru_cache(maxsize=4_096)
-def _second(seconds: int) -> str:
-    return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(seconds))
 
 
 def moment(time: str) -> str:
@@ -65,3 +60,8 @@ def format_duration(seconds: float, units: int = len(UNITS)) -> str:
         if number:
             parts.append(f"{number} {unit}")
     return " ".join(parts) or "0 s"
+
+
+@lru_cache(maxsize=4_096)
+def _format_second(seconds: int) -> str:
+    return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(seconds))

@@ -50,7 +50,7 @@ def conflict_in(error: Rejected) -> str | None:
     return None if found is None else found[1] or found[0]
 
 
-def small(sizes: Sequence[BoundStatement]) -> list[BoundStatement]:
+def size_checks(sizes: Sequence[BoundStatement]) -> list[BoundStatement]:
     """Build SQL checks that abort a transaction if its query results would be too large.
 
     Each item of `sizes` is an SQL expression for the size of one result. The limit for the total is
@@ -63,7 +63,7 @@ def small(sizes: Sequence[BoundStatement]) -> list[BoundStatement]:
 
 
 def is_too_large(error: Rejected) -> bool:
-    """Return True if the batch was aborted by one of the result size checks that `small()` builds."""
+    """Return True if the batch was aborted by one of the result size checks that `size_checks()` builds."""
     return conflict_in(error) == _SIZE
 
 
@@ -110,17 +110,16 @@ def _conditions(statement: Prepared, expected: list[tuple[Read, list[str]]]) -> 
     together: list[tuple[object, ...]] = []
     are_many = len(expected) > _SINGLE_COMPARISONS_MAX and compares_many(statement)
     for read, fingerprints in expected:
-        parts = list(chunks(fingerprints, lambda entry: len(entry.encode()) + 1, D1_JSON_BYTES_MAX // 4)) or [
-            []
-        ]
+        split = chunks(fingerprints, lambda entry: len(entry.encode()) + 1, D1_JSON_BYTES_MAX // 4)
+        parts = list(split) or [[]]  # an empty result is compared too
         if are_many and len(parts) == 1 and not any(isinstance(entry, bytes) for entry in read.values):
             together.append((*read.values, ";".join(fingerprints) or None))
             continue
         offset = 0
         for part in parts:
             limit = -1 if part is parts[-1] else len(part)  # the last part also detects added rows
-            condition = f"{statement.is_now(limit, offset)} is ?{len(read.values) + 1}"
+            condition = f"{statement.fingerprint_sql(limit, offset)} is ?{len(read.values) + 1}"
             yield bind_values(condition, (*read.values, ";".join(part) or None))
             offset += len(part)
     for rows in pieces(together):
-        yield BoundStatement(statement.each_is_now(), (as_rows(rows),))
+        yield BoundStatement(statement.all_unchanged_sql(), (as_rows(rows),))

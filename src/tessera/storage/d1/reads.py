@@ -197,7 +197,7 @@ class Reads:
         checked = [read for read in wanted if prepared[read.name].may_be_large]
         if len(checked) <= _UNCHECKED_READS_MAX:
             checked = [read for read in checked if read.name not in _ONE_ROW]
-        checks = guards.small(
+        checks = guards.size_checks(
             [bind_values(prepared[read.name].size(), self._values(read)) for read in checked]
         )
         batch = [bind_values(prepared[read.name].text, self._values(read)) for read in wanted]

@@ -16,15 +16,14 @@ from typing import Any, Final, NamedTuple, TypeVar
 import msgspec
 
 from tessera.core.canonical_json import json_text
-from tessera.core.limits import D1_JSON_BYTES_MAX
+from tessera.core.limits import D1_JSON_BYTES_MAX, INTEGER_MAX
 from tessera.core.rows import OptionalText, Row, Text
 from tessera.storage import catalogue, dialects, hints
 from tessera.storage.catalogue import field_types
 
-SAFE_INTEGER_MAX: Final = 2**53 - 1  # the largest integer that is safe in a double
 _BYTES = (bytes, bytearray, memoryview)
 _BYTES_PER_PARAMETER: Final = 900_000  # hex doubles the size, and a D1 value is limited to 2 MB
-_SURE = re.compile(r"insert into \w+ \([^)]*\) values ")
+_PLAIN_INSERT = re.compile(r"insert into \w+ \([^)]*\) values ")
 _PLACE = re.compile(r"\?(\d+)")
 _AS_BLOB = re.compile(r"cast\(([\w.]+) as blob\) as ")  # fetch as text, and encode to bytes locally
 # D1 passes at most 32 MiB to a Worker, and JSON needs six bytes for a control character.
@@ -60,9 +59,9 @@ class BoundStatement(NamedTuple):
     @property
     def always_changes(self) -> bool:
         """True for a plain `insert ... values`, which cannot succeed without adding a row."""
-        return bool(_SURE.match(self.text)) and " on conflict " not in self.text
+        return bool(_PLAIN_INSERT.match(self.text)) and " on conflict " not in self.text
 
-    def moved(self, by: int) -> str:
+    def renumbered(self, by: int) -> str:
         """Return the SQL text with `by` added to each placeholder number. If `by` is 2, `?1` becomes `?3`."""
         return _PLACE.sub(lambda found: f"?{int(found[1]) + by}", self.text) if by else self.text
 
@@ -81,7 +80,7 @@ def bind_values(text: str, args: Sequence[object]) -> BoundStatement:
     for value in args:
         if isinstance(value, Part):
             part = bind_values(*value)
-            placeholders.append(part.moved(len(values)))
+            placeholders.append(part.renumbered(len(values)))
             values += part.values
             continue
         if isinstance(value, _BYTES):
@@ -111,14 +110,13 @@ def select_expression(column: str) -> str:
 
 def decode_row(columns: Sequence[str], row: Sequence[Any]) -> tuple[Any, ...]:
     """Decode a table row whose columns were selected with `select_expression`."""
-    return tuple(
-        b64decode(value["base64"])
-        if isinstance(value, dict)
-        else int(value)
-        if value is not None and is_wide(column)
-        else value
-        for column, value in zip(columns, row, strict=True)
-    )
+    return tuple(_decode_value(column, value) for column, value in zip(columns, row, strict=True))
+
+
+def _decode_value(column: str, value: Any) -> Any:
+    if isinstance(value, dict):
+        return b64decode(value["base64"])
+    return int(value) if value is not None and is_wide(column) else value
 
 
 class Prepared:
@@ -208,7 +206,7 @@ class Prepared:
         """Return an SQL expression that estimates the total size of the statement's result, in bytes."""
         return f"(select total({self.row_size}) from ({self.text}))"
 
-    def is_now(self, limit: int = -1, offset: int = 0) -> str:
+    def fingerprint_sql(self, limit: int = -1, offset: int = 0) -> str:
         """Return an SQL expression that computes a fingerprint of this query's current result.
 
         Comparing the fingerprint with an earlier one shows whether the rows have changed. It is null if there
@@ -222,16 +220,18 @@ class Prepared:
             rows += f" order by fingerprint limit {limit} offset {offset}"
         return f"(select group_concat(fingerprint, ';' order by fingerprint) from ({rows}))"
 
-    def each_is_now(self) -> str:
+    def all_unchanged_sql(self) -> str:
         """Return an SQL condition that rechecks many runs of this query at commit time.
 
         The condition is false if a concurrent write has changed any of their results. It takes a JSON array
         with one `[param1, param2, ..., fingerprint of the result]` entry per run.
         """
-        is_now = _PLACE.sub(lambda found: f"(expected.value ->> {int(found[1]) - 1})", self.is_now())
+        fingerprint_sql = _PLACE.sub(
+            lambda found: f"(expected.value ->> {int(found[1]) - 1})", self.fingerprint_sql()
+        )
         return (
             "not exists (select 1 from json_each(?1) expected "
-            f"where {is_now} is not (expected.value ->> {len(self.params)}))"
+            f"where {fingerprint_sql} is not (expected.value ->> {len(self.params)}))"
         )
 
     def fingerprints(self, rows_read: Sequence[Any]) -> list[str]:
@@ -296,7 +296,7 @@ def _decoder(kind: type) -> Callable[[Any], Any] | None:
 def _integer(value: int | float | str) -> int:
     """Decode an integer. Raises `ValueError` if it may have lost precision as a double."""
     number = int(value)
-    if abs(number) > SAFE_INTEGER_MAX and not isinstance(value, str):
+    if abs(number) > INTEGER_MAX and not isinstance(value, str):
         raise ValueError(
             "a number from D1 is too large to be exact: this is a bug in Tessera, please report it"
         )
@@ -358,7 +358,7 @@ def combined(terms: Iterable[BoundStatement]) -> Iterator[tuple[list[str], list[
         texts: list[str] = []
         values: list[object] = []
         for term in group:
-            texts.append(term.moved(len(values)))
+            texts.append(term.renumbered(len(values)))
             values += term.values
         yield texts, values
 

@@ -77,7 +77,7 @@ class OperationLog:
 class D1Transaction(RemoteTransaction):
     """The `Transaction` of one operation on D1. It records the operation's reads and buffers its writes."""
 
-    __slots__ = ("_overdue_max", "_reads", "decided")
+    __slots__ = ("_overdue_max", "_reads", "log")
 
     def __init__(
         self, reads: Reads, pending: Pending, overdue_processed: int, overdue_max: int | None
@@ -85,7 +85,7 @@ class D1Transaction(RemoteTransaction):
         super().__init__(pending)
         self._overdue_max = overdue_max
         self._reads = reads
-        self.decided = OperationLog()
+        self.log = OperationLog()
         self.overdue_processed = overdue_processed
         self.wrote = False
 
@@ -103,26 +103,23 @@ class D1Transaction(RemoteTransaction):
         if self._overdue_max is not None and name in _OVERDUE and isinstance(limit := params["limit"], int):
             params["limit"] = min(limit, self._overdue_max)
         read = self._reads.read(name, params)
-        self.decided.reads[read] = None
+        self.log.reads[read] = None
         return self._reads.rows(read)
 
     def write(self, name: str, /, **params: object) -> None:
         self.wrote = True
-        self.decided.write(name, [self._reads.read(name, params).values])
-
-    def save(self, name: str, row: Any) -> None:
-        self.save_all(name, [row])
+        self.log.write(name, [self._reads.read(name, params).values])
 
     def save_all(self, name: str, rows: Sequence[Any]) -> None:
         self.wrote = True
         values = row_binder(self._reads.params(name))
         serials = [row.serial for row in rows] if name == "save_task" else []
-        self.decided.write(name, [values(row) for row in rows], serials)
+        self.log.write(name, [values(row) for row in rows], serials)
 
     def save_any(self, name: str, rows: Sequence[Any]) -> None:
         self.wrote = True
         values = row_binder(self._reads.params(name))
-        self.decided.write_any(name, [values(row) for row in rows])
+        self.log.write_any(name, [values(row) for row in rows])
 
     def follow_up(self, step: Callable[[], Any], *, exclusive: bool) -> None:
         """Return None without calling `step`: D1 cannot run a second operation in this transaction.
@@ -143,10 +140,6 @@ class D1Snapshot(ReadOnly):
     def now(self) -> int:
         """The time that this snapshot treats as now, in microseconds since the Unix epoch."""
         return self._reads.now
-
-    def one(self, name: str, /, **params: object) -> Any:
-        rows = self.all(name, **params)
-        return rows[0] if rows else None
 
     def all(self, name: str, /, **params: object) -> list[Any]:
         return self._reads.rows(self._reads.read(name, params))
@@ -188,7 +181,7 @@ def run_query(database: Database, query: Verb, *args: Any) -> Any:
 def run_large_query(database: Database, query: Verb, *args: Any) -> Any:
     """Run a large query without caching its rows.
 
-    Call this inside `store_locks.held()`. Otherwise concurrent writes could make the result inconsistent.
+    Call this inside `database.lock_store()`. Otherwise concurrent writes could make the result inconsistent.
     """
     reads = Reads(database, keep=False)
     return query(D1Snapshot(reads), database.runtime, *args)

@@ -40,21 +40,21 @@ class Writer:
         self._name = f"{database.node}.{name}"  # identifies this writer in commit markers
         self._number = 0  # the number of the last batch
         self._pending = Pending()
-        self._decided: list[OperationLog] = []
-        self._settled = False  # this batch processes overdue work
+        self._logs: list[OperationLog] = []
+        self._processes_overdue = False  # this batch processes overdue work
         self._reads = Reads(database)
         self._overdue_max: int | None = None  # set while a full page of overdue tasks is too large to write
 
     def run(self, jobs: list[Job]) -> None:
         """Run queued operations and set each job's outcome. Returns once the outcomes are durable."""
-        if len(jobs) > 1 and self._try(jobs):
+        if len(jobs) > 1 and self._run_together(jobs):
             return
         for _, similar in grouped(jobs):
-            if len(similar) == 1 or not self._try(similar):
+            if len(similar) == 1 or not self._run_together(similar):
                 for job in similar:
                     self._run_alone(job)
 
-    def _try(self, jobs: list[Job]) -> bool:
+    def _run_together(self, jobs: list[Job]) -> bool:
         """Try to run jobs in a shared batch. Return True if every job now has an outcome.
 
         If this returns False, it leaves only the unfinished jobs in the `jobs` list. Those jobs have changed
@@ -136,7 +136,7 @@ class Writer:
 
         Raises `InvalidRequest` if the work cannot be divided further.
         """
-        if self._settled and self._overdue_max != 1:
+        if self._processes_overdue and self._overdue_max != 1:
             self._overdue_max = (self._overdue_max or OVERDUE_BATCH_MAX) // 2
         elif (smaller := self._smaller_request(job)) is not None:
             job.args = (*job.args[:-1], smaller)
@@ -148,15 +148,15 @@ class Writer:
 
         `again` lists queries to prefetch. On a retry, pass the previous attempt's queries.
         """
-        self._decided = []
-        self._settled = False
+        self._logs = []
+        self._processes_overdue = False
         self._pending.clear()
         self._reads = Reads(self._database, [job.args for job in jobs])
         self._reads.may_page = not any(map(self._smaller_request, jobs))
         overdue_processed = [job.overdue_processed for job in jobs]
         try:
             self._reads.prefetch([*self._database.hints.reads_of_jobs(self._database, jobs), *again])
-            self._decide(jobs)
+            self._run_operations(jobs)
             self._commit()
         except BaseException:
             for job, before in zip(jobs, overdue_processed, strict=True):
@@ -166,13 +166,9 @@ class Writer:
         finally:
             self._pending.clear()
         self._database.meter.batches.add(len(jobs))
-        for call in self._pending.take_callbacks():
-            try:
-                call()
-            except Exception:  # already committed, so this must not cause a retry
-                log.exception("an after-commit callback failed")
+        self._pending.run_callbacks()
 
-    def _decide(self, jobs: list[Job]) -> None:
+    def _run_operations(self, jobs: list[Job]) -> None:
         """Run each job's operation to decide its outcome. Writes are buffered, not yet sent to D1."""
         try:
             run_grouped(jobs, self._run_operation)
@@ -204,18 +200,18 @@ class Writer:
                 except TesseraError as rejection:
                     self._reads.raise_failure()
                     assert not tx.wrote, "an operation must not raise an error after its first write"
-                    self._decided.append(tx.decided)
+                    self._logs.append(tx.log)
                     return rejection
                 else:
-                    self._decided.append(tx.decided)
+                    self._logs.append(tx.log)
                     return outcome
-            if self._settled:  # the next step must see the previous step's writes
+            if self._processes_overdue:  # the next step must see the previous step's writes
                 break
             tx = self._transaction(job, passed_over)
             job.overdue_processed += backlog.steps.popleft()(tx, self._runtime)
-            self._decided.append(tx.decided)
+            self._logs.append(tx.log)
             if tx.wrote:
-                self._settled = True
+                self._processes_overdue = True
                 break
         assert backlog is not None
         job.backlog = backlog
@@ -228,12 +224,12 @@ class Writer:
         return tx
 
     def _commit(self) -> None:
-        wrote = self._pending.events or any(entry.writes for entry in self._decided)
+        wrote = self._pending.events or any(entry.writes for entry in self._logs)
         self._runtime.reach("commit.before")
         if wrote:
             self._store()
             self._notify()
-        elif not self._reads.are_current(self._decisive(self._decided)):
+        elif not self._reads.are_current(self._reads_to_recheck(self._logs)):
             raise LostRace("reads")
         self._pending.committed()
         self._runtime.reach("commit.written")
@@ -272,37 +268,37 @@ class Writer:
         """
         yield bind_named("leave_mark", writer=self._name, number=self._number)
         yield guards.require(Part("changes() = 1", ()), guards.MARK)
-        for decided in self._decided:
-            if decided.writes or not self._reads.is_consistent:
-                yield from self._reads.comparisons(self._decisive([decided]))
-            for write in decided.writes:
-                yield from self._written(write)
+        for operation in self._logs:
+            if operation.writes or not self._reads.is_consistent:
+                yield from self._reads.comparisons(self._reads_to_recheck([operation]))
+            for write in operation.writes:
+                yield from self._write_statements(write)
         for queue, changes in sorted(self._pending.counts.items()):
             if any(changes):
                 yield bind_named("change_counts", queue=queue, **dict(zip(STATES, changes, strict=True)))
         if events := self._pending.events:
-            yield from self._many(Write("append_event", events))
+            yield from self._multi_row_statements(Write("append_event", events))
         else:  # events already record the timestamp
             yield bind_named("set_meta", name="last_instant", value=self._reads.now)
         if self._number == 1:  # clean up the markers of short-lived processes
             yield bind_named("add_old_marks")
             yield bind_named("sweep_marks")
 
-    def _decisive(self, decided: Iterable[OperationLog]) -> Iterator[Read]:
+    def _reads_to_recheck(self, logs: Iterable[OperationLog]) -> Iterator[Read]:
         """Yield the queries to recheck at commit, in order to detect concurrent writes.
 
-        `decided` logs the queries that each operation ran. The commit is aborted if a rechecked query's
+        `logs` holds the queries that each operation ran. The commit is aborted if a rechecked query's
         result has changed since then.
         """
-        for entry in decided:
+        for entry in logs:
             for read in entry.reads:
                 if not self._database.prepared[read.name].may_change or read in self._reads.paged:
                     yield read
 
-    def _written(self, write: Write) -> Iterator[BoundStatement]:
+    def _write_statements(self, write: Write) -> Iterator[BoundStatement]:
         statement = self._database.prepared[write.name]
         if len(write.rows) > 1 and statement.as_rows:
-            yield from self._many(write)
+            yield from self._multi_row_statements(write)
             return
         for row in write.rows:
             single = for_one_row(write.name, row)
@@ -310,12 +306,12 @@ class Writer:
             if not single.always_changes and not write.may_be_noop:
                 yield guards.require(Part("changes() > 0", ()), write.name)
 
-    def _many(self, write: Write) -> Iterator[BoundStatement]:
+    def _multi_row_statements(self, write: Write) -> Iterator[BoundStatement]:
         """Yield a multi-row write, split into several statements if it is large."""
         statement = self._database.prepared[write.name]
         for rows in pieces(write.rows):
             if len(rows) == 1 and write.name != "append_event":
-                yield from self._written(write._replace(rows=rows))
+                yield from self._write_statements(write._replace(rows=rows))
                 continue
             yield BoundStatement(statement.text, (as_rows(rows),))
             if write.may_be_noop:

@@ -141,43 +141,6 @@ async def run_query_async(connection: Any, query: Query) -> Reply:
             return Reply(_value(await cursor.fetchone()), _endpoint(connection))
 
 
-def _for_cursors(query: Query) -> str:
-    return query.sql.replace("%", "%%").replace(PARAMETER, "%s", 1)
-
-
-def _for_sqlalchemy(query: Query) -> Any:
-    from sqlalchemy import text
-
-    return text(query.sql.replace(":", r"\:").replace(PARAMETER, ":given", 1)).bindparams(given=query.given)
-
-
-def _value(row: Any) -> str | None:
-    if row is None:
-        return None
-    (value,) = row.values() if isinstance(row, dict) else row
-    return value.decode() if isinstance(value, bytes) else value  # bytes in the encoding SQL_ASCII
-
-
-def _endpoint(driver: Any) -> Endpoint | None:
-    """Return where a driver's connection leads, or None if it does not show that."""
-    with suppress(AttributeError):
-        return Endpoint(driver.info.host, int(driver.info.port), driver.info.dbname)
-    with suppress(AttributeError, TypeError, ValueError):  # asyncpg has no public interface for this
-        host, port = driver._addr.split("/.s.PGSQL.") if isinstance(driver._addr, str) else driver._addr
-        return Endpoint(host, int(port), driver._params.database)
-    return None
-
-
-@contextmanager
-def _advising(query: Query) -> Iterator[None]:
-    """Add advice to a driver's error. Its type stays, because applications retry by type."""
-    try:
-        yield
-    except Exception as error:
-        error.add_note(query.advice)
-        raise
-
-
 class _Store(msgspec.Struct, frozen=True):
     """A store that the catalog lists. `schema` is its `name`, quoted for SQL."""
 
@@ -256,3 +219,40 @@ class PostgresInbox:
         )
         text = OWN_SQL + sql.format(schema=schema, given=_GIVEN, now=_NOW, view_hash=_VIEW_HASH)
         return Query(text, msgspec.json.encode(given).decode(), advice)
+
+
+def _for_cursors(query: Query) -> str:
+    return query.sql.replace("%", "%%").replace(PARAMETER, "%s", 1)
+
+
+def _for_sqlalchemy(query: Query) -> Any:
+    from sqlalchemy import text
+
+    return text(query.sql.replace(":", r"\:").replace(PARAMETER, ":given", 1)).bindparams(given=query.given)
+
+
+def _value(row: Any) -> str | None:
+    if row is None:
+        return None
+    (value,) = row.values() if isinstance(row, dict) else row
+    return value.decode() if isinstance(value, bytes) else value  # bytes in the encoding SQL_ASCII
+
+
+def _endpoint(driver: Any) -> Endpoint | None:
+    """Return where a driver's connection leads, or None if it does not show that."""
+    with suppress(AttributeError):
+        return Endpoint(driver.info.host, int(driver.info.port), driver.info.dbname)
+    with suppress(AttributeError, TypeError, ValueError):  # asyncpg has no public interface for this
+        host, port = driver._addr.split("/.s.PGSQL.") if isinstance(driver._addr, str) else driver._addr
+        return Endpoint(host, int(port), driver._params.database)
+    return None
+
+
+@contextmanager
+def _advising(query: Query) -> Iterator[None]:
+    """Add advice to a driver's error. Its type stays, because applications retry by type."""
+    try:
+        yield
+    except Exception as error:
+        error.add_note(query.advice)
+        raise

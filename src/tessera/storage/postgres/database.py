@@ -1,7 +1,4 @@
-"""The state shared by all connections of one PostgreSQL engine.
-
-Why: docs/decisions/postgres.md#applications-enqueue-through-an-inbox
-"""
+"""The state shared by all connections of one PostgreSQL engine."""
 
 from __future__ import annotations
 
@@ -21,10 +18,11 @@ from tessera.storage import catalogue, dialects, hints
 from tessera.storage.jobs import Job
 from tessera.storage.metrics import EngineMetrics
 from tessera.storage.port import CommitSummary, Verb
-from tessera.storage.postgres.connection import ENGINE, Connection, Prepared, connect
+from tessera.storage.postgres.connection import ENGINE, Connection, connect
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.durability import Disk
 from tessera.storage.postgres.pipeline import Pipeline
+from tessera.storage.postgres.prepared import Prepared
 from tessera.storage.postgres.rows import Session
 from tessera.storage.remote_engine import Clock
 
@@ -37,24 +35,6 @@ DELIVERY_WAIT_SECONDS_MAX: Final = 5
 def _statements() -> Mapping[str, catalogue.Statement]:
     """Return the store's PostgreSQL statements, loaded once per process."""
     return catalogue.load(dialect=dialects.POSTGRES)
-
-
-class SharedMetrics:
-    """A thread-safe wrapper for `EngineMetrics`."""
-
-    def __init__(self, meter: EngineMetrics) -> None:
-        self._meter = meter
-        self._lock = threading.Lock()
-
-    def committed(self, verbs: int) -> None:
-        """Record the number of operations that shared a commit."""
-        with self._lock:
-            self._meter.batches.add(verbs)
-
-    def synced(self, took_us: int) -> None:
-        """Record the duration of a wait for the disk."""
-        with self._lock:
-            self._meter.synced(took_us)
 
 
 class Database:
@@ -79,7 +59,7 @@ class Database:
         self.closing = threading.Event()
         self.disk = Disk(dsn, self.closing)
         self.meter = EngineMetrics()
-        self.counted = SharedMetrics(self.meter)
+        self.meter_lock = threading.Lock()  # held while a thread updates `meter`
         self.watch: Callable[[CommitSummary], None] | None = None
         self._spare: list[tuple[Connection, Session]] = [connect(dsn)]
         self.node = self._spare[0][1].name  # identifies this process's own notifications
@@ -152,7 +132,12 @@ class Undelivered(Exception):
 
 
 class Inbox:
-    """Runs `deliver` in separate transactions, once an engine has set `add_job`."""
+    """Delivers the tasks that applications have committed, whenever a transaction sees any.
+
+    It runs `deliver` in separate transactions, once an engine has set `add_job`.
+
+    Why: docs/decisions/postgres.md#applications-enqueue-through-an-inbox
+    """
 
     def __init__(self, deliver: Verb) -> None:
         self.add_job: Callable[[Job], None] | None = None

@@ -1,8 +1,4 @@
-"""The PostgreSQL engines: one for threads (library, CLI) and one for an event loop (service).
-
-After an upgrade, older versions cannot open the store. A look at it from a newer installation must not
-prevent a fleet's processes from restarting.
-"""
+"""The PostgreSQL engines: one for threads (library, CLI) and one for an event loop (service)."""
 
 from __future__ import annotations
 
@@ -53,104 +49,19 @@ _TOO_OLD: Final = (
 )
 
 
-def _set_up(database: Database, connection: Connection) -> None:
-    set_up(connection, database.dsn, database.runtime)
-
-
-def _opened(
-    url: str, runtime: Runtime, prepare: Callable[[Database, Connection], None] = _set_up
-) -> Database:
-    database = Database(Dsn(url), runtime)
-    try:
-        with database.plain() as connection:
-            prepare(database, connection)
-        database.read_clock()
-    except BaseException as error:
-        database.close()
-        if isinstance(error, psycopg.Error):
-            raise translate_error(error) from error
-        raise
-    return database
-
-
-class _Backend:
-    """The connection pool of one engine, and the write queues, readers and listener that share it."""
-
-    def __init__(self, database: Database, default_size: int, deliver: Deliver) -> None:
-        self._database = database
-        self._pool = Pool(database, default_size)
-        self._queues = {name: WriteQueue(self._pool, use, deliver) for name, use in _QUEUES.items()}
-        self._deliveries = WriteQueue(self._pool, Use.WRITE, answer)
-        database.inbox.add_job = self._deliveries.add
-        self._readers = Readers(self._pool)
-        self._listener: Listener | None = None
-
-    def add(self, job: Job) -> None:
-        queue = self.queue_of(job)
-        job.awaits_inbox = queue in (self._queues["claiming"], self._queues["other"])  # never a lease holder
-        queue.add(job)
-
-    def queue_of(self, job: Job) -> WriteQueue:
-        if job.urgent:
-            return self._queues["heartbeats"]
-        return self._queues[self._database.hints.pools.get(name_of(job.verb), "other")]
-
-    def reader(self, query: Verb, *args: Any) -> Callable[[], Any]:
-        return partial(self._read, self._readers.until(), query, *args)
-
-    def _read(self, until: int, query: Verb, *args: Any) -> Any:
-        """Run a query, after the delivery of any tasks that applications have committed."""
-
-        def if_delivered(tx: PostgresSnapshot, runtime: Runtime) -> Any:
-            self._database.inbox.deliver(tx.inbox, must_wait=True)
-            return query(tx, runtime, *args)
-
-        if not getattr(query, "provisional", False):
-            try:
-                return self._readers.read_until(until, if_delivered)
-            except Undelivered as undelivered:
-                undelivered.wait()
-        return self._readers.read_until(until, query, *args)
-
-    def listen(self, callback: Callable[[CommitSummary], None]) -> None:
-        self._database.watch = callback
-        self._listener = Listener(self._pool, callback)
-
-    @property
-    def is_listening(self) -> bool:
-        return self._listener is not None and self._listener.is_subscribed
-
-    def publish(self, idle: IdleWorker) -> None:
-        with suppress(TesseraError, psycopg.Error), self._pool.borrow(Use.WRITE, STALL_SECONDS) as loan:
-            loan.pipeline.run(self._database.prepared["notify"], (encoded_idle(idle),))
-
-    def drain(self) -> None:
-        self._database.closing.set()  # stop retrying if the database is unreachable
-        for queue in (*self._queues.values(), self._deliveries):
-            queue.close()
-        if self._listener is not None:
-            self._listener.close()
-
-    def close(self) -> None:
-        self._pool.close()
-
-
 class PostgresEngine(RemoteEngine):
     """The PostgreSQL storage engine for synchronous callers, such as the library and the CLI."""
 
     _backend: _Backend
+    _is_guarded = False
 
     def __init__(self, url: str, runtime: Runtime) -> None:
         self._url = url
         self._runtime = runtime
         super().__init__(self._open, notifies=True)
 
-    def _set_up(self, database: Database, connection: Connection) -> None:
-        """Create or upgrade the store."""
-        _set_up(database, connection)
-
     def _open(self) -> _Backend:
-        self._database = _opened(self._url, self._runtime, self._set_up)
+        self._database = _opened(self._url, self._runtime, is_guarded=self._is_guarded)
         return _Backend(self._database, POOL_CONNECTIONS, answer)
 
     def on_loop(self, loop: asyncio.AbstractEventLoop, threads: Executor) -> LoopWrites:
@@ -206,40 +117,24 @@ class PostgresLoopEngine(RemoteLoopEngine):
 
 
 class GuardedEngine(PostgresEngine):
-    """Refuses an older store unless nothing else is connected to its database."""
+    """Refuses an older store unless nothing else is connected to its database.
 
-    def _set_up(self, database: Database, connection: Connection) -> None:
-        version = version_of(connection) if connection.session.has_store else None
-        if version is not None and version < newest_version() and not is_part(connection):
-            # A pooler hides the processes behind it.
-            require(
-                lambda: not (connection.is_pooled or connection.run("other_sessions")),
-                database.runtime,
-                _TOO_OLD,
-            )
-        super()._set_up(database, connection)
+    This is for commands that may only read. After an upgrade, older versions cannot open the store, so a
+    query from a newer installation must not prevent a fleet's processes from restarting.
+    """
 
-
-class Channel(Protocol):
-    """A store's notification channel."""
-
-    @property
-    def is_listening(self) -> bool:
-        """False behind a connection pooler, and while no connection is available for listening."""
-
-    def publish(self, idle: IdleWorker) -> None:
-        """Send a notice, or drop it if the database is busy or unavailable."""
+    _is_guarded = True
 
 
 class PostgresLoopWrites(RemoteLoopWrites):
-    """The implementation of `NotifyingLoopWrites`."""
+    """Connects a worker's event loop to the notices that PostgreSQL carries between processes."""
 
     def __init__(
-        self, engine: RemoteEngine, loop: asyncio.AbstractEventLoop, threads: Executor, channel: Channel
+        self, engine: RemoteEngine, loop: asyncio.AbstractEventLoop, threads: Executor, backend: _Backend
     ) -> None:
         super().__init__(engine, loop)
         self._threads = threads
-        self._channel = channel
+        self._backend = backend
         self._calls: WeakValueDictionary[str, asyncio.Event] = WeakValueDictionary()
         self._subscriber: Callable[[CommitSummary], None] | None = None
         self._unsent: deque[IdleWorker] = deque()
@@ -248,20 +143,20 @@ class PostgresLoopWrites(RemoteLoopWrites):
     def on_call(self, permit: str, called: asyncio.Event) -> bool:
         self._calls[permit] = called
         self._engine.watch(self._on_commit)
-        return self._channel.is_listening
+        return self._backend.is_listening
 
     def subscribe(self, callback: Callable[[CommitSummary], None]) -> None:
         self._subscriber = callback
 
     def publish(self, idle: IdleWorker) -> asyncio.Future[None] | None:
-        if not self._channel.is_listening:
+        if not self._backend.is_listening:
             return None
         self._unsent.append(idle)
         return self._loop.run_in_executor(self._threads, self._publish_oldest)
 
     def _publish_oldest(self) -> None:
         with self._sending:  # a worker would stay in line if its leaving overtook its joining
-            self._channel.publish(self._unsent.popleft())
+            self._backend.publish(self._unsent.popleft())
 
     def _on_commit(self, news: CommitSummary) -> None:
         if news.called and (called := self._calls.get(news.called)):
@@ -269,3 +164,92 @@ class PostgresLoopWrites(RemoteLoopWrites):
         if self._subscriber and (news.foreign or news.ready or news.idle):
             self._call_on_loop(self._subscriber, news)
         super()._on_commit(news)
+
+
+class _Backend:
+    """The connection pool of one engine, and the write queues, readers and listener that share it."""
+
+    def __init__(self, database: Database, default_size: int, deliver: Deliver) -> None:
+        self._database = database
+        self._pool = Pool(database, default_size)
+        self._queues = {name: WriteQueue(self._pool, use, deliver) for name, use in _QUEUES.items()}
+        self._deliveries = WriteQueue(self._pool, Use.WRITE, answer)
+        database.inbox.add_job = self._deliveries.add
+        self._readers = Readers(self._pool)
+        self._listener: Listener | None = None
+
+    def add(self, job: Job) -> None:
+        queue = self.queue_of(job)
+        job.awaits_inbox = queue in (self._queues["claiming"], self._queues["other"])  # never a lease holder
+        queue.add(job)
+
+    def queue_of(self, job: Job) -> WriteQueue:
+        if job.urgent:
+            return self._queues["heartbeats"]
+        return self._queues[self._database.hints.pools.get(name_of(job.verb), "other")]
+
+    def reader(self, query: Verb, *args: Any) -> Callable[[], Any]:
+        return partial(self._read, self._readers.until(), query, *args)
+
+    def _read(self, until: int, query: Verb, *args: Any) -> Any:
+        """Run a query, after the delivery of any tasks that applications have committed."""
+
+        def if_delivered(tx: PostgresSnapshot, runtime: Runtime) -> Any:
+            self._database.inbox.deliver(tx.inbox, must_wait=True)
+            return query(tx, runtime, *args)
+
+        if not getattr(query, "provisional", False):
+            try:
+                return self._readers.read_until(until, if_delivered)
+            except Undelivered as undelivered:
+                undelivered.wait()
+        return self._readers.read_until(until, query, *args)
+
+    def listen(self, callback: Callable[[CommitSummary], None]) -> None:
+        self._database.watch = callback
+        self._listener = Listener(self._pool, callback)
+
+    @property
+    def is_listening(self) -> bool:
+        """False behind a connection pooler, and while no connection is available for listening."""
+        return self._listener is not None and self._listener.is_subscribed
+
+    def publish(self, idle: IdleWorker) -> None:
+        """Send a notice, or drop it if the database is busy or unavailable."""
+        with suppress(TesseraError, psycopg.Error), self._pool.borrow(Use.WRITE, STALL_SECONDS) as loan:
+            loan.pipeline.run(self._database.prepared["notify"], (encoded_idle(idle),))
+
+    def drain(self) -> None:
+        self._database.closing.set()  # stop retrying if the database is unreachable
+        for queue in (*self._queues.values(), self._deliveries):
+            queue.close()
+        if self._listener is not None:
+            self._listener.close()
+
+    def close(self) -> None:
+        self._pool.close()
+
+
+def _opened(url: str, runtime: Runtime, *, is_guarded: bool = False) -> Database:
+    """Connect, and create or upgrade the store. See `GuardedEngine` for `is_guarded`."""
+    database = Database(Dsn(url), runtime)
+    try:
+        with database.plain() as connection:
+            if is_guarded:
+                _refuse_upgrade_in_use(connection, runtime)
+            set_up(connection, database.dsn, runtime)
+        database.read_clock()
+    except BaseException as error:
+        database.close()
+        if isinstance(error, psycopg.Error):
+            raise translate_error(error) from error
+        raise
+    return database
+
+
+def _refuse_upgrade_in_use(connection: Connection, runtime: Runtime) -> None:
+    """Raise `Unavailable` if the store needs an upgrade while other processes may be using it."""
+    version = version_of(connection) if connection.session.has_store else None
+    if version is not None and version < newest_version() and not is_part(connection):
+        # A pooler hides the processes behind it.
+        require(lambda: not (connection.is_pooled or connection.run("other_sessions")), runtime, _TOO_OLD)

@@ -132,9 +132,6 @@ class OptimisticTransaction(RemoteTransaction):
     def write(self, name: str, /, **params: object) -> None:
         raise NeedsDatabase
 
-    def save(self, name: str, row: Any) -> None:
-        self.save_all(name, [row])
-
     def save_all(self, name: str, rows: Sequence[Any], *, must_change: bool = True) -> None:
         if name not in self._hints.optimistic_writes:
             raise NeedsDatabase

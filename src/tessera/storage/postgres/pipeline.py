@@ -5,12 +5,6 @@ This uses libpq's pipeline mode without psycopg's cursors. A statement then cost
 
 Each message ends with a pipeline sync point, so that the server counts the connection as idle. If the
 client then freezes, the server's idle-transaction timeout frees the client's locks.
-
-A plan that was made while a table had a few rows may scan that table. PostgreSQL keeps the plan until the
-table is analyzed again, however much it grows. The statement `expire_plans` discards a session's plans once a
-table has grown eightfold, but costs too much to run in every transaction.
-
-Why: docs/decisions/postgres.md#plans-expire-as-tables-grow
 """
 
 from __future__ import annotations
@@ -31,7 +25,8 @@ from psycopg.pq.abc import PGresult
 from tessera.core.errors import Unavailable
 from tessera.core.limits import CONNECT_SECONDS_MAX, SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.storage.postgres.connection import ENGINE, POLL_SECONDS, Connection, Prepared
+from tessera.storage.postgres.connection import ENGINE, POLL_SECONDS, Connection
+from tessera.storage.postgres.prepared import Prepared
 from tessera.storage.sqlite.migrate import UPGRADED
 
 _GOOD = (ExecStatus.TUPLES_OK, ExecStatus.COMMAND_OK)
@@ -89,7 +84,9 @@ class Pipeline:
         if self.connection.is_pooled:
             sql = self.connection.scoped(statement.text)
             return self._expect(statement, partial(self._pg.send_query_params, sql, values, None, formats))
-        self._expire_plans_before(statement, params)
+        if self._plan_expiry.is_due_before(statement, params):  # the check takes no additional round trip
+            self._commands.append(partial(self._pg.send_query_params, _EXPIRE_PLANS.text.encode(), None))
+            self._expected.append(_EXPIRE_PLANS.name)
         key = self.connection.plan_prefix + statement.name
         name = key.encode()
         if key not in self._prepared:
@@ -110,12 +107,6 @@ class Pipeline:
         elif not self._is_configured:
             self._is_configured = True
             self.enqueue(_CONFIGURE, _CONFIGURE.bind(configuration))
-
-    def _expire_plans_before(self, statement: Prepared, params: tuple[object, ...]) -> None:
-        """Queue a check of the cached plans if one is due. It takes no additional round trip."""
-        if self._plan_expiry.is_due_before(statement, params):
-            self._commands.append(partial(self._pg.send_query_params, _EXPIRE_PLANS.text.encode(), None))
-            self._expected.append(_EXPIRE_PLANS.name)
 
     def _expect(self, statement: Prepared, command: Callable[[], None]) -> PendingResult:
         self._commands.append(command)
@@ -236,31 +227,15 @@ class Pipeline:
         return error
 
 
-def _encoded(params: tuple[object, ...]) -> tuple[list[bytes | None], list[int] | None]:
-    """Encode parameters for libpq: bytes in binary, and other values as text with inferred types."""
-    values: list[bytes | None] = []
-    formats: list[int] | None = None
-    for index, param in enumerate(params):
-        if param is None:
-            values.append(None)
-        elif isinstance(param, str):
-            if "\0" in param:
-                raise psycopg.DataError("PostgreSQL text fields cannot contain NUL (0x00) bytes")
-            values.append(param.encode())
-        elif isinstance(param, int):
-            values.append(b"%d" % param)
-        elif isinstance(param, float):
-            values.append(str(param).encode())
-        else:
-            assert isinstance(param, bytes | bytearray | memoryview), type(param).__name__
-            values.append(bytes(param))
-            formats = formats or [0] * len(params)
-            formats[index] = 1
-    return values, formats
-
-
 class PlanExpiry:
-    """Tracks the time that has passed, and the rows that a connection has sent, since its last check."""
+    """Tracks the time that has passed, and the rows that a connection has sent, since its last check.
+
+    A plan that was made while a table had a few rows may scan that table. PostgreSQL keeps the plan until the
+    table is analyzed again, however much it grows. The statement `expire_plans` discards a session's plans
+    once a table has grown eightfold, but costs too much to run in every transaction.
+
+    Why: docs/decisions/postgres.md#plans-expire-as-tables-grow
+    """
 
     def __init__(self, runtime: Runtime) -> None:
         self._elapsed_us = runtime.elapsed_us
@@ -292,3 +267,26 @@ def _rows_in(statement: Prepared, params: tuple[object, ...]) -> int:
     if statement.as_rows:  # all its arrays have the same length
         return min(commas, default=0)
     return max(commas, default=0)
+
+
+def _encoded(params: tuple[object, ...]) -> tuple[list[bytes | None], list[int] | None]:
+    """Encode parameters for libpq: bytes in binary, and other values as text with inferred types."""
+    values: list[bytes | None] = []
+    formats: list[int] | None = None
+    for index, param in enumerate(params):
+        if param is None:
+            values.append(None)
+        elif isinstance(param, str):
+            if "\0" in param:
+                raise psycopg.DataError("PostgreSQL text fields cannot contain NUL (0x00) bytes")
+            values.append(param.encode())
+        elif isinstance(param, int):
+            values.append(b"%d" % param)
+        elif isinstance(param, float):
+            values.append(str(param).encode())
+        else:
+            assert isinstance(param, bytes | bytearray | memoryview), type(param).__name__
+            values.append(bytes(param))
+            formats = formats or [0] * len(params)
+            formats[index] = 1
+    return values, formats

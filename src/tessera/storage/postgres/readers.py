@@ -11,11 +11,7 @@ from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import CONNECT_SECONDS_MAX, DATABASE_WAIT_SECONDS_MAX, SECOND_US
 from tessera.core.loggers import get_logger
 from tessera.storage.port import Verb
-from tessera.storage.postgres.connection import (
-    UnknownOutcome,
-    is_lost,
-    translate_error,
-)
+from tessera.storage.postgres.connection import UnknownOutcome, is_lost, translate_error
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.durability import READ_NOT_REPLICATED
 from tessera.storage.postgres.pipeline import Pipeline
@@ -49,10 +45,6 @@ class PostgresSnapshot(ReadOnly):
         self.writable = not (database.disk.is_waiting or opening.unseen)
         self.inbox = opening.inbox if self.writable else None
         self.now = database.clock.instant(opening.now, opening.last)
-
-    def one(self, name: str, /, **params: object) -> Any:
-        rows = self.all(name, **params)
-        return rows[0] if rows else None
 
     def all(self, name: str, /, **params: object) -> list[Any]:
         self._before_statement()

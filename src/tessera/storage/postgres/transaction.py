@@ -17,11 +17,10 @@ from typing import Any, Final
 from tessera.core.limits import CACHED_ROWS_MAX, OPTIMISTIC_PAUSE_TRANSACTIONS
 from tessera.storage.hints import Kind, Lock, Read
 from tessera.storage.postgres import database
-from tessera.storage.postgres.connection import Prepared
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.locks.held import Bound, HeldLocks, MissingLocks, Unlocked
 from tessera.storage.postgres.pipeline import PendingResult, Pipeline
-from tessera.storage.postgres.prepared import arrays_of
+from tessera.storage.postgres.prepared import Prepared, arrays_of
 from tessera.storage.transactions import Pending, RemoteTransaction
 
 # Send a pending write with this many rows early, so that the server can start on it.
@@ -68,9 +67,6 @@ class PostgresTransaction(RemoteTransaction):
         self._writer.missing.abort_if_any()
         self.wrote = True
         self._writer.write(name, params)
-
-    def save(self, name: str, row: Any) -> None:
-        self.save_all(name, [row])
 
     def save_all(self, name: str, rows: Sequence[Any]) -> None:
         self._writer.missing.abort_if_any()

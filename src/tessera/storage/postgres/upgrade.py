@@ -70,6 +70,14 @@ class Blocked(Unavailable):
     """The upgrade could not get a lock. It can succeed later."""
 
 
+class Step(NamedTuple):
+    """Statements that commit together, or one statement that builds an index."""
+
+    statements: list[str]
+    index_name: str | None  # set if the step builds an index
+    is_last: bool  # this step completes its migration
+
+
 class Upgrade:
     """The upgrade of one store. Several processes may run it concurrently, and each step is applied once."""
 
@@ -241,16 +249,11 @@ def _send(connection: psycopg.Connection[Any], batches: list[list[str]], on_wait
         raise failures[0]
 
 
-class Step(NamedTuple):
-    """Statements that commit together, or one statement that builds an index."""
-
-    statements: list[str]
-    index_name: str | None  # set if the step builds an index
-    is_last: bool  # this step completes its migration
-
-
 def next_step(script: str, applied: int) -> Step:
-    """Return the step that follows the first `applied` statements of a migration."""
+    """Return the step that follows the first `applied` statements of a migration.
+
+    A migration is divided into steps, so that indexes on existing tables can be built outside a transaction.
+    """
     remaining = list(statements_of(script))[applied:]
     for position, statement in enumerate(remaining):
         new = _NEW_INDEX.match(statement)

@@ -11,8 +11,6 @@ Task counts, events and a row that records the commit are sent with the commit, 
 locked for a round trip.
 
 Why: docs/decisions/postgres.md#operations-lock-the-rows-that-they-read
-
-Why: docs/decisions/postgres.md#unknown-commits-are-resolved
 """
 
 from __future__ import annotations
@@ -94,12 +92,9 @@ class Writer(Batching):
             if isinstance(error, psycopg.Error):
                 raise conflict_of(error) from error
             raise
-        self.database.counted.committed(len(jobs))
-        for call in self.pending.take_callbacks():
-            try:
-                call()
-            except Exception:  # already committed, so this must not cause a retry
-                log.exception("an after-commit callback failed")
+        with self.database.meter_lock:
+            self.database.meter.batches.add(len(jobs))
+        self.pending.run_callbacks()
         return True
 
     def connect(self) -> None:
@@ -356,7 +351,8 @@ class Writer(Batching):
             if version is None or not disk.is_safe(version):
                 since = self.runtime.elapsed_us()
                 disk.make_durable(self.pipeline)
-                self.database.counted.synced(self.runtime.elapsed_us() - since)
+                with self.database.meter_lock:
+                    self.database.meter.synced(self.runtime.elapsed_us() - since)
         except psycopg.Error as error:
             if commit.is_skipped or not wrote:
                 raise
@@ -378,10 +374,8 @@ class Writer(Batching):
             return False
         try:
             pipeline.forget()
-            if pipeline.connection.info.transaction_status not in (
-                TransactionStatus.IDLE,
-                TransactionStatus.UNKNOWN,
-            ):
+            status = pipeline.connection.info.transaction_status
+            if status not in (TransactionStatus.IDLE, TransactionStatus.UNKNOWN):
                 pipeline.run(self.prepared("rollback"))
         except psycopg.Error as error:
             if not is_lost(pipeline.connection, error):
@@ -432,6 +426,8 @@ def was_committed(database: Database, writer: str, number: int) -> bool:
 
     True means committed and on disk. False means that the transaction did not commit and never will. Raises
     `UnknownOutcome` if the database does not respond in time.
+
+    Why: docs/decisions/postgres.md#unknown-commits-are-resolved
     """
     until = database.runtime.elapsed_us() + DATABASE_WAIT_SECONDS_MAX * SECOND_US
     find_mark = database.prepared["find_mark"]

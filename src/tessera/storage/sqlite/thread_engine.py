@@ -1,12 +1,9 @@
 """The SQLite engine for threads, used by the library and the CLI.
 
-Concurrent callers share commits. One thread, the leader, runs all queued operations in one transaction. It
-then lets the next thread become the leader, and waits until the transaction is on disk before waking the
-other callers.
-
-One thread, the leader, runs the jobs of all waiting threads while they sleep. Before it waits for the disk,
-it makes the next thread the leader, so that the next batch runs during the sync. A sleeping thread is woken
-only once: either to lead, or because its job is done.
+Concurrent callers share one transaction and one disk sync (group commit). One thread, the leader, runs the
+jobs of all waiting threads while they sleep. Before it waits for the disk, it makes the next thread the
+leader, so that the next batch runs during the sync. A sleeping thread is woken only once: either to lead, or
+because its job is done.
 
 Threads from one batch tend to submit their next jobs at about the same time. A new leader therefore waits
 briefly for them, instead of committing alone and forcing a second sync.
@@ -282,11 +279,6 @@ class DirectEngine:
                 run_alone(self._writer, job)
 
 
-def _wake(waiters: list[Waiter]) -> None:
-    for waiter in waiters:
-        waiter.wake()
-
-
 class Waiter:
     """A thread that is waiting for its turn to write to SQLite.
 
@@ -401,3 +393,8 @@ def _held() -> threading.Lock:
     lock = threading.Lock()
     lock.acquire()
     return lock
+
+
+def _wake(waiters: list[Waiter]) -> None:
+    for waiter in waiters:
+        waiter.wake()

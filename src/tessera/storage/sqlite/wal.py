@@ -6,8 +6,8 @@ until a sync has covered that number, and one sync covers all earlier commits.
 Data written by another process might not be on disk yet. A caller that reads such data gives that commit a
 number too, and waits in the same way.
 
-In the library and CLI, the committing thread runs a checkpoint once the WAL is large or holds many commits
-(`AfterCommits`).
+Copying the WAL into the database file is called a checkpoint. In the library and CLI, the committing thread
+runs one once the WAL is large or holds many commits (`AfterCommits`).
 
 The service checkpoints in a background thread, so that no operation waits (`Checkpointer`). These checkpoints
 block no other connection, but under constant load the WAL keeps growing. When it gets long, the thread blocks
@@ -64,14 +64,11 @@ class Wal:
         self._numbering = threading.Lock()  # separate, so that numbering never waits for a sync
         self.committed = 0
         self.synced = 0
-        directory = os.open(Path(path).parent, os.O_RDONLY)
         try:
-            disk_writes.fsync(directory)
+            disk_writes.sync_directory(Path(path).parent)
         except OSError as error:
             if error.errno != errno.EROFS:  # a read-only file system has nothing to sync
                 raise
-        finally:
-            os.close(directory)
 
     def commit(self) -> int:
         """Assign the next sequence number to a new commit by this or another process, and return it.
@@ -114,15 +111,6 @@ class Wal:
             exit_process("could not sync the write-ahead log, so the state on disk is unknown")
         self.meter.synced(self._elapsed_us() - start_us)
         self._reach("commit.synced")
-
-
-def exit_process(reason: str) -> None:
-    """Log `reason` and exit the process immediately.
-
-    Use this after a failure that leaves the state on disk unknown until the store is reopened.
-    """
-    log.critical("%s; exiting", reason)
-    os._exit(SYNC_FAILED)
 
 
 class AfterCommits:
@@ -271,3 +259,12 @@ class Checkpointer:
             self._backoff = 0
         finally:
             self._locks.writing.leave(self)
+
+
+def exit_process(reason: str) -> None:
+    """Log `reason` and exit the process immediately.
+
+    Use this after a failure that leaves the state on disk unknown until the store is reopened.
+    """
+    log.critical("%s; exiting", reason)
+    os._exit(SYNC_FAILED)

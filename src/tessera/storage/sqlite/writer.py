@@ -5,8 +5,6 @@ before the commit. An operation raises errors only before its first write, so a 
 to undo and needs no savepoint.
 
 A commit does not sync the disk. The caller must wait for a sync (see `wal.py`) before it returns a result.
-
-Why: docs/decisions/sqlite.md#the-clock-never-runs-backwards
 """
 
 from __future__ import annotations
@@ -140,9 +138,8 @@ class Writer:
             raise translate_error(error) from error
         self._change_counts = self.prepared["change_counts"].text_for(*STATES, "queue")
         self._append_event = self.prepared["append_event"].text_for(*EVENT_FIELDS)
-        self._append_events = self._append_event + f",({','.join('?' * len(EVENT_FIELDS))})" * (
-            _EVENTS_PER_INSERT - 1
-        )
+        further_row = f",({','.join('?' * len(EVENT_FIELDS))})"
+        self._append_events = self._append_event + further_row * (_EVENTS_PER_INSERT - 1)
         self.pending = Pending()
         self.watch: Callable[[CommitSummary], None] | None = None
         self._foreign = False  # another process has written since the last notification
@@ -319,23 +316,6 @@ class Writer:
         return True
 
 
-def _open(path: str, runtime: Runtime) -> tuple[apsw.Connection, LastingLocks]:
-    """Take this process's file locks on the store, open a connection and upgrade the schema."""
-    locks = hold(path, lambda: connect(path).close())
-    connection = None
-    try:
-        connection = connect(path)
-        connection.execute("select count(*) from sqlite_schema").fetchall()
-        locks.join()
-        locks.writing.take(connection, int(BUSY_SECONDS_MAX * 1_000))
-        migrate(connection, runtime)
-        locks.writing.leave(connection)
-    except BaseException:
-        release_locks(locks, connection)
-        raise
-    return connection, locks
-
-
 def run_alone(writer: Writer, job: Job) -> None:
     """Run one job in its own transaction, retrying after a write conflict.
 
@@ -381,6 +361,8 @@ class Clock:
 
     If the system time steps back, this clock keeps advancing from its last value. An expired lease therefore
     never becomes valid again.
+
+    Why: docs/decisions/sqlite.md#the-clock-never-runs-backwards
     """
 
     def __init__(self, runtime: Runtime) -> None:
@@ -406,3 +388,20 @@ class Clock:
             elapsed = self._elapsed_us()
             self._last = max(instant, self._last + elapsed - self._last_elapsed)
             self._last_elapsed = elapsed
+
+
+def _open(path: str, runtime: Runtime) -> tuple[apsw.Connection, LastingLocks]:
+    """Take this process's file locks on the store, open a connection and upgrade the schema."""
+    locks = hold(path, lambda: connect(path).close())
+    connection = None
+    try:
+        connection = connect(path)
+        connection.execute("select count(*) from sqlite_schema").fetchall()
+        locks.join()
+        locks.writing.take(connection, int(BUSY_SECONDS_MAX * 1_000))
+        migrate(connection, runtime)
+        locks.writing.leave(connection)
+    except BaseException:
+        release_locks(locks, connection)
+        raise
+    return connection, locks

@@ -4,16 +4,7 @@ A transaction waits for a lock only if it is later in the order than all that th
 cannot form a cycle. It takes any other lock only if that is free. Otherwise it rolls back, and starts again
 by waiting for all its locks in order.
 
-An operation may act only on rows that were locked before it started to read. If it reads any other row, that
-run of the operation is discarded, the row is locked and the operation runs again.
-
-The first run stops at the first unlocked row, because most operations need only one lock. If a rerun finds
-more unlocked rows, it keeps reading to discover them all before it is discarded. This avoids one restart per
-row.
-
 Why: docs/decisions/postgres.md#locks-have-one-order
-
-Why: docs/decisions/postgres.md#operations-lock-the-rows-that-they-read
 """
 
 from __future__ import annotations
@@ -24,9 +15,8 @@ from typing import Any, Final
 
 from tessera.core.canonical_json import json_text
 from tessera.storage.hints import Kind, Lock, Locks
-from tessera.storage.postgres.connection import Prepared
 from tessera.storage.postgres.pipeline import PendingResult, Pipeline
-from tessera.storage.postgres.prepared import arrays_of
+from tessera.storage.postgres.prepared import Prepared, arrays_of
 
 Bound = tuple[Prepared, tuple[object, ...]]
 Keys = list[tuple[Any, ...]]
@@ -145,6 +135,15 @@ class MissingLocks:
 
     The engine takes these locks and then runs the operation again. An instance is truthy if such a rerun is
     needed.
+
+    An operation may act only on rows that were locked before it started to read. If it reads any other row,
+    that run of the operation is discarded, the row is locked and the operation runs again.
+
+    The first run stops at the first unlocked row, because most operations need only one lock. If a rerun
+    finds more unlocked rows, it keeps reading to discover them all before it is discarded. This avoids one
+    restart per row.
+
+    Why: docs/decisions/postgres.md#operations-lock-the-rows-that-they-read
     """
 
     __slots__ = ("_stop_early", "locks", "not_before")
