@@ -1,4 +1,4 @@
-"""Helpers for running requests as a batch, where each request succeeds or fails on its own."""
+"""Run requests as a batch, where each request succeeds or fails on its own."""
 
 from __future__ import annotations
 

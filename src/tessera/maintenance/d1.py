@@ -82,7 +82,7 @@ class D1Keeper(BaseKeeper):
             target.begin(self._url)
             transfer.copy_to_file(self._database, target, on_progress)
             rebuild_search_index(target)
-            verified: Verified = target.look(verify, on_progress, roots)
+            verified: Verified = target.read(verify, on_progress, roots)
             finish(target)
         return verified
 

@@ -54,7 +54,7 @@ def move(
             f"after copying, the stores differ in {difference}: run the migration again", definite=True
         )
     runtime.reach("move.compared")
-    verified: Verified = target.look(verify, on_progress)
+    verified: Verified = target.read(verify, on_progress)
     require_sound(verified, "the store was not migrated because it failed verification", unsound=unsound)
     runtime.reach("move.verified")
     target.finish()
@@ -126,7 +126,7 @@ def rebuild_search_index(target: Target) -> None:
             if not part
         ]
         for some in indexing.pages_of(keys):
-            target.write("index_search_entry", map(asdict, target.look(_search_entries, some)))
+            target.write("index_search_entry", map(asdict, target.read(_search_entries, some)))
 
 
 def _search_entries(tx: Transaction, runtime: Runtime, keys: list[ItemKey]) -> list[indexing.Entry]:

@@ -14,7 +14,7 @@ statement states them with the notation below. A list is passed as the text of a
     server_now              the time that PostgreSQL chose for an optimistic transaction or a prefetched
                             query, and otherwise null
 
-A migration is written in lower case for SQLite, and may use the notation of `dialects.py`. On PostgreSQL,
+A migration is written in lower case for SQLite, and may use the same notation. On PostgreSQL,
 an `integer` has 64 bits and `text` is ordered bytewise, as on SQLite, and there are no foreign keys. These
 additions affect only PostgreSQL:
 

@@ -1,13 +1,8 @@
 """Detects a disk that is unsafe for a SQLite store, or that no longer accepts writes.
 
 SQLite memory-maps the -shm file. If the disk becomes read-only, writing to that mapping kills the process
-with SIGBUS. The engine therefore checks the disk first and reports the cause as an error.
-
-Processes coordinate their writes through file locks and the memory-mapped `-shm` file. If the files are also
-reachable from another kernel, or behind a FUSE mount, each side has its own locks and memory. They then
-overwrite each other's commits without any error.
-
-Why: docs/decisions/sqlite.md#shared-file-systems-get-a-warning
+with SIGBUS. The engine therefore checks the disk first and reports the cause as an error. On opening a store,
+it also warns about network and shared file systems.
 """
 
 from __future__ import annotations
@@ -76,18 +71,18 @@ class Disk:
         self._index = index
         self._elapsed_us = runtime.elapsed_us
         self._checked_us: int | None = None
-        self._trouble: str | None = None
+        self._problem: str | None = None
 
-    def trouble(self) -> str | None:
+    def write_problem(self) -> str | None:
         """Return the reason why the disk is not writable, or None. The result is cached for 1 ms."""
         now_us = self._elapsed_us()
         if self._checked_us is None or now_us - self._checked_us >= DISK_CHECK_SECONDS * SECOND_US:
-            self._trouble = trouble(self._path, self._index)
+            self._problem = write_problem(self._path, self._index)
             self._checked_us = now_us
-        return self._trouble
+        return self._problem
 
 
-def trouble(path: str, index: int) -> str | None:
+def write_problem(path: str, index: int) -> str | None:
     """Return the reason why an open store is not writable, or None.
 
     `index` is a file descriptor of the store's -shm file.
@@ -144,20 +139,27 @@ class Mount(Struct, frozen=True):
 
 
 def file_system_risk(path: str) -> str | None:
-    """Explain why the file system of the store at `path` is unsafe, or return None."""
+    """Explain why the file system of the store at `path` is unsafe, or return None.
+
+    Processes coordinate their writes through file locks and the memory-mapped `-shm` file. If the files are
+    also reachable from another kernel, or behind a FUSE mount, each side has its own locks and memory. They
+    then overwrite each other's commits without any error.
+
+    Why: docs/decisions/sqlite.md#shared-file-systems-get-a-warning
+    """
     try:
-        kind = _kind_of(os.path.realpath(path))
+        kind = _file_system_type(os.path.realpath(path))
     except OSError:
         return None
     name = kind.lower()
     if name in _NETWORK or name.startswith("nfs"):
-        sort = "a network file system"
+        category = "a network file system"
     elif name in _VIRTUAL_MACHINE or any(family in name for family in _FAMILIES):
-        sort = "a shared or FUSE file system"
+        category = "a shared or FUSE file system"
     else:
         return None
     return (
-        f"the store {path} is on {sort} ({kind}), which may not share SQLite's locks and memory between "
+        f"the store {path} is on {category} ({kind}), which may not share SQLite's locks and memory between "
         "processes, so acknowledged writes can be lost"
     )
 
@@ -169,7 +171,7 @@ def warn_if_unsafe(path: str) -> None:
         log.warning("%s: %s", risk, FILE_SYSTEM_REMEDY)
 
 
-def _kind_of(path: str) -> str:
+def _file_system_type(path: str) -> str:
     """Return the type of the file system that holds `path`, which must have no symbolic links."""
     device = os.stat(path if os.path.exists(path) else os.path.dirname(path)).st_dev
     if sys.platform == "linux":

@@ -4,8 +4,6 @@ On these databases every query costs a round trip, so the engine locks and reads
 operation runs. Only the package that implements an operation knows which rows it needs. That package declares
 them in a `Hints` constant named `POSTGRES` or `D1`, in its `locking.py` or `prefetch.py`. The SQLite engine
 uses no hints.
-
-Why: docs/decisions/postgres.md#locks-have-one-order
 """
 
 from __future__ import annotations
@@ -25,10 +23,43 @@ from tessera.storage.jobs import Job, grouped, name_of
 from tessera.storage.port import Verb
 
 
+class Read(NamedTuple):
+    """A query to run: the name of an SQL statement, and its parameter values in order."""
+
+    name: str
+    values: tuple[object, ...]
+
+
+class ColumnOf(NamedTuple):
+    """A query parameter whose value comes from the result of an earlier query (D1 only).
+
+    The value is `column` in the first row of the query `read`. This lets both queries share one round trip.
+    """
+
+    read: Read
+    column: str
+    as_list: bool = False  # wrap the value in a JSON array
+
+
+class Planner(Protocol):
+    """Helpers for listing the queries to prefetch before an operation runs.
+
+    They never contact the database.
+    """
+
+    def read(self, name: str, /, **params: object) -> Read:
+        """Describe the query `name` with these `params` as a `Read`, without running it."""
+
+    def recall(self, name: str, /, **params: object) -> Any:
+        """Look up the result of query `name` in the engine's local cache. Return the row, or None."""
+
+
 class Kind(IntEnum):
     """The kinds of lock, in order. A transaction waits only for a later kind than any that it holds.
 
     `storage/postgres/locks/statements.sql` describes the keys of each kind.
+
+    Why: docs/decisions/postgres.md#locks-have-one-order
     """
 
     QUEUE_SETTINGS = auto()
@@ -62,37 +93,6 @@ class Locks(Struct):
     families: set[str] = set()  # tasks to lock together with their descendants
     ancestors: bool = False  # lock the `tasks` together with their ancestors
     others: set[Lock] = set()
-
-
-class Read(NamedTuple):
-    """A query to run: the name of an SQL statement, and its parameter values in order."""
-
-    name: str
-    values: tuple[object, ...]
-
-
-class ColumnOf(NamedTuple):
-    """A query parameter whose value comes from the result of an earlier query (D1 only).
-
-    The value is `column` in the first row of the query `read`. This lets both queries share one round trip.
-    """
-
-    read: Read
-    column: str
-    as_list: bool = False  # wrap the value in a JSON array
-
-
-class Planner(Protocol):
-    """Helpers for listing the queries to prefetch before an operation runs.
-
-    They never contact the database.
-    """
-
-    def read(self, name: str, /, **params: object) -> Read:
-        """Describe the query `name` with these `params` as a `Read`, without running it."""
-
-    def recall(self, name: str, /, **params: object) -> Any:
-        """Look up the result of query `name` in the engine's local cache. Return the row, or None."""
 
 
 Calls = Sequence[tuple[Any, Any]]  # the (caller, request) pairs of one operation

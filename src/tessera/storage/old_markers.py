@@ -80,7 +80,10 @@ _APPROVALS: Final[tuple[tuple[Purpose, str], ...]] = (
 
 
 def with_conversion(name: str, script: str, rows: Rows, text_from_hex: str) -> str:
-    """Return the script of the migration `name`, preceded by the updates of the `rows` that it converts."""
+    """Return the script of the migration `name`, preceded by the updates of the `rows` that it converts.
+
+    SQL cannot express this conversion, so it takes the form of statements that commit with the migration.
+    """
 
     def literal(text: str | None) -> str:
         return "null" if text is None else text_from_hex.format(text.encode().hex())

@@ -1,6 +1,7 @@
 """The interfaces that every storage engine implements.
 
-Operations use `Transaction`. The library, CLI and service use `Engine` or `AsyncEngine`.
+An operation is a function that reads and writes a store through a `Transaction`. Its type is `Verb`.
+The library, CLI and service use `Engine` or `AsyncEngine`.
 """
 
 from __future__ import annotations

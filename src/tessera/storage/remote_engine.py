@@ -154,9 +154,9 @@ class RemoteEngine(_BaseEngine):
                     self._backend = self._connect()
                     self._closed_reason = None
 
-    def _notify(self, news: CommitSummary) -> None:
+    def _notify(self, summary: CommitSummary) -> None:
         for callback in self._watchers.copy():
-            callback(news)
+            callback(summary)
 
     def _check_open(self) -> None:
         self._reopen_after_fork()
@@ -198,8 +198,8 @@ class RemoteLoopWrites:
         """Stop watching for commits."""
         self._engine.unwatch(self._on_commit)
 
-    def _on_commit(self, news: CommitSummary) -> None:
-        if news.foreign or not news.ready.isdisjoint(self._wanted):
+    def _on_commit(self, summary: CommitSummary) -> None:
+        if summary.foreign or not summary.ready.isdisjoint(self._wanted):
             self._call_on_loop(self._changed.set)
 
     def _call_on_loop(self, callback: Callable[..., None], *args: Any) -> None:
@@ -248,9 +248,9 @@ class RemoteLoopEngine(_BaseEngine):
     def watch(self, callback: Callable[[CommitSummary], None]) -> None:
         """Call `callback` on the loop after each commit, by any process, that changed something."""
 
-        def on_loop(news: CommitSummary) -> None:
+        def on_loop(summary: CommitSummary) -> None:
             if self._closed_reason is None:
-                self._loop.call_soon_threadsafe(callback, news)
+                self._loop.call_soon_threadsafe(callback, summary)
 
         self._backend.listen(on_loop)
 
@@ -279,7 +279,7 @@ class Clock:
         self._lock = threading.Lock()
         self.last = 0  # the latest timestamp returned
         self._last_elapsed = runtime.elapsed_us()
-        self.scripted = runtime.now_us if runtime.scripted else _never
+        self.scripted = runtime.now_us if runtime.scripted else _no_scripted_time
 
     def instant(self, reading: int, seen: int) -> int:
         """Advance the clock and return the timestamp for a new transaction.
@@ -296,5 +296,5 @@ class Clock:
             return self.last
 
 
-def _never() -> None:
+def _no_scripted_time() -> None:
     """Return None, meaning that the database's real clock is used instead of a simulated test time."""

@@ -1,4 +1,7 @@
-"""File helpers for stores. New files are written under a temporary name and then moved into place."""
+"""Creates, identifies and replaces the files of a SQLite store.
+
+A new file is written under a temporary name, and then moved into place.
+"""
 
 from __future__ import annotations
 

@@ -62,7 +62,7 @@ class Pending:
             except Exception:
                 log.exception("an after-commit callback failed")
 
-    def news(self, name_of: Callable[[int], str], *, foreign: bool = False) -> CommitSummary:
+    def summary(self, name_of: Callable[[int], str], *, foreign: bool = False) -> CommitSummary:
         """Summarize the transaction's changes. `name_of` maps a queue number to its name."""
         return CommitSummary(
             ready=frozenset(name_of(queue) for queue in self.ready),

@@ -182,7 +182,7 @@ class Target(_Store, Protocol):
     def write(self, statement: str, param_sets: Iterable[dict[str, object]]) -> None:
         """Run the SQL statement named `statement` once per parameter set, atomically."""
 
-    def look(self, query: Verb, *args: Any) -> Any:
+    def read(self, query: Verb, *args: Any) -> Any:
         """Run the read-only operation `query` on the rows that have been copied into this database so far."""
 
     def finish(self) -> None:

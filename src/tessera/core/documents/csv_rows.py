@@ -1,4 +1,4 @@
-"""Helpers for reading CSV files that were saved by a spreadsheet.
+"""Read CSV files that were saved by a spreadsheet.
 
 Such a file may use any common separator, and may have title rows above its header.
 """

@@ -29,7 +29,7 @@ def is_d1(url: str) -> bool:
 
 
 def is_file(url: str) -> bool:
-    """Return True if the store URL points to a SQLite file."""
+    """Return True if the store URL names no service or database. A URL of an unknown scheme counts too."""
     return not (is_service(url) or is_database(url) or is_d1(url) or url.startswith(TASK_SCHEME))
 
 

@@ -1,9 +1,7 @@
 """Fetches and caches the rows that an operation reads from D1, in as few round trips as possible.
 
-On D1, a loop that runs one query per item would cost one round trip per item. Suppose that a request lists
-tasks 7, 8 and 9, and the operation reads task 7. This module finds 7 in that list and predicts reads of 8 and
-9. Rows from earlier queries are searched in the same way. A wrong prediction wastes reads but never changes a
-result.
+`Reads` caches the rows of one attempt, and tracks whether they form a consistent snapshot. `ReadAhead`
+predicts further queries, which are then sent in the same round trip.
 """
 
 from __future__ import annotations
@@ -291,7 +289,10 @@ class Reads:
 class ReadAhead:
     """Predicts an operation's next queries, so that they can be fetched in one round trip to D1.
 
-    For example, if a request lists tasks 7, 8 and 9, a query for task 7 predicts queries for 8 and 9.
+    On D1, a loop that runs one query per item would cost one round trip per item. Suppose that a request
+    lists tasks 7, 8 and 9, and the operation reads task 7. This class finds 7 in that list and predicts reads
+    of 8 and 9. Rows from earlier queries are searched in the same way. A wrong prediction wastes reads but
+    never changes a result.
     """
 
     def __init__(self, requests: Sequence[object]) -> None:

@@ -1,13 +1,7 @@
 """Copies whole stores from and to D1, for `tessera migrate-store` and backups.
 
-Other writers are blocked during the move. The target is marked as incomplete until the copy ends. Tessera
-refuses to open a database with that mark.
-
-D1 cannot hold a snapshot across requests, so triggers record which rows change during the copy, and those
-rows are copied again. Writes are blocked while the last few are copied. The file is thus a snapshot of the
-store at that moment.
-
-If the copying process crashes, its triggers stop firing after a minute, and the next copy removes them.
+Other writers are blocked during a move, but not during a backup (`copy_to_file`). The target is marked as
+incomplete until the copy ends. Tessera refuses to open a database with that mark.
 """
 
 from __future__ import annotations
@@ -176,7 +170,7 @@ class D1Target(_Endpoint):
         bind = self._database.prepared[statement].bind
         self._write([for_one_row(statement, bind(item)) for item in param_sets])
 
-    def look(self, query: Verb, *args: Any) -> Any:
+    def read(self, query: Verb, *args: Any) -> Any:
         return run_large_query(self._database, query, *args)
 
     def finish(self) -> None:
@@ -203,15 +197,22 @@ class D1Target(_Endpoint):
 
 
 def copy_to_file(database: Database, target: SqliteTarget, on_progress: ProgressCallback) -> None:
-    """Copy all rows of a store into a new file, including rows that change during the copy."""
+    """Copy all rows of a store into a new file, including rows that change during the copy.
+
+    D1 cannot hold a snapshot across requests, so triggers record which rows change during the copy, and those
+    rows are copied again. Writes are blocked while the last few are copied. The file is thus a snapshot of
+    the store at that moment.
+
+    If the copying process crashes, its triggers stop firing after a minute, and the next copy removes them.
+    """
     with lock_store(database, Hold.COPYING):
         database.ask([*_drop_triggers(), BoundStatement(_CHANGES), *_create_triggers()])
         try:
             done = 0
-            of = sum(_sizes(database))
+            total = sum(_sizes(database))
             for table in tables():
                 for page in _pages_to_copy(database, table):
-                    on_progress(f"copy {table.name}", done, of)
+                    on_progress(f"copy {table.name}", done, total)
                     _put(target, table, page)
                     done += len(page)
             position = 0

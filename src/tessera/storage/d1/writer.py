@@ -237,8 +237,8 @@ class Writer:
     def _notify(self) -> None:
         watch = self._database.watch
         if watch is not None:
-            news = self._pending.news(self._database.name_of)
-            self._pending.after.append(lambda: watch(news))
+            summary = self._pending.summary(self._database.name_of)
+            self._pending.after.append(lambda: watch(summary))
 
     def _store(self) -> None:
         """Send the buffered writes as one batch, and return once the batch is committed.

@@ -1,6 +1,7 @@
-"""Finds the store, reads it and inserts into its inbox, all on an application's own connection.
+"""Enqueues tasks inside an application's own database transaction, through the store's inbox.
 
-A failed statement would abort the application's transaction, so the catalog is asked first what will work.
+The connection may come from psycopg, SQLAlchemy or Django. A failed statement would abort the application's
+transaction, so PostgreSQL's catalog is queried first to find out which statements will work.
 
 Why: docs/decisions/postgres.md#applications-enqueue-through-an-inbox
 """

@@ -465,17 +465,17 @@ def translate_error(error: Exception) -> TesseraError:
         return Unreachable(_NOT_RESPONDING, definite=True) if isinstance(error, Lost) else TesseraError()
     if error.diag.source_function == "RevalidateCachedQuery":  # a prepared statement's result columns changed
         return Unavailable(UPGRADED, definite=True)
-    said = ". ".join(filter(None, (error.diag.message_primary, error.diag.message_hint))) or None
+    reason = ". ".join(filter(None, (error.diag.message_primary, error.diag.message_hint))) or None
     if isinstance(error, errors.UndefinedColumn | errors.UndefinedTable | errors.AmbiguousColumn):
-        return Unavailable(_OTHER_SCHEMA, definite=True, inside=said)
+        return Unavailable(_OTHER_SCHEMA, definite=True, inside=reason)
     if detail := _MESSAGES.get(type(error)):
-        return Unavailable(detail, definite=True, inside=said)
+        return Unavailable(detail, definite=True, inside=reason)
     if detail := _OUTAGES.get(type(error)):
-        return Unreachable(detail, definite=True, inside=said)
+        return Unreachable(detail, definite=True, inside=reason)
     if (error.sqlstate or "").startswith(_REFUSALS):
-        return Unavailable("the database refused a statement", definite=True, inside=said)
+        return Unavailable("the database refused a statement", definite=True, inside=reason)
     if isinstance(error, psycopg.OperationalError | psycopg.InterfaceError):
-        return Unreachable(_NOT_RESPONDING, definite=True, inside=said)
+        return Unreachable(_NOT_RESPONDING, definite=True, inside=reason)
     return TesseraError()
 
 
@@ -487,9 +487,3 @@ def _is_of_nul(error: psycopg.DataError) -> bool:
     primary = error.diag.message_primary or ""
     detail = error.diag.message_detail or ""
     return "NUL" in str(error) or "\\u0000" in detail or primary.endswith(": 0x00")
-
-
-
-
-
-

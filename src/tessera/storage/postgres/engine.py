@@ -9,7 +9,7 @@ from collections.abc import Callable
 from concurrent.futures import Executor
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, Protocol
+from typing import Any, Final
 from weakref import WeakValueDictionary
 
 import psycopg
@@ -158,12 +158,12 @@ class PostgresLoopWrites(RemoteLoopWrites):
         with self._sending:  # a worker would stay in line if its leaving overtook its joining
             self._backend.publish(self._unsent.popleft())
 
-    def _on_commit(self, news: CommitSummary) -> None:
-        if news.called and (called := self._calls.get(news.called)):
+    def _on_commit(self, summary: CommitSummary) -> None:
+        if summary.called and (called := self._calls.get(summary.called)):
             self._call_on_loop(called.set)
-        if self._subscriber and (news.foreign or news.ready or news.idle):
-            self._call_on_loop(self._subscriber, news)
-        super()._on_commit(news)
+        if self._subscriber and (summary.foreign or summary.ready or summary.idle):
+            self._call_on_loop(self._subscriber, summary)
+        super()._on_commit(summary)
 
 
 class _Backend:

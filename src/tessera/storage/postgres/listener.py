@@ -122,10 +122,10 @@ class Listener:
             self._log_end = log_end
             self._report(EVERYTHING)
 
-    def _report(self, news: CommitSummary | None) -> None:
+    def _report(self, summary: CommitSummary | None) -> None:
         self._report_at = self._database.runtime.elapsed_us() + LISTEN_SECONDS * SECOND_US
-        if news is not None:
-            self._callback(news)
+        if summary is not None:
+            self._callback(summary)
 
     def _report_if_quiet(self) -> None:
         if self._database.runtime.elapsed_us() >= self._report_at:

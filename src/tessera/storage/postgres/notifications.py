@@ -29,15 +29,15 @@ class Notice(msgspec.Struct, frozen=True, omit_defaults=True):
     idle: IdleWorker | None = None
 
 
-def encoded(news: CommitSummary, node: str) -> str | None:
+def encoded(summary: CommitSummary, node: str) -> str | None:
     """Encode a commit summary as a NOTIFY payload within PostgreSQL's size limit.
 
     Return None if there is nothing to report.
     """
-    if not (news.ready or news.events):
+    if not (summary.ready or summary.events):
         return None
-    events = {(type_, task_id if type_ in ENDING_EVENTS else None) for type_, task_id in news.events}
-    notice = Notice(node, sorted(news.ready), sorted(events, key=str), tasks=news.tasks)
+    events = {(type_, task_id if type_ in ENDING_EVENTS else None) for type_, task_id in summary.events}
+    notice = Notice(node, sorted(summary.ready), sorted(events, key=str), tasks=summary.tasks)
     text = msgspec.json.encode(notice)
     if len(text) > NOTIFY_BYTES_MAX:
         text = msgspec.json.encode(Notice(node, everything=True))

@@ -141,7 +141,7 @@ class Readers:
             pipeline.run(database.prepared["commit"])
             provisional = self._provisional or getattr(query, "provisional", False)
             if not (database.disk.is_safe(tx.version) or provisional):
-                self._await(pipeline)
+                self._wait_until_durable(pipeline)
         except BaseException:
             self._rollback(pipeline)
             raise
@@ -149,7 +149,7 @@ class Readers:
             raise rejection
         return result
 
-    def _await(self, pipeline: Pipeline) -> None:
+    def _wait_until_durable(self, pipeline: Pipeline) -> None:
         """Wait until every visible commit is on disk.
 
         Commits become visible before they are synced, so a query could otherwise return data that a crash

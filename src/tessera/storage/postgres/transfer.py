@@ -230,7 +230,7 @@ class PostgresTarget(_Endpoint):
                 parsed.text, [parsed.bind(params) for params in param_sets]
             )
 
-    def look(self, query: Verb, *args: Any) -> Any:
+    def read(self, query: Verb, *args: Any) -> Any:
         with closing(Pool(Database(self._dsn, self._runtime))) as pool:
             return Readers(pool).read(query, *args)
 

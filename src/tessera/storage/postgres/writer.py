@@ -310,7 +310,7 @@ class Writer(Batching):
         database = self.database
         events = self.pending.events
         tasks = sum(max(1, self.pending.counts[queue][READY]) for queue in self.pending.ready)
-        news = replace(self.pending.news(self._queue_name), tasks=tasks)
+        summary = replace(self.pending.summary(self._queue_name), tasks=tasks)
         for queue, changes in sorted(self.pending.counts.items()):
             if any(changes):
                 self.enqueue_named("change_counts", queue=queue, **dict(zip(STATES, changes, strict=True)))
@@ -324,7 +324,7 @@ class Writer(Batching):
             previous=self._marked,
             at=self.now,
             generation=generation,
-            news=encoded(news, database.node),
+            news=encoded(summary, database.node),
             channel=database.channel,
             events=len(events),
         )
@@ -333,7 +333,7 @@ class Writer(Batching):
         else:
             self.enqueue_named("keep_instant", at=self.now)
         if database.watch is not None:
-            self.pending.after.append(partial(database.watch, news))
+            self.pending.after.append(partial(database.watch, summary))
 
     def _end(self, wrote: bool) -> None:
         """Commit, and wait until the transaction's result is durable.

@@ -170,7 +170,7 @@ class LastingLocks:
         self._header: mmap.mmap | None = None
         self._store = opened(path)
         self.writing = WriteLock(self._store)
-        self.moving = CheckpointLock(self._store)
+        self.checkpointing = CheckpointLock(self._store)
         try:
             _lock(self._store, fcntl.F_RDLCK, _OPEN)
             self._check_single_name()
@@ -315,12 +315,12 @@ def block_checkpoints(locks: LastingLocks | None) -> Iterator[None]:
     if locks is None:
         yield
         return
-    if not locks.moving.take(int(BUSY_SECONDS_MAX * 1_000)):
+    if not locks.checkpointing.take(int(BUSY_SECONDS_MAX * 1_000)):
         raise Unavailable(CHECKPOINTING, definite=True)
     try:
         yield
     finally:
-        locks.moving.leave()
+        locks.checkpointing.leave()
 
 
 def name_lock_offset(path: str) -> int:

@@ -143,7 +143,7 @@ class LoopEngine:
         self._commit()
         answered = answered + self._unsynced
         self._unsynced = []
-        self._writer.wal.cover(self._writer.wal.committed)
+        self._writer.wal.wait_for_sync(self._writer.wal.committed)
         left = [*self._queue, *self._low_priority]
         self._queue.clear()
         self._low_priority.clear()
@@ -232,7 +232,7 @@ class LoopEngine:
         self._run_queued(1)
         self._commit()
         jobs, self._unsynced = self._unsynced, []
-        self._writer.wal.cover(max((job.number for job in jobs), default=0))
+        self._writer.wal.wait_for_sync(max((job.number for job in jobs), default=0))
         answer(jobs)
 
     def _queue_of(self, job: Job) -> deque[Job]:
@@ -303,7 +303,7 @@ class LoopEngine:
         jobs, self._unsynced = self._unsynced, []
         synced = self._writer.wal.synced
         if self._is_disk_fast and not any(job.provisional for job in jobs):  # provisional writes may be large
-            self._writer.wal.cover(max((job.number for job in jobs), default=0))
+            self._writer.wal.wait_for_sync(max((job.number for job in jobs), default=0))
             answer(jobs)
         elif any(job.number > synced for job in jobs):
             self._syncing = jobs
@@ -316,7 +316,7 @@ class LoopEngine:
             self._go.get()
             if self._closed:
                 return
-            self._writer.wal.cover(self._writer.wal.committed)
+            self._writer.wal.wait_for_sync(self._writer.wal.committed)
             self._is_synced = True
             self._loop.call_soon_threadsafe(self._deliver_synced)
 

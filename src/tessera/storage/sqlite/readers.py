@@ -75,9 +75,9 @@ class Reader:
         except _SnapshotLost:
             with block_checkpoints(self._locks):
                 result, version = self._run_query(query, runtime, args)
-        if version != self.durable_version and self._disk.trouble() is None:
+        if version != self.durable_version and self._disk.write_problem() is None:
             # The commit may be another process's, so only a sync that starts now is sure to cover it.
-            self._wal.cover(self._wal.commit())
+            self._wal.wait_for_sync(self._wal.commit())
             self.durable_version = version
         return result
 
@@ -85,9 +85,9 @@ class Reader:
         """Return the query's result and the database version that it saw."""
         try:
             before, instant = self._begin()
-            self._clock.outlive(instant)
+            self._clock.advance_to(instant)
             try:
-                writable = self._disk.trouble() is None
+                writable = self._disk.write_problem() is None
                 result = query(
                     SqliteSnapshot(self.prepared, self._clock.instant(), writable=writable), runtime, *args
                 )
@@ -111,7 +111,11 @@ class Reader:
         """
         for tries_left in reversed(range(LOST_RACES_MAX)):
             before = self._locks.header()
-            if self._locks.writes_index and not has_read_mark(before) and (reason := self._disk.trouble()):
+            if (
+                self._locks.writes_index
+                and not has_read_mark(before)
+                and (reason := self._disk.write_problem())
+            ):
                 raise Unavailable(reason, definite=True)  # starting a read would write a read mark
             self.execute("begin")
             instant = self.prepared["last_instant"].one({}).value or 0
@@ -146,7 +150,7 @@ def snapshot_of(connection: apsw.Connection, runtime: Runtime) -> SqliteSnapshot
     """
     prepared = prepare(connection, connection.cursor(), remember=False)
     clock = Clock(runtime)
-    clock.outlive(prepared["last_instant"].one({}).value or 0)
+    clock.advance_to(prepared["last_instant"].one({}).value or 0)
     return SqliteSnapshot(prepared, clock.instant())
 
 

@@ -99,7 +99,7 @@ class DirectEngine:
                 "the operation did not run: the writing thread was interrupted; try again", definite=True
             )
         if not job.provisional:
-            self._writer.wal.cover(job.number)
+            self._writer.wal.wait_for_sync(job.number)
         return Done(job.outcome)
 
     def read(self, query: Verb, *args: Any) -> Any:
@@ -136,7 +136,7 @@ class DirectEngine:
 
     def make_durable(self, jobs: list[Job]) -> None:
         """Wait until the commits that contain the operations in `jobs` are on disk."""
-        self._writer.wal.cover(max(job.number for job in jobs))
+        self._writer.wal.wait_for_sync(max(job.number for job in jobs))
 
     def version(self) -> object:
         """Return a value that changes with every commit by any process. This needs no system call."""
@@ -233,7 +233,7 @@ class DirectEngine:
             finally:
                 self._group_commit.leave(own)
             if others:
-                self._writer.wal.cover(max(0 if job.provisional else job.number for job in jobs))
+                self._writer.wal.wait_for_sync(max(0 if job.provisional else job.number for job in jobs))
         finally:
             _wake(own.others)
 

@@ -142,7 +142,7 @@ class SqliteTarget(_Endpoint):
         with self.connection:
             self.connection.executemany(parsed.text, [parsed.bind(params) for params in param_sets])
 
-    def look(self, query: Verb, *args: Any) -> Any:
+    def read(self, query: Verb, *args: Any) -> Any:
         with self.connection:
             return query(snapshot_of(self.connection, self._runtime), self._runtime, *args)
 

@@ -30,7 +30,7 @@ from tessera.core.limits import CHECKPOINT_PAGES, WAL_BYTES_LARGE
 from tessera.core.loggers import logger
 from tessera.core.runtime import Runtime
 from tessera.core.system import disk_writes
-from tessera.storage.disk_checks import trouble
+from tessera.storage.disk_checks import write_problem
 from tessera.storage.metrics import EngineMetrics
 from tessera.storage.sqlite.connection import connect
 from tessera.storage.sqlite.lasting_locks import CheckpointLock, has_read_mark, hold, opened, release_locks
@@ -73,13 +73,13 @@ class Wal:
     def commit(self) -> int:
         """Assign the next sequence number to a new commit by this or another process, and return it.
 
-        Pass the number to `cover()` to wait until that commit is on disk.
+        Pass the number to `wait_for_sync()` to wait until that commit is on disk.
         """
         with self._numbering:
             self.committed += 1
             return self.committed
 
-    def cover(self, number: int) -> None:
+    def wait_for_sync(self, number: int) -> None:
         """Wait until commit `number` is on disk. Concurrent callers share a sync."""
         if self.synced >= number:
             return
@@ -96,7 +96,7 @@ class Wal:
 
         After that sync, no waiting thread needs the file descriptor, so it is safe to close.
         """
-        self.cover(self.committed)
+        self.wait_for_sync(self.committed)
         with self._lock:
             if self._fd is not None:
                 os.close(self._fd)
@@ -120,17 +120,17 @@ class AfterCommits:
     writing faster.
     """
 
-    def __init__(self, connection: apsw.Connection, moving: CheckpointLock) -> None:
+    def __init__(self, connection: apsw.Connection, lock: CheckpointLock) -> None:
         self.is_deferred = False  # leave a due checkpoint to a later commit, whose thread may wait
         self.is_due = False
         self._commits = 0
-        self._moving = moving
+        self._lock = lock
         connection.set_wal_hook(self._on_commit)
 
     def _on_commit(self, connection: apsw.Connection, _database: str, pages: int) -> int:
         self._commits += 1
         self.is_due = pages >= CHECKPOINT_PAGES or self._commits >= CHECKPOINT_COMMITS
-        if self.is_due and not self.is_deferred and self._moving.take():
+        if self.is_due and not self.is_deferred and self._lock.take():
             self._commits = 0
             self.is_due = False
             try:
@@ -140,7 +140,7 @@ class AfterCommits:
             except apsw.Error as error:  # the commit succeeded; a later one retries the checkpoint
                 log.warning("the write-ahead log could not be checkpointed: %s", error)
             finally:
-                self._moving.leave()
+                self._lock.leave()
         return apsw.SQLITE_OK
 
 
@@ -179,11 +179,11 @@ class Checkpointer:
                     )
                 if self._is_read_only():
                     continue
-                if self._locks.moving.take():
+                if self._locks.checkpointing.take():
                     try:
                         self._checkpoint(os.stat(self._wal).st_size)
                     finally:
-                        self._locks.moving.leave()
+                        self._locks.checkpointing.leave()
             except apsw.BusyError:
                 continue  # blocked by readers or another process; retry next round
             except (apsw.Error, OSError) as error:
@@ -194,7 +194,7 @@ class Checkpointer:
     def _is_read_only(self) -> bool:
         """Return True if the disk no longer accepts writes."""
         assert self._locks.index is not None
-        if trouble(self._path, self._locks.index) is not None:
+        if write_problem(self._path, self._locks.index) is not None:
             return True
         # A reader must write to the -shm file unless a current read mark is there. Run a query to leave
         # one, so that reads still work if the disk turns read-only later.
@@ -236,7 +236,7 @@ class Checkpointer:
         those pages saved, so it would reuse the WAL and destroy them. That cannot happen on a read-only disk.
         """
         assert self._locks.index is not None
-        if trouble(self._path, self._locks.index) is None:
+        if write_problem(self._path, self._locks.index) is None:
             exit_process(
                 "could not sync the store's file; all acknowledged writes are in its write-ahead log"
             )

@@ -129,7 +129,7 @@ class Writer:
                 self.connection.set_busy_timeout(0)
                 self.connection.execute("pragma wal_autocheckpoint = 0")
             else:
-                self._checkpoints = AfterCommits(self.connection, self.locks.moving)
+                self._checkpoints = AfterCommits(self.connection, self.locks.checkpointing)
             cursor = self.connection.cursor()
             self.execute = cursor.execute
             self.execute_all = cursor.executemany
@@ -179,7 +179,7 @@ class Writer:
         return True
 
     def _begin(self, timeout_ms: int) -> None:
-        reason = self.disk.trouble()
+        reason = self.disk.write_problem()
         if reason is not None:
             raise Unavailable(reason, definite=True)
         if not self.locks.writing.take(self, timeout_ms):
@@ -192,7 +192,7 @@ class Writer:
                 self._seen = self.wal.commit()
                 self._foreign = True
                 self.forget()
-                self.clock.outlive(self.prepared["last_instant"].one({}).value or 0)
+                self.clock.advance_to(self.prepared["last_instant"].one({}).value or 0)
         except apsw.BusyError as error:
             self.locks.writing.leave(self)
             raise Busy(HELD, definite=True) from error
@@ -244,12 +244,12 @@ class Writer:
         """Write the buffered counters and events, and commit. Return a commit number.
 
         The commit is not on disk yet. Before returning results to callers, wait for the sync with
-        `Wal.cover(number)`. If nothing was written, the number is that of the latest visible commit.
+        `Wal.wait_for_sync(number)`. If nothing was written, the number is that of the latest visible commit.
         """
         pending = self.pending
         if self.watch is not None and (pending.ready or pending.events or self._foreign):
-            news = pending.news(self._queue_name, foreign=self._foreign)
-            pending.after.append(partial(self.watch, news))
+            summary = pending.summary(self._queue_name, foreign=self._foreign)
+            pending.after.append(partial(self.watch, summary))
             self._foreign = False
         wrote = self._flush()
         self.runtime.reach("commit.before")
@@ -288,7 +288,7 @@ class Writer:
     def close(self) -> None:
         """Sync and close the store's files."""
         self.wal.close()
-        if self.disk.trouble() is not None:
+        if self.disk.write_problem() is not None:
             self.connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
         release_locks(self.locks, self.connection)
 
@@ -382,7 +382,7 @@ class Clock:
             self._last_elapsed = elapsed
             return now
 
-    def outlive(self, instant: int) -> None:
+    def advance_to(self, instant: int) -> None:
         """Advance the clock to at least `instant`, a time stored by an earlier run or another process."""
         with self._lock:
             elapsed = self._elapsed_us()
