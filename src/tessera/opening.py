@@ -187,9 +187,9 @@ def new_epoch(url: Where | None = None, *, runtime: Runtime | None = None) -> mo
         )
     if is_database(url):
         _require_psycopg()
-        from tessera.storage.postgres.other_nodes import alone
+        from tessera.storage.postgres.other_nodes import require_exclusive_use
 
-        alone(url, runtime)
+        require_exclusive_use(url, runtime)
     transport = _transport(url, runtime)
     try:
         return transport.keeper().new_epoch()
@@ -226,10 +226,10 @@ def migrate_store(
         Unavailable: A store is in use, or verification fails and `unsound` is not set.
     """
     from tessera.maintenance import migrate_store as transfer
-    from tessera.storage.sqlite.backup_copy import refusals
+    from tessera.storage.sqlite.backup_copy import translate_errors
 
     runtime = runtime or real_runtime()
-    with refusals(), ExitStack() as stack:
+    with translate_errors(), ExitStack() as stack:
         reader = _source(resolve_store_url(source), runtime)
         stack.callback(reader.close)
         writer = _target(resolve_store_url(target), runtime)

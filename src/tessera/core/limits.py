@@ -89,7 +89,7 @@ D1_JSON_BYTES_MAX: Final = 1_500_000  # rows written by one statement; D1 limits
 D1_CHANGE_POLL_SECONDS: Final = 2  # how often the service polls D1 for writes by other processes
 CACHED_ROWS_MAX: Final = 10_000
 READERS_MAX: Final = 4  # read-only connections, in addition to the writer
-LOOK_SECONDS_MAX: Final = 30  # how long closing a store waits for a running query
+QUERY_WAIT_SECONDS_MAX: Final = 30  # how long closing a store waits for a running query
 
 VERIFY_ROWS_PAGE: Final = 5_000  # page size for rows without documents
 VERIFY_BYTES_PAGE: Final = 32  # page size for rows with a document of up to 1 MiB

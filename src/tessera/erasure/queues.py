@@ -18,11 +18,7 @@ from tessera.access.guard import Guarded
 from tessera.core import paging
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidState
-from tessera.core.limits import (
-    ERASED_VERSIONS_PAGE,
-    ERASURE_TRANSACTIONS_MAX,
-    REMOVED_ROWS_PAGE,
-)
+from tessera.core.limits import ERASED_VERSIONS_PAGE, ERASURE_TRANSACTIONS_MAX, REMOVED_ROWS_PAGE
 from tessera.core.names import REMOVED_QUEUE_PREFIX
 from tessera.core.runtime import Runtime
 from tessera.data.records import dead_ends

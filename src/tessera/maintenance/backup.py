@@ -142,7 +142,7 @@ def backup(
         Unavailable: The write failed, or the snapshot failed verification and `unsound` is false.
     """
     _check_backup_paths(path, file, force)
-    with backup_copy.refusals(), store_files.partial(file, runtime, 0o600) as temporary:
+    with backup_copy.translate_errors(), store_files.partial(file, runtime, 0o600) as temporary:
         backup_copy.copy(path, temporary, on_progress)
         runtime.reach("backup.copied")
         store_files.sync(temporary)
@@ -174,7 +174,7 @@ def restore(
     """
     _check_restore_paths(path, file, force)
     with (
-        backup_copy.refusals(),
+        backup_copy.translate_errors(),
         backup_copy.target(path) as target,
         store_files.partial(path, runtime, store_files.mode_of(path)) as temporary,
     ):

@@ -27,7 +27,7 @@ from tessera.storage.d1.migrate import FINISH_MOVE_HINT, MOVE_IN_PROGRESS, read_
 from tessera.storage.d1.transaction import run_query
 from tessera.storage.d1.transfer import D1Target
 from tessera.storage.port import Transaction
-from tessera.storage.sqlite.backup_copy import copy, refusals
+from tessera.storage.sqlite.backup_copy import copy, translate_errors
 from tessera.storage.sqlite.migrate import migrations
 from tessera.storage.sqlite.readers import query_file
 from tessera.storage.sqlite.transfer import SqliteSource, SqliteTarget
@@ -44,7 +44,7 @@ class D1Keeper(BaseKeeper):
 
     def verify(self, on_progress: ProgressCallback, roots: Sequence[str] = ()) -> Verified:
         """Check the store's integrity, using a temporary SQLite copy."""
-        with TemporaryDirectory(prefix="tessera-verify-") as directory, refusals():
+        with TemporaryDirectory(prefix="tessera-verify-") as directory, translate_errors():
             return self._copy_and_verify(
                 os.path.join(directory, "copy.db"), on_progress, SqliteTarget.close, roots
             )
@@ -59,7 +59,7 @@ class D1Keeper(BaseKeeper):
             raise InvalidRequest(f"directory {store_files.directory_of(file)} does not exist")
         if not force:
             store_files.require_absent(file)
-        with refusals(), store_files.partial(file, self._runtime, 0o600) as temporary:
+        with translate_errors(), store_files.partial(file, self._runtime, 0o600) as temporary:
             os.unlink(temporary)  # only the name is needed, because the copy creates the file
             verified = self._copy_and_verify(temporary, on_progress, SqliteTarget.finish)
             require_sound(
@@ -93,7 +93,7 @@ def restore(
     """Restore a backup into an empty D1 database, and invalidate all earlier leases and fencing tokens."""
     if not os.path.isfile(file):
         raise NotFound(f"backup file {file} does not exist")
-    with refusals(), store_files.partial(file, runtime, 0o600) as temporary:
+    with translate_errors(), store_files.partial(file, runtime, 0o600) as temporary:
         copy(file, temporary, on_progress)
         with closing(SqliteSource(temporary, runtime)) as source, closing(D1Target(url, runtime)) as target:
             migrate_store.move(source, target, runtime, unsound=unsound, on_progress=on_progress)

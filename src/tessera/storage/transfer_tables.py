@@ -90,7 +90,7 @@ def _refers_to(file: apsw.Connection, name: str) -> set[str]:
     return {row[2] for row in file.execute(f"pragma foreign_key_list({name})")}
 
 
-def after(table: Table, start: Row | None, placeholder: Callable[[int], str]) -> str:
+def rows_after_clause(table: Table, start: Row | None, placeholder: Callable[[int], str]) -> str:
     """Return the WHERE and ORDER BY clauses that select the rows after key `start`, in key order."""
     key = ", ".join(table.key)
     placeholders = ", ".join(placeholder(number) for number in range(1, len(table.key) + 1))

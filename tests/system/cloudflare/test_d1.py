@@ -21,8 +21,8 @@ from tessera.opening import LocalTransport
 from tessera.storage.d1 import guards, transfer
 from tessera.storage.d1.database import Database, lock_store
 from tessera.storage.d1.engine import D1Engine, opened
-from tessera.storage.d1.migrate import OWN, statements_of
-from tessera.storage.d1.statements import BoundStatement, Part, bind_values, prepared
+from tessera.storage.d1.migrate import D1_TABLES, statements_of
+from tessera.storage.d1.statements import BoundStatement, SqlExpression, bind_values, prepared
 from tessera.storage.d1.worker import Answer
 from tessera.storage.hints import Read
 from tessera.storage.sqlite.migrate import migrations
@@ -66,7 +66,7 @@ def test_every_statement_is_prepared(databases: Iterator[str]) -> None:
                 *guards.small([bind_values(statement.size(), nulls)] * 30),
             ]
             if guards.compares_many(statement):
-                checks.append(guards.require(Part(statement.each_is_now(), ["[]"]), name))
+                checks.append(guards.require(SqlExpression(statement.each_is_now(), ["[]"]), name))
             statements += [BoundStatement(f"{bound.text} limit 0", bound.values) for bound in checks]
     assert max(len(bound.text) for bound in statements) < TEXT_BYTES_MAX
     assert max(len(bound.values) for bound in statements) < PARAMETERS_MAX
@@ -252,7 +252,7 @@ def test_an_older_store_is_upgraded(databases: Iterator[str]) -> None:
     new = next(databases)
     database = Database(old, real_runtime())
     version, name, text = migrations()[0]
-    statements = [*statements_of(text), *OWN]
+    statements = [*statements_of(text), *D1_TABLES]
     database.run(
         [
             *map(BoundStatement, statements),

@@ -7,11 +7,7 @@ from msgspec import UNSET, structs
 from tessera.access.grants import Caller, may_answer, may_start, require_queue_access, require_task_access
 from tessera.core.canonical_json import canonical, json_text
 from tessera.core.errors import InvalidState, NotFound
-from tessera.core.limits import (
-    INPUT_BYTES_MAX,
-    QUESTIONS_WITH_LEASE_MAX,
-    REASON_BYTES_MAX,
-)
+from tessera.core.limits import INPUT_BYTES_MAX, QUESTIONS_WITH_LEASE_MAX, REASON_BYTES_MAX
 from tessera.core.models import NULL, raw
 from tessera.core.paging import page_of
 from tessera.core.purposes import INTERRUPTED_AT, WITHDRAWER

@@ -16,14 +16,14 @@ from tessera.core.limits import D1_JSON_BYTES_MAX
 from tessera.storage.d1.statements import (
     RESULT_BYTES_MAX,
     BoundStatement,
-    Part,
     Prepared,
+    SqlExpression,
     as_rows,
     bind_named,
     bind_values,
     chunks,
     combined,
-    pieces,
+    json_sized_chunks,
     prepared,
 )
 from tessera.storage.d1.worker import Rejected, TooLarge
@@ -36,7 +36,7 @@ _PAGING_PARAMETER: Final = re.compile(r"\b(limit|offset) [^,]{0,40}?\?")  # cann
 _SINGLE_COMPARISONS_MAX: Final = 8  # per statement; more reads are compared through one JSON array
 
 
-def require(condition: Part, name: str) -> BoundStatement:
+def require(condition: SqlExpression, name: str) -> BoundStatement:
     """Build an SQL statement that aborts its batch, reporting `name`, if `condition` is false."""
     return bind_named("lost", is_so=condition, what=f"lost {name} ")
 
@@ -57,7 +57,10 @@ def size_checks(sizes: Sequence[BoundStatement]) -> list[BoundStatement]:
     `RESULT_BYTES_MAX`.
     """
     return [
-        require(Part(f"{' + '.join(terms)} <= {RESULT_BYTES_MAX * len(terms) // len(sizes)}", values), _SIZE)
+        require(
+            SqlExpression(f"{' + '.join(terms)} <= {RESULT_BYTES_MAX * len(terms) // len(sizes)}", values),
+            _SIZE,
+        )
         for terms, values in combined(sizes)
     ]
 
@@ -89,7 +92,7 @@ def unchanged(reads: Mapping[Read, Sequence[Any]]) -> Iterator[BoundStatement]:
     for terms, values in combined(conditions):
         # Unlike a chain of `and`, a `case` does not add to the depth of the expression.
         failures = " ".join(f"when not ({term}) then 0" for term in terms)
-        yield require(Part(f"case {failures} else 1 end", values), "_".join(expected))
+        yield require(SqlExpression(f"case {failures} else 1 end", values), "_".join(expected))
 
 
 def compares_many(statement: Prepared) -> bool:
@@ -121,5 +124,5 @@ def _conditions(statement: Prepared, expected: list[tuple[Read, list[str]]]) -> 
             condition = f"{statement.fingerprint_sql(limit, offset)} is ?{len(read.values) + 1}"
             yield bind_values(condition, (*read.values, ";".join(part) or None))
             offset += len(part)
-    for rows in pieces(together):
+    for rows in json_sized_chunks(together):
         yield BoundStatement(statement.all_unchanged_sql(), (as_rows(rows),))

@@ -20,7 +20,7 @@ from tessera.storage.old_markers import SQLITE_TEXT, with_conversion
 from tessera.storage.sqlite.migrate import Migration, migrations, schema
 
 # The tables that only D1 needs: commit markers and store locks.
-OWN: Final = (
+D1_TABLES: Final = (
     "create table marks (writer text primary key, number integer not null, given_up integer not null, "
     "at integer not null) strict, without rowid",
     "create table holds (hold integer primary key, holder text not null, until integer not null) strict",
@@ -70,7 +70,7 @@ def migrate(database: Database, *, whole: bool = True) -> None:
         if version is None:
             store_id = database.runtime.new_id("st_")
             batch += [
-                *map(BoundStatement, OWN),
+                *map(BoundStatement, D1_TABLES),
                 BoundStatement("insert into meta (name, value) values ('store_id', ?1)", (store_id,)),
             ]
         try:

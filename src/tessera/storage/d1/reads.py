@@ -22,7 +22,7 @@ from tessera.core.rows import Scalar
 from tessera.storage.d1 import guards
 from tessera.storage.d1.database import Database
 from tessera.storage.d1.rows import Opening
-from tessera.storage.d1.statements import BoundStatement, Part, Prepared, bind_values, first_page
+from tessera.storage.d1.statements import BoundStatement, Prepared, SqlExpression, bind_values, first_page
 from tessera.storage.d1.worker import Rejected, TooLarge
 from tessera.storage.hints import ColumnOf, Read
 
@@ -262,10 +262,10 @@ class Reads:
     def _values(self, read: Read) -> list[object]:
         return [self._part(value) if isinstance(value, ColumnOf) else value for value in read.values]
 
-    def _part(self, of: ColumnOf) -> Part:
+    def _part(self, of: ColumnOf) -> SqlExpression:
         value = f"json_array({of.column})" if of.as_list else of.column
         text = self._database.prepared[of.read.name].text
-        return Part(f"(select {value} from ({text}) limit 1)", self._values(of.read))
+        return SqlExpression(f"(select {value} from ({text}) limit 1)", self._values(of.read))
 
     def _known(self, read: Read, found: dict[Read, list[Any]]) -> Read | None:
         """Return a copy of the query `read` with its `ColumnOf` placeholders replaced by values.

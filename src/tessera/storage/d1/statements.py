@@ -66,7 +66,7 @@ class BoundStatement(NamedTuple):
         return _PLACE.sub(lambda found: f"?{int(found[1]) + by}", self.text) if by else self.text
 
 
-class Part(NamedTuple):
+class SqlExpression(NamedTuple):
     """An SQL expression and its parameters. Pass it as a parameter value to embed it in another statement."""
 
     text: str
@@ -78,7 +78,7 @@ def bind_values(text: str, args: Sequence[object]) -> BoundStatement:
     placeholders: list[str] = []
     values: list[object] = []
     for value in args:
-        if isinstance(value, Part):
+        if isinstance(value, SqlExpression):
             part = bind_values(*value)
             placeholders.append(part.renumbered(len(values)))
             values += part.values
@@ -312,7 +312,7 @@ def as_rows(args: Sequence[Sequence[object]]) -> str:
     return json_text([[int(entry) if isinstance(entry, bool) else entry for entry in row] for row in args])
 
 
-def pieces(rows_given: Sequence[tuple[object, ...]]) -> Iterator[list[tuple[object, ...]]]:
+def json_sized_chunks(rows_given: Sequence[tuple[object, ...]]) -> Iterator[list[tuple[object, ...]]]:
     """Split rows into lists that each fit in one D1 parameter when encoded as JSON.
 
     A row that is too large for that, or that contains bytes, is put in a list of its own.

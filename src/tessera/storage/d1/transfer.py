@@ -26,7 +26,7 @@ from tessera.storage.d1.statements import (
     decode_row,
     first_page,
     for_one_row,
-    pieces,
+    json_sized_chunks,
     row_size,
     select_expression,
 )
@@ -41,8 +41,8 @@ from tessera.storage.transfer_tables import (
     BaseEndpoint,
     Row,
     Table,
-    after,
     large_tables,
+    rows_after_clause,
     tables,
 )
 
@@ -68,7 +68,7 @@ def pages(
     while True:
         query = (
             f"select {columns} from {f'({among})' if among else table.name} "
-            f"{after(table, start, lambda n: f'?{n}')} limit {most}"
+            f"{rows_after_clause(table, start, lambda n: f'?{n}')} limit {most}"
         )
         [[found]], rows = database.ask(first_page(query, start or (), size)).rows
         page = [decode_row(table.columns, row) for row in rows]
@@ -159,7 +159,7 @@ class D1Target(_Endpoint):
         alone = (
             f"insert or ignore into {table.name} values ({', '.join(f'?{item + 1}' for item in positions)})"
         )
-        for piece in pieces(list(rows)):
+        for piece in json_sized_chunks(list(rows)):
             if len(piece) == 1:  # the row may contain bytes or be too large for JSON
                 batch.append(bind_values(alone, piece[0]))
             else:

@@ -19,7 +19,14 @@ from tessera.core.states import STATES
 from tessera.storage.d1 import guards
 from tessera.storage.d1.database import CONFLICT_PAUSE_SECONDS_MAX, Database
 from tessera.storage.d1.reads import Reads
-from tessera.storage.d1.statements import BoundStatement, Part, as_rows, bind_named, for_one_row, pieces
+from tessera.storage.d1.statements import (
+    BoundStatement,
+    SqlExpression,
+    as_rows,
+    bind_named,
+    for_one_row,
+    json_sized_chunks,
+)
 from tessera.storage.d1.transaction import D1Transaction, OperationLog, Write
 from tessera.storage.d1.worker import NoResponse, Rejected, TooLarge, Unreachable
 from tessera.storage.hints import Read
@@ -267,7 +274,7 @@ class Writer:
         3. The updates to the per-queue task counts and the event log.
         """
         yield bind_named("leave_mark", writer=self._name, number=self._number)
-        yield guards.require(Part("changes() = 1", ()), guards.MARK)
+        yield guards.require(SqlExpression("changes() = 1", ()), guards.MARK)
         for operation in self._logs:
             if operation.writes or not self._reads.is_consistent:
                 yield from self._reads.comparisons(self._reads_to_recheck([operation]))
@@ -304,12 +311,12 @@ class Writer:
             single = for_one_row(write.name, row)
             yield single
             if not single.always_changes and not write.may_be_noop:
-                yield guards.require(Part("changes() > 0", ()), write.name)
+                yield guards.require(SqlExpression("changes() > 0", ()), write.name)
 
     def _multi_row_statements(self, write: Write) -> Iterator[BoundStatement]:
         """Yield a multi-row write, split into several statements if it is large."""
         statement = self._database.prepared[write.name]
-        for rows in pieces(write.rows):
+        for rows in json_sized_chunks(write.rows):
             if len(rows) == 1 and write.name != "append_event":
                 yield from self._write_statements(write._replace(rows=rows))
                 continue
@@ -317,7 +324,7 @@ class Writer:
             if write.may_be_noop:
                 continue
             least = len(rows) if write.changes_all else 1
-            yield guards.require(Part(f"changes() >= {least}", ()), write.name)
+            yield guards.require(SqlExpression(f"changes() >= {least}", ()), write.name)
 
     def _was_committed(self) -> bool:
         """Find out whether the last batch was committed. Call this when D1's response was lost.

@@ -23,9 +23,9 @@ from tessera.storage.postgres.connection import Connection, Unreachable, may_be_
 from tessera.storage.postgres.database import Database, Undelivered
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.listener import Listener
-from tessera.storage.postgres.migrate import is_part, set_up, version_of
+from tessera.storage.postgres.migrate import is_partial_copy, set_up, version_of
 from tessera.storage.postgres.notifications import encoded_idle
-from tessera.storage.postgres.other_nodes import require
+from tessera.storage.postgres.other_nodes import require_eventually
 from tessera.storage.postgres.pool import STALL_SECONDS, Pool, Use
 from tessera.storage.postgres.readers import PostgresSnapshot, Readers
 from tessera.storage.postgres.rows import InboxAddress
@@ -250,6 +250,8 @@ def _opened(url: str, runtime: Runtime, *, is_guarded: bool = False) -> Database
 def _refuse_upgrade_in_use(connection: Connection, runtime: Runtime) -> None:
     """Raise `Unavailable` if the store needs an upgrade while other processes may be using it."""
     version = version_of(connection) if connection.session.has_store else None
-    if version is not None and version < newest_version() and not is_part(connection):
+    if version is not None and version < newest_version() and not is_partial_copy(connection):
         # A pooler hides the processes behind it.
-        require(lambda: not (connection.is_pooled or connection.run("other_sessions")), runtime, _TOO_OLD)
+        require_eventually(
+            lambda: not (connection.is_pooled or connection.run("other_sessions")), runtime, _TOO_OLD
+        )

@@ -79,7 +79,7 @@ def migrate(
             "upgrade this node, or restore an older backup",
             definite=True,
         )
-    if whole and is_part(connection):
+    if whole and is_partial_copy(connection):
         raise Unavailable(f"{MOVE_IN_PROGRESS}: {FINISH_MOVE_HINT}", definite=True)
     if version < newest:
         missing = [each for each in migrations(directory) if each[0] > version]
@@ -105,7 +105,7 @@ def version_of(connection: psycopg.Connection[Any]) -> int | None:
     return _scalar(connection, "select max(version) from migrations")
 
 
-def is_part(connection: psycopg.Connection[Any]) -> bool:
+def is_partial_copy(connection: psycopg.Connection[Any]) -> bool:
     """Return True if the database holds a partial store, from an unfinished `tessera migrate-store`."""
     return bool(_scalar(connection, "select count(*) from meta where name = 'moving'"))
 

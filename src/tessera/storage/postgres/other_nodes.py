@@ -17,13 +17,13 @@ IN_USE = (
 )
 
 
-def alone(url: str, runtime: Runtime) -> None:
+def require_exclusive_use(url: str, runtime: Runtime) -> None:
     """Raise `Unavailable` if another process is using the store."""
     with connect(Dsn(url))[0] as connection:
-        require(lambda: not connection.run("others_here", but=None), runtime, IN_USE)
+        require_eventually(lambda: not connection.run("others_here", but=None), runtime, IN_USE)
 
 
-def require(condition: Callable[[], bool], runtime: Runtime, message: str) -> None:
+def require_eventually(condition: Callable[[], bool], runtime: Runtime, message: str) -> None:
     """Raise `Unavailable` unless `condition` holds once the sessions of exited processes have ended."""
     for _ in range(round(_GONE_SECONDS / _POLL_SECONDS)):
         if condition():

@@ -23,7 +23,7 @@ from typing import Any, cast
 from psycopg_pool import ConnectionPool, PoolClosed, PoolTimeout
 
 from tessera.core.errors import TesseraError, Unavailable
-from tessera.core.limits import LOOK_SECONDS_MAX, POOL_CONNECTIONS
+from tessera.core.limits import POOL_CONNECTIONS, QUERY_WAIT_SECONDS_MAX
 from tessera.core.loggers import get_logger
 from tessera.storage.postgres.connection import READ_SETTINGS, Connection, translate_error
 from tessera.storage.postgres.database import Database
@@ -132,9 +132,9 @@ class Pool:
             self._is_closed = True
             self._return_warm()
         for source in self._sources.values():
-            source.close(LOOK_SECONDS_MAX)
+            source.close(QUERY_WAIT_SECONDS_MAX)
         with self._changed:
-            self._changed.wait_for(lambda: not _has(self._loans, Use.READ), LOOK_SECONDS_MAX)
+            self._changed.wait_for(lambda: not _has(self._loans, Use.READ), QUERY_WAIT_SECONDS_MAX)
 
     @property
     def _open(self) -> int:

@@ -14,7 +14,7 @@ from tessera.storage.port import Verb
 from tessera.storage.postgres.connection import translate_error
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
-from tessera.storage.postgres.migrate import is_part, version_of
+from tessera.storage.postgres.migrate import is_partial_copy, version_of
 from tessera.storage.postgres.pool import Pool
 from tessera.storage.postgres.readers import Readers
 from tessera.storage.postgres.rows import Server
@@ -55,7 +55,7 @@ def probe(url: str, runtime: Runtime, times: Verb, nouns: Verb) -> Facts:
             facts |= {"is_pooled": connection.is_pooled, "has_wal_functions": connection.has_wal_functions}
             facts["server"] = database.prepared["server"].one(connection.execute, {})
             facts["schema"] = version_of(connection)
-            facts["is_part"] = facts["schema"] is not None and is_part(connection)
+            facts["is_part"] = facts["schema"] is not None and is_partial_copy(connection)
         if facts["schema"] == known and not facts["is_part"]:
             with closing(Pool(database)) as pool:
                 readers = Readers(pool, provisional=True)

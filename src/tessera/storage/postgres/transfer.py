@@ -19,7 +19,7 @@ from tessera.storage.postgres.connection import connect, translate_error
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.migrate import set_up
-from tessera.storage.postgres.other_nodes import IN_USE, require
+from tessera.storage.postgres.other_nodes import IN_USE, require_eventually
 from tessera.storage.postgres.pool import Pool
 from tessera.storage.postgres.readers import Readers
 from tessera.storage.transfer_tables import (
@@ -29,8 +29,8 @@ from tessera.storage.transfer_tables import (
     BaseEndpoint,
     Row,
     Table,
-    after,
     large_tables,
+    rows_after_clause,
     tables,
 )
 
@@ -95,7 +95,7 @@ class _Endpoint(BaseEndpoint):
 
     def rows(self, table: Table, start: Row | None = None) -> Iterator[Row]:
         columns = ", ".join([table.columns[0], "value", "words"] if table.name == "meta" else table.columns)
-        sql = f"select {columns} from {table.name} {after(table, start, lambda _: '%s')}"
+        sql = f"select {columns} from {table.name} {rows_after_clause(table, start, lambda _: '%s')}"
         with translate_errors(), self.connection.transaction(), self.connection.cursor("moving") as cursor:
             cursor.itersize = _HEAVY_ROWS_PER_FETCH if table.is_heavy else _ROWS_PER_FETCH
             for row in cursor.execute(sql.encode(), start or ()):
@@ -117,12 +117,14 @@ class _Endpoint(BaseEndpoint):
         if self.connection.is_pooled:  # only an open transaction can hold a lock there
             self._lock_holder, _ = connect(self._dsn, _SESSION)
             self._lock_holder.begin()
-        require(
+        require_eventually(
             lambda: self._lock_holder.run("try_lock_move", is_local=self.connection.is_pooled),
             self._runtime,
             "another process is moving this store with `tessera migrate-store`: wait for it to finish",
         )
-        require(lambda: not self.connection.run("others_here", but=_APPLICATION_NAME), self._runtime, IN_USE)
+        require_eventually(
+            lambda: not self.connection.run("others_here", but=_APPLICATION_NAME), self._runtime, IN_USE
+        )
 
     def _scalar(self, sql: str, *args: object) -> Any:
         with translate_errors():

@@ -32,7 +32,7 @@ _IN_USE = "the store is in use: stop every process that has it open, then restor
 
 
 @contextmanager
-def refusals() -> Iterator[None]:
+def translate_errors() -> Iterator[None]:
     """Convert SQLite and OS errors raised in the `with` block to `Unavailable`.
 
     The resulting error usually promises the caller that nothing was changed. Code in the block must therefore
@@ -57,7 +57,7 @@ def reading(backup: str) -> Iterator[None]:
         _FOREIGN: "is not a Tessera store: check the path",
     }
     try:
-        with refusals():
+        with translate_errors():
             yield
     except Unavailable as error:
         if error.detail not in problems:

@@ -12,7 +12,7 @@ from typing import Any
 import apsw
 
 from tessera.core.errors import Unavailable
-from tessera.core.limits import LOOK_SECONDS_MAX, LOST_RACES_MAX, READERS_MAX
+from tessera.core.limits import LOST_RACES_MAX, QUERY_WAIT_SECONDS_MAX, READERS_MAX
 from tessera.core.loggers import logger
 from tessera.core.runtime import Runtime
 from tessera.storage.port import Verb
@@ -231,7 +231,7 @@ class Readers:
         taken = 0
         with suppress(queue.Empty):
             while taken < READERS_MAX:
-                self._slots.get(timeout=LOOK_SECONDS_MAX)
+                self._slots.get(timeout=QUERY_WAIT_SECONDS_MAX)
                 taken += 1
         return taken
 

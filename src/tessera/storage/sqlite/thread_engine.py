@@ -18,7 +18,7 @@ from collections import deque
 from typing import TYPE_CHECKING, Any, Final
 
 from tessera.core.errors import TesseraError, Unavailable
-from tessera.core.limits import LOOK_SECONDS_MAX, READERS_MAX, SECOND_US
+from tessera.core.limits import QUERY_WAIT_SECONDS_MAX, READERS_MAX, SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.system.fork_detection import notice_fork
 from tessera.storage.forks import TO_REOPEN, USED_BY_PARENT, abandon, forbid_reopen, register_fork_hooks
@@ -168,7 +168,7 @@ class DirectEngine:
         If the wait times out, the fork goes ahead, but the child cannot open this store. That happens if, for
         example, the forking thread is itself in a SQLite call.
         """
-        self._is_paused = self._group_commit.join(self._forking, LOOK_SECONDS_MAX)
+        self._is_paused = self._group_commit.join(self._forking, QUERY_WAIT_SECONDS_MAX)
         self._held = self._readers.hold() if self._closed_reason is None else []
 
     def after_fork_in_parent(self) -> None:

@@ -19,7 +19,7 @@ from tessera.storage.port import Verb
 from tessera.storage.sqlite import lock_holders
 from tessera.storage.sqlite.migrate import APPLICATION_ID, migrate
 from tessera.storage.sqlite.readers import snapshot_of
-from tessera.storage.transfer_tables import MARK, SMALL_TABLES, BaseEndpoint, Row, Table, after
+from tessera.storage.transfer_tables import MARK, SMALL_TABLES, BaseEndpoint, Row, Table, rows_after_clause
 
 ENDING: Final = ".moving"  # the file name suffix until the copy is complete
 
@@ -41,7 +41,7 @@ class _Endpoint(BaseEndpoint):
             raise
 
     def rows(self, table: Table, start: Row | None = None) -> Iterator[Row]:
-        sql = f"select {', '.join(table.columns)} from {table.name} {after(table, start, lambda n: f'?{n}')}"
+        sql = f"select {', '.join(table.columns)} from {table.name} {rows_after_clause(table, start, lambda n: f'?{n}')}"
         try:
             for row in self.connection.execute(sql, start or ()):
                 if table.name != "meta" or row[0] != MARK:
