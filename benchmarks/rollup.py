@@ -27,7 +27,7 @@ from benchmarks.against import ROOT, source_of
 from benchmarks.http import RunningService, wrk
 from benchmarks.servers import LOADS, SERVE, instructions, run_load
 from tessera.core.limits import STATISTICS_EVENTS_PAGE
-from tessera.server.rollup_timer import REST_SECONDS
+from tessera.server.rollup_timer import ROLLUP_SECONDS
 
 TASKS = 60_000
 SECONDS = 5
@@ -93,7 +93,7 @@ def micros_per_task(source: Path, path: Path) -> float:
     with served(source, path, TASKS) as service:
         before = service.cpu_seconds()
         wrk(service, seconds=SECONDS).communicate()
-        time.sleep(REST_SECONDS + 1)
+        time.sleep(ROLLUP_SECONDS + 1)
         used = service.cpu_seconds() - before
         with tessera.Client(service.url, service.key) as client:
             return used / client.counts().queues["q"].done * 1e6
@@ -111,7 +111,7 @@ def instructions_per_task(source: Path) -> float:
             for tasks in (COUNTED_TASKS // 5, COUNTED_TASKS):
                 asyncio.run(run_load(service.url, service.key, LOADS[0], 2 * tasks))
                 os.kill(service.pid, signal.SIGUSR1)
-                time.sleep(5 * REST_SECONDS)
+                time.sleep(5 * ROLLUP_SECONDS)
                 totals.append(instructions(service.pid, Path(directory)))
         if source == ROOT / "src":
             with tessera.open(str(path)) as store:

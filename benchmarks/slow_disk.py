@@ -14,7 +14,7 @@ import time
 from pathlib import Path
 
 from tessera.cli.main import main
-from tessera.server.claims.admission_limit import AdmissionLimit
+from tessera.server.throttling import AdmissionLimit
 from tessera.storage.sqlite import wal
 
 

@@ -103,7 +103,7 @@ def default_signals() -> Iterator[None]:
 def many_files() -> Iterator[None]:
     """Raise the soft limit on open files for one test. The others run with the user's own limit."""
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)
-    open_files.raise_limit()
+    open_files.raise_open_files_limit()
     yield
     resource.setrlimit(resource.RLIMIT_NOFILE, limits)
 

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import pytest
 
-from tessera.server.claims.admission_limit import (
+from tessera.server.throttling import (
     CONCURRENT_CLAIMS,
     CONCURRENT_CLAIMS_MAX,
     CONCURRENT_CLAIMS_MIN,

@@ -11,8 +11,8 @@ import pytest
 
 from tessera.core.errors import RateLimited, Unavailable
 from tessera.core.runtime import real_runtime
-from tessera.server.claims.admission import FULL, LATE, AdmissionQueue
-from tessera.server.claims.admission_limit import CONCURRENT_CLAIMS
+from tessera.server.admission import FULL, LATE, AdmissionQueue
+from tessera.server.throttling import CONCURRENT_CLAIMS
 from tessera.storage.metrics import EngineMetrics
 
 

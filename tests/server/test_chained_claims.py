@@ -18,12 +18,12 @@ from tessera.claims.local_log import LOCAL
 from tessera.core.runtime import real_runtime
 from tessera.core.settings import Settings
 from tessera.queue.models import ClaimBatch, Submit, SubmitAndClaim
-from tessera.server.claims.admission_limit import CONCURRENT_CLAIMS
 from tessera.server.claims.notifier import Notifier
-from tessera.server.claims.waiting import LongPolling
 from tessera.server.http.exchange import ClientDisconnected
 from tessera.server.http.routes import Routes
+from tessera.server.long_polling import LongPolling
 from tessera.server.telemetry.metrics import Metrics
+from tessera.server.throttling import CONCURRENT_CLAIMS
 from tessera.storage.sqlite.loop_engine import LoopEngine
 from tests.server.running import RunningService, read_reply, serving
 
@@ -80,7 +80,7 @@ def test_a_busy_or_stopping_service_leases_nothing_new(path: str) -> None:
 
 def test_a_waiting_claim_gets_the_freed_slot(path: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The commit wakes the waiting claim, without the periodic retry."""
-    monkeypatch.setattr("tessera.server.claims.waiting.WAITERS_TICK_SECONDS", 60)
+    monkeypatch.setattr("tessera.server.long_polling.WAITERS_TICK_SECONDS", 60)
     with tessera.open(path) as store:
         store.define_limit("q", at_once=1)
 
@@ -100,7 +100,7 @@ def test_a_waiting_claim_gets_the_freed_slot(path: str, monkeypatch: pytest.Monk
 
 def test_a_waiting_claim_gets_a_slot_of_another_queue(path: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The end of a lease on a shared resource wakes the claim, and the next task of its own queue waits."""
-    monkeypatch.setattr("tessera.server.claims.waiting.WAITERS_TICK_SECONDS", 60)
+    monkeypatch.setattr("tessera.server.long_polling.WAITERS_TICK_SECONDS", 60)
     with tessera.open(path) as store:
         store.define_queue("other")
         store.define_shared_limit("account", at_once=1)

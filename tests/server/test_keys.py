@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import tessera
-from tessera.server.callers.key_cache import WRONG_KEYS_BURST, WRONG_KEYS_SECONDS
+from tessera.server.authentication import WRONG_KEYS_BURST, WRONG_KEYS_SECONDS
 from tests.server.running import FOREVER_SECONDS, BackgroundCall, RunningService, read_reply, serving
 
 

@@ -6,8 +6,8 @@ import pytest
 
 from tessera.core.errors import Forbidden
 from tessera.core.settings import from_environ
+from tessera.server.endpoints.mcp import HostPolicy
 from tessera.server.http.request_parsing import Headers
-from tessera.server.mcp_endpoint.mcp import HostPolicy
 
 
 @pytest.mark.parametrize(

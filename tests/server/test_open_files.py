@@ -74,7 +74,7 @@ def test_the_limit_is_raised_as_far_as_allowed(soft: int, hard: int, system_max:
         limits.append(new)
 
     with patch.multiple(resource, getrlimit=lambda _: limits[-1], setrlimit=setrlimit):
-        open_files.raise_limit()
+        open_files.raise_open_files_limit()
 
     assert limits[-1] == (expected, hard)
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tessera.server.claims.admission_limit import CONCURRENT_CLAIMS
+from tessera.server.throttling import CONCURRENT_CLAIMS
 from tests.server.running import RunningService, read_reply, serving
 from tests.support.waiting import until
 

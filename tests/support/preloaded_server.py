@@ -43,7 +43,7 @@ def preload() -> None:
     for row in import_module("tessera.api.operations").SURFACE.values():
         assert row.function
     dict(import_module("tessera.storage.catalogue").stores())
-    templates = import_module("tessera.server.pages.templates_rendering")._environment()
+    templates = import_module("tessera.server.pages.rendering")._environment()
     for name in templates.list_templates():
         templates.get_template(name)
     gc.freeze()  # otherwise the collector makes each fork copy every page

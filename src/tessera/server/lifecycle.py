@@ -30,7 +30,7 @@ from tessera.server import open_files
 from tessera.server.endpoints.prometheus import LocalMetricsApp
 from tessera.server.running import ServiceParts, every, in_background, open_store, running_service
 from tessera.server.server import BACKLOG, configure, serving
-from tessera.server.telemetry.request_log import set_up
+from tessera.server.telemetry.request_log import set_up_logging
 from tessera.server.telemetry.tracing import create_spans
 from tessera.server.tls import Certificate
 from tessera.storage.port import AsyncEngine
@@ -68,8 +68,8 @@ def serve(
     _check_protection(settings, tls, insecure)
     _check_metrics_port(settings)
     certificate = None if tls is None else Certificate(*tls)
-    set_up(sys.stderr, parts.runtime, settings.log == "json")
-    open_files.raise_limit()
+    set_up_logging(sys.stderr, parts.runtime, settings.log == "json")
+    open_files.raise_open_files_limit()
     runner = _ServiceRunner(parts, create_spans(settings), started, certificate, show_link, port_fallback)
     uvloop.run(runner.run())
 

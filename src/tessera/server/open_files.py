@@ -23,7 +23,7 @@ WANTED_FILES: Final = 65_536
 WARNING_INTERVAL_SECONDS: Final = 60
 
 
-def raise_limit() -> None:
+def raise_open_files_limit() -> None:
     """Raise the soft limit on open files towards `WANTED_FILES`, as far as the system allows."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft == resource.RLIM_INFINITY:
@@ -54,12 +54,12 @@ class OpenFilesMonitor:
         now_us = self._runtime.elapsed_us()
         if now_us < self._quiet_until_us:
             return
-        if shortage := _shortage():
+        if shortage := _file_shortage():
             self._quiet_until_us = now_us + WARNING_INTERVAL_SECONDS * SECOND_US
             log.warning("out of file descriptors, so new connections are dropped: %s", shortage)
 
 
-def _shortage() -> str | None:
+def _file_shortage() -> str | None:
     """Return the limit that prevents opening a file and how to raise it, or None."""
     try:
         os.close(os.open(os.devnull, os.O_RDONLY))

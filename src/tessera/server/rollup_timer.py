@@ -14,9 +14,9 @@ from tessera.storage.port import AsyncEngine
 
 log = get_logger("tessera.service")
 
-REST_SECONDS: Final = 2
+ROLLUP_SECONDS: Final = 2
 # D1 bills every request and written row. Reports include what is not counted yet, so they stay current.
-BILLED_REST_SECONDS: Final = 60
+BILLED_ROLLUP_SECONDS: Final = 60
 BILLED_IDLE_SECONDS: Final = 300
 
 
@@ -27,7 +27,9 @@ async def run_rollup_timer(engine: AsyncEngine, *, is_billed: bool) -> None:
     """
     update = SURFACE["update_statistics"].run()
     clock = asyncio.get_running_loop().time
-    rest, idle = (BILLED_REST_SECONDS, BILLED_IDLE_SECONDS) if is_billed else (REST_SECONDS, REST_SECONDS)
+    rest, idle = (
+        (BILLED_ROLLUP_SECONDS, BILLED_IDLE_SECONDS) if is_billed else (ROLLUP_SECONDS, ROLLUP_SECONDS)
+    )
     pause: float = rest
     while True:
         await asyncio.sleep(pause)

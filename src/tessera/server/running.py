@@ -23,11 +23,11 @@ from tessera.core.settings import Settings
 from tessera.core.system.asyncio_waits import cancel_all, wait_until_set
 from tessera.search import indexing
 from tessera.server.endpoints.prometheus import GaugeSource
-from tessera.server.pages.access.user_mail import MailReader
+from tessera.server.pages.local_user import MailReader
 from tessera.server.pages.monitoring.attention import StallReader
 from tessera.server.rollup_timer import run_rollup_timer
 from tessera.server.service import Service
-from tessera.server.slot_timer import REST_SECONDS, REST_SECONDS_D1, run_slot_timer
+from tessera.server.slot_timer import BILLED_SCHEDULE_POLL_SECONDS, SCHEDULE_POLL_SECONDS, run_slot_timer
 from tessera.server.telemetry.request_log import RequestLog
 from tessera.storage.operations_async import run_steps_async
 from tessera.storage.port import AsyncEngine, StoreStarting
@@ -109,7 +109,7 @@ async def running_service(parts: ServiceParts, engine: AsyncEngine, spans: Any) 
 
 def _timers(parts: ServiceParts, engine: AsyncEngine, service: Service) -> Iterator[Timer]:
     is_billed = is_d1(parts.settings.store)
-    rest_seconds = REST_SECONDS_D1 if is_billed else REST_SECONDS
+    rest_seconds = BILLED_SCHEDULE_POLL_SECONDS if is_billed else SCHEDULE_POLL_SECONDS
     reap = SURFACE["reap"].run()
 
     def finish_interrupted_lite_claims() -> Awaitable[Any]:

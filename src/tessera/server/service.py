@@ -23,13 +23,13 @@ from tessera.core.settings import Settings
 from tessera.models import Claim, ClaimNext, ClaimTask, Model, SubmitAndClaim
 from tessera.queue import long_polling
 from tessera.queue.task_traces import of_tasks
+from tessera.server.authentication import ANONYMOUS, KeyCache, bearer_token
 from tessera.server.callers.edge_secret import Edge
-from tessera.server.callers.key_cache import ANONYMOUS, KeyCache, bearer_token
 from tessera.server.claims.notifier import LOG, Notifier
-from tessera.server.claims.waiting import LongPolling
 from tessera.server.endpoints.blob_routes import BlobRoutes
 from tessera.server.endpoints.event_followers import EventStreams
-from tessera.server.endpoints.event_stream import Followed
+from tessera.server.endpoints.event_streams import Followed
+from tessera.server.endpoints.mcp import ALLOW, PATHS, Mcp
 from tessera.server.endpoints.prometheus import GaugeSource, PrometheusExporter
 from tessera.server.endpoints.public_documents import DOCUMENT_PATHS, check_read_method, serve_document
 from tessera.server.endpoints.readiness import Readiness
@@ -50,9 +50,9 @@ from tessera.server.http.request_parsing import (
     without_api_version,
 )
 from tessera.server.http.routes import BATCHES, RoutedOperation, Routes
-from tessera.server.mcp_endpoint.mcp import ALLOW, PATHS, Mcp
-from tessera.server.mcp_endpoint.mcp_calls import Calls
-from tessera.server.pages.access.user_mail import MailReader
+from tessera.server.long_polling import LongPolling
+from tessera.server.mcp_endpoint.mcp_calls import ToolCalls
+from tessera.server.pages.local_user import MailReader
 from tessera.server.pages.monitoring.attention import StallReader
 from tessera.server.pages.routes import Pages
 from tessera.server.telemetry import tracing
@@ -118,7 +118,7 @@ class Service:
         self.exporter = PrometheusExporter(
             engine, self._metrics, self._polling.admission, lambda: self._followers.count, gauge_sources
         )
-        calls = Calls(self._routes, self._run_operation, self._metrics.record_outcome, spans)
+        calls = ToolCalls(self._routes, self._run_operation, self._metrics.record_outcome, spans)
         self._mcp = Mcp(calls, settings, self._authenticate, self._body)
         self._batches = asyncio.Semaphore(CONCURRENT_BATCHES)
         self.reject_malformed = self._tracker.reject_malformed

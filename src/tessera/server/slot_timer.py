@@ -21,15 +21,15 @@ from tessera.queue.schedules import slot_clock
 from tessera.queue.schedules.rows import SlotClock
 from tessera.storage.port import AsyncEngine
 
-log = get_logger("tessera.schedules")
+schedule_log = get_logger("tessera.schedules")
 Listening = Callable[[], AbstractContextManager[asyncio.Event]]
-REST_SECONDS: Final = 1.0  # interval between polls of the store
-REST_SECONDS_D1: Final = 30.0  # on D1, where reads are billed; new events shorten the wait
+SCHEDULE_POLL_SECONDS: Final = 1.0  # interval between polls of the store
+BILLED_SCHEDULE_POLL_SECONDS: Final = 30.0  # on D1, where reads are billed; new events shorten the wait
 CLOCK_SECONDS: Final = 0.5  # interval between checks of the wall clock, which may jump
 
 
 async def run_slot_timer(
-    engine: AsyncEngine, runtime: Runtime, listening: Listening, rest_seconds: float = REST_SECONDS
+    engine: AsyncEngine, runtime: Runtime, listening: Listening, rest_seconds: float = SCHEDULE_POLL_SECONDS
 ) -> None:
     """Enqueue each schedule's task whenever the schedule is due, until this coroutine is cancelled.
 
@@ -47,9 +47,11 @@ async def run_slot_timer(
                     await engine.submit(reap, OWNER, Nothing())
                     clock = SlotClock(runtime.now_us(), None)  # read again right away, to find the next slot
             except TesseraError as error:
-                log.warning("processing schedules failed and will be retried: %s: %s", error.code, error)
+                schedule_log.warning(
+                    "processing schedules failed and will be retried: %s: %s", error.code, error
+                )
             except Exception:
-                log.exception("processing schedules failed and will be retried")
+                schedule_log.exception("processing schedules failed and will be retried")
             await _sleep_until_due(clock, runtime, changed, rest_seconds)
 
 
@@ -66,5 +68,5 @@ async def _sleep_until_due(
         slept = (runtime.elapsed_us() - since) / SECOND_US
         if slot_clock.is_due(clock, runtime.now_us()) or slept >= rest_seconds:
             return
-        if changed.is_set() and slept >= REST_SECONDS:
+        if changed.is_set() and slept >= SCHEDULE_POLL_SECONDS:
             return

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 import pytest
 from playwright.sync_api import Browser, BrowserContext, Page, Response, expect, sync_playwright
 
-from tessera.server.pages.access.sessions import split_prefix
+from tessera.server.pages.sessions import split_prefix
 from tests.server.browser.sample import fill
 from tests.server.running import HOST, RunningService, serving
 

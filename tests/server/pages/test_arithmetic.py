@@ -7,10 +7,10 @@ from typing import Any
 from tessera.core.limits import SAMPLES_MAX
 from tessera.monitoring.triage.activity import RecentThroughput
 from tessera.monitoring.triage.rows import DoneInMinute
-from tessera.server.pages.documents import document, text
 from tessera.server.pages.drawing.charts import CHART_HEIGHT, CHART_WIDTH, bars
-from tessera.server.pages.monitoring.activity import MINUTE_US, Activity
-from tessera.server.pages.templates_rendering import duration
+from tessera.server.pages.drawing.sparklines import MINUTE_US, Activity
+from tessera.server.pages.rendering import duration
+from tessera.server.pages.user_text import document, text
 
 
 def throughput(minute: int, *done: tuple[str, int, int], since: int | None = None) -> RecentThroughput:

@@ -13,8 +13,8 @@ import pytest
 import tessera
 from tessera.core.runtime import real_runtime
 from tessera.server.pages.drawing.palette import Palette
-from tessera.server.pages.periods import DAY, HOUR, MINUTE, between, requested, stamp
-from tessera.server.pages.templates_rendering import HERE, figure
+from tessera.server.pages.rendering import HERE, figure
+from tessera.server.pages.statistics import DAY, HOUR, MINUTE, period_between, requested_period, stamp
 from tests.server.pages.page_parts import table
 from tests.server.pages.ui_client import UiClient, UiClientFactory
 from tests.server.running import RunningService, serving
@@ -181,9 +181,9 @@ def test_invalid_parameters_are_rejected(ui: UiClient) -> None:
 
 def test_zooming_stops_at_the_finest_stored_buckets() -> None:
     """Recent hours open as minutes. Older hours, and days older than the stored hours, do not zoom."""
-    day = requested({}, NOW * 1_000_000)
+    day = requested_period({}, NOW * 1_000_000)
     minutes = day.zoomed(day.since)
-    old = between(NOW - 60 * DAY, NOW - 50 * DAY, NOW)
+    old = period_between(NOW - 60 * DAY, NOW - 50 * DAY, NOW)
 
     assert minutes is not None
     assert (minutes.since, minutes.until, minutes.bucket) == (day.since, day.since + HOUR, MINUTE)

@@ -7,7 +7,7 @@ from msgspec import Raw
 
 import tessera
 from tessera.core.limits import SHOWN_CHARS_MAX
-from tessera.server.pages.documents import document, reading
+from tessera.server.pages.user_text import document, reading
 from tests.server.pages.retried_tasks import finish_next
 
 

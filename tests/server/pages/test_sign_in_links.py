@@ -90,7 +90,7 @@ def test_link_expires_and_is_only_for_its_recipient(tmp_path: Path, monkeypatch:
 
 def test_finds_the_owner_of_a_local_connection(service: RunningService) -> None:
     with socket.create_connection((HOST, service.port)) as client:
-        assert local_peers.uids(client.getsockname()[1], service.port) == {os.getuid()}
+        assert local_peers.peer_uids(client.getsockname()[1], service.port) == {os.getuid()}
 
 
 def test_serve_prints_a_link_only_to_a_terminal(

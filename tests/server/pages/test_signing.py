@@ -10,7 +10,7 @@ import pytest
 
 import tessera
 from tessera.core.limits import SESSION_SECONDS
-from tessera.server.callers.key_cache import WRONG_KEYS_BURST
+from tessera.server.authentication import WRONG_KEYS_BURST
 from tests.server.pages.ui_client import UiClient, parked
 from tests.server.running import RunningService, serving
 

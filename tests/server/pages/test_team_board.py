@@ -12,7 +12,7 @@ import tessera
 from tessera.changes import problems
 from tessera.changes.stored import Awaited, Excerpt, Landed, Publication, Record, Refused
 from tessera.cli.main import main
-from tessera.server.pages.templates_rendering import path_of
+from tessera.server.pages.rendering import path_of
 from tests.server.pages.ui_client import Page, UiClient
 from tests.server.running import RunningService
 from tests.support.team_store import SampleTeam, fill

@@ -6,7 +6,7 @@ import re
 
 import tessera
 from tessera.server.pages.drawing.time_axis import span
-from tessera.server.pages.templates_rendering import plural
+from tessera.server.pages.rendering import plural
 from tests.server.pages.ended_tasks import fail
 from tests.server.pages.ui_client import Page, UiClientFactory, parked
 from tests.server.running import RunningService

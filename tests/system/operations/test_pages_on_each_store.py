@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 import tessera
-from tessera.server.pages.templates_rendering import path_of
+from tessera.server.pages.rendering import path_of
 from tests.server.pages.every_page import check_lifetime, read_all, signed_in, unrendered
 from tests.server.pages.retried_tasks import check_counts
 from tests.system.released import conftest as released_fixtures

@@ -17,7 +17,7 @@ from msgspec import Struct, structs
 from tessera.access.grants import Caller
 from tessera.queue.models import SubmitAndClaim, SubmittedAndClaimed
 from tessera.queue.submit_and_claim import BehindWaitingClaims, without_claim
-from tessera.server.claims.admission import AdmissionQueue, Permit
+from tessera.server.admission import AdmissionQueue, Permit
 
 # Further requests run a few at a time, so that they cannot stall the event loop.
 CONCURRENT_SUBMITS_MAX: Final = 256

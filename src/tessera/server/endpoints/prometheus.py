@@ -29,8 +29,8 @@ from tessera.core.states import STATES
 from tessera.maintenance.health import file_figures, time_figures
 from tessera.models import ExpiringKey, FileFigures, Health, Nothing, QueueConfig, TimeFigures
 from tessera.queue.dashboard_queries import every_queue
-from tessera.server.callers.key_cache import ANONYMOUS
-from tessera.server.claims.admission import AdmissionQueue
+from tessera.server.admission import AdmissionQueue
+from tessera.server.authentication import ANONYMOUS
 from tessera.server.http import responses
 from tessera.server.http.builtin_routes import METRICS
 from tessera.server.http.request import Request

@@ -8,7 +8,7 @@ from tessera.access.guard import Guarded
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.models import Nothing
 from tessera.maintenance.health import check_tables
-from tessera.server.callers.key_cache import ANONYMOUS
+from tessera.server.authentication import ANONYMOUS
 from tessera.server.http import responses
 from tessera.storage.port import AsyncEngine
 

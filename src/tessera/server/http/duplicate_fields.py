@@ -13,7 +13,7 @@ from tessera.core.models import Model
 
 
 @cache
-def _names(model: type[Model]) -> tuple[bytes, ...]:
+def _quoted_field_names(model: type[Model]) -> tuple[bytes, ...]:
     return tuple(f'"{name}"'.encode() for name in model.__struct_fields__)
 
 
@@ -26,7 +26,7 @@ def check_duplicate_fields(document: bytes, model: type[Model]) -> None:
     name twice, or finds an escape sequence that could hide a name. Parsing stops at the first unknown field,
     because the model's decoder will reject that body anyway.
     """
-    for name in _names(model):
+    for name in _quoted_field_names(model):
         if document.count(name) > 1:
             break
     else:

@@ -14,9 +14,9 @@ from tessera.core.loggers import get_logger
 from tessera.core.trace_context import well_formed
 from tessera.models import Claim, Empty, Model
 from tessera.queue.task_traces import of_tasks
-from tessera.server.claims.waiting import until_disconnect
 from tessera.server.http.exchange import ClientDisconnected, WaitForDisconnect
 from tessera.server.http.routes import RoutedOperation, Routes
+from tessera.server.long_polling import until_disconnect
 from tessera.server.telemetry import tracing
 from tessera.server.telemetry.metrics import GONE, outcome_of
 
@@ -30,7 +30,7 @@ RunOperation = Callable[
 ]
 
 
-class Calls:
+class ToolCalls:
     """Runs MCP tool calls. It tracks the claims in progress, so that clients can cancel them."""
 
     def __init__(

@@ -29,7 +29,7 @@ _INFO: Final = {
     ),
     "license": {"name": "Apache-2.0", "identifier": "Apache-2.0"},
 }
-_SECURITY: Final = {
+_SECURITY_SCHEMES: Final = {
     "key": {
         "type": "http",
         "scheme": "bearer",
@@ -65,7 +65,7 @@ def document() -> dict[str, Any]:
             "schemas": dict(sorted(schemas.definitions.items())),
             "responses": dict(sorted(responses.shared.items())),
             "headers": header_components(),
-            "securitySchemes": _SECURITY,
+            "securitySchemes": _SECURITY_SCHEMES,
         },
     }
 

@@ -8,7 +8,7 @@ from msgspec import structs
 
 from tessera.api.operations import Row
 from tessera.data.files.models import OCTETS
-from tessera.server.endpoints.event_stream import Followed
+from tessera.server.endpoints.event_streams import Followed
 from tessera.server.openapi.examples import Examples
 from tessera.server.openapi.responses import JSON, Responses
 from tessera.server.openapi.schemas import Schema, Schemas, prose
@@ -42,7 +42,7 @@ class Operations:
             "operationId": row.name,
             "tags": [str(row.path).split("/")[2]],
             "summary": _summary(row),
-            "description": " ".join(map(_text, rows)),
+            "description": " ".join(map(_description, rows)),
             "x-needs": row.needs,
             "x-command": f"tessera {row.command}",
             "security": [{}] if row.needs == "nothing" else SECURITY,
@@ -142,7 +142,7 @@ def _summary(row: Row) -> str:
     return prose(row.function).partition(". ")[0].removesuffix(".")
 
 
-def _text(row: Row) -> str:
+def _description(row: Row) -> str:
     return prose(row.function) if row.flag is None else f"With `{row.flag}`: {_lower(prose(row.function))}"
 
 

@@ -16,7 +16,7 @@ from tessera.server.http.responses import Response
 _LINK: Final = re.compile(rb'\s(?:href|src|action)="(?=/(?!/))')
 
 
-def applied(request: Request, response: Response, session_prefix: str) -> Response:
+def _with_base_path(request: Request, response: Response, session_prefix: str) -> Response:
     """Return `response` with the request's base path and `session_prefix` in its links and its redirect."""
     prefix = (request.base_path + session_prefix).encode()
     known = dict(response.headers)

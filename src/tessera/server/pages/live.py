@@ -23,8 +23,8 @@ from tessera.access.grants import Caller
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.monitoring.triage.activity import Snapshot, snapshot
-from tessera.server.claims.waiting import until_disconnect
 from tessera.server.http.responses import NO_STORE, Response
+from tessera.server.long_polling import until_disconnect
 from tessera.server.pages.page_request import SECURITY_HEADERS, PageActions, PageRequest, check_query
 
 WAIT_SECONDS: Final = 15  # a page also refreshes after this long, to update texts such as "5 min ago"

@@ -17,7 +17,7 @@ from markdown_it.token import Token
 from markupsafe import Markup, escape
 
 from tessera.core.limits import SHOWN_CHARS_MAX
-from tessera.server.pages.documents import prose
+from tessera.server.pages.user_text import prose
 
 MARKS_MAX: Final = 10_000  # of the characters that make the parser work
 PAGE_MARKS_MAX: Final = 60_000

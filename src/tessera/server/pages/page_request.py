@@ -19,14 +19,14 @@ from tessera.changes.git_history.reader import Reader
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, UnsupportedMedia
 from tessera.core.limits import BODY_SECONDS_MAX
 from tessera.core.runtime import Runtime
-from tessera.server.callers.key_cache import KeyCache
+from tessera.server.authentication import KeyCache
 from tessera.server.http.exchange import Pairs
 from tessera.server.http.request import Request
 from tessera.server.http.request_bodies import BodyReader
 from tessera.server.http.responses import NO_STORE, NOSNIFF, Response
 from tessera.server.pages.access.cookies import Cookies
-from tessera.server.pages.access.sessions import Session, Sessions, form_token, split_prefix, tokens_equal
-from tessera.server.pages.templates_rendering import page
+from tessera.server.pages.rendering import page
+from tessera.server.pages.sessions import Session, Sessions, form_token, split_prefix, tokens_equal
 from tessera.storage.operations_async import run_steps_async
 from tessera.storage.port import AsyncEngine, Transaction
 

@@ -22,7 +22,7 @@ from tessera.core.errors import (
 )
 from tessera.core.runtime import Runtime
 from tessera.core.settings import Settings
-from tessera.server.callers.key_cache import KeyCache
+from tessera.server.authentication import KeyCache
 from tessera.server.http.exchange import Pairs
 from tessera.server.http.request import Request
 from tessera.server.http.request_bodies import BodyReader
@@ -31,12 +31,11 @@ from tessera.server.http.responses import NOSNIFF, Response, no_content
 from tessera.server.http.routes import matched
 from tessera.server.pages import base_path
 from tessera.server.pages.access.cookies import Cookies
-from tessera.server.pages.access.sessions import form_token, split_prefix
 from tessera.server.pages.access.sign_in import SignIn
-from tessera.server.pages.access.user_mail import MailReader
 from tessera.server.pages.api_docs import Docs
 from tessera.server.pages.drawing.palette import Palette
 from tessera.server.pages.live import LiveUpdates
+from tessera.server.pages.local_user import MailReader
 from tessera.server.pages.managing.admin import Admin
 from tessera.server.pages.managing.downloads import Downloads
 from tessera.server.pages.managing.limits import LimitPages
@@ -46,7 +45,7 @@ from tessera.server.pages.managing.store import StorePages
 from tessera.server.pages.monitoring.alerts import AlertPages
 from tessera.server.pages.monitoring.attention import AttentionCache, StallReader
 from tessera.server.pages.monitoring.board import Board
-from tessera.server.pages.monitoring.chart_page import ChartsPage
+from tessera.server.pages.monitoring.charts import ChartsPage
 from tessera.server.pages.monitoring.costs import CostsPage
 from tessera.server.pages.monitoring.doubts import Doubts
 from tessera.server.pages.monitoring.overview import Overview
@@ -54,8 +53,10 @@ from tessera.server.pages.monitoring.queue_page import QueuePage
 from tessera.server.pages.monitoring.queues import QueuesPage
 from tessera.server.pages.monitoring.workers import WorkersPage
 from tessera.server.pages.page_request import PageActions, PageRequest, redirect, render
-from tessera.server.pages.questions.parked_work import Work
+from tessera.server.pages.questions.inbox import Work
 from tessera.server.pages.questions.reviews import ReviewPage
+from tessera.server.pages.rendering import static, static_names
+from tessera.server.pages.sessions import form_token, split_prefix
 from tessera.server.pages.task_pages.adding import AddTask
 from tessera.server.pages.task_pages.bulk_changes import Changes
 from tessera.server.pages.task_pages.task_page import StepPages, TaskPage
@@ -63,7 +64,6 @@ from tessera.server.pages.task_pages.tasks import Tasks
 from tessera.server.pages.task_pages.team_board import TeamPages
 from tessera.server.pages.task_pages.transcripts import Transcripts
 from tessera.server.pages.task_pages.workflow import WorkflowPage
-from tessera.server.pages.templates_rendering import static, static_names
 from tessera.storage.port import AsyncEngine
 
 if TYPE_CHECKING:
@@ -254,7 +254,7 @@ class Pages:
         """Handle a page request, rendering any error as a page."""
         request = PageRequest(http, route.area, path_params, address, Cookies(http, has_edge=self._has_edge))
         response = await self._respond(request, route)
-        return base_path.applied(http, response, request.prefix)
+        return base_path._with_base_path(http, response, request.prefix)
 
     async def _respond(self, request: PageRequest, route: PageRoute) -> Response:
         try:

@@ -22,7 +22,7 @@ _FLUSH_LINES: Final = 500
 _encode = msgspec.json.Encoder().encode
 
 
-def set_up(stream: TextIO, runtime: Runtime, as_json: bool) -> None:
+def set_up_logging(stream: TextIO, runtime: Runtime, as_json: bool) -> None:
     """Send all log output to `stream`."""
     handler = logging.StreamHandler(stream)
     handler.setFormatter(LogFormatter(runtime, as_json))

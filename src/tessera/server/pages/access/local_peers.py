@@ -6,7 +6,7 @@ from contextlib import suppress
 from pathlib import Path
 
 
-def uids(client_port: int, server_port: int) -> frozenset[int]:
+def peer_uids(client_port: int, server_port: int) -> frozenset[int]:
     """Return the user ids that own a local TCP connection from `client_port` to `server_port`.
 
     The set is empty if the client is on another machine.

@@ -14,8 +14,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera.monitoring.statistics.models import Series, Statistics
-from tessera.server.pages.periods import DAY, HOUR, MINUTE, Period, seconds_of, stamp
-from tessera.server.pages.templates_rendering import figure, plural
+from tessera.server.pages.rendering import figure, plural
+from tessera.server.pages.statistics import DAY, HOUR, MINUTE, Period, seconds_of, stamp
 
 LINES_MAX: Final = 4  # more lines cannot be told apart
 

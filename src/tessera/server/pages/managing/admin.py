@@ -18,8 +18,8 @@ from tessera.queue.models import Cancel, QueueRef
 from tessera.server.http.responses import Response
 from tessera.server.pages.page_request import PageRequest, check_query, redirect
 from tessera.server.pages.page_store import with_store
+from tessera.server.pages.rendering import path_of
 from tessera.server.pages.task_pages.retry_choice import RetryHandlers, chosen_start
-from tessera.server.pages.templates_rendering import path_of
 
 KEYS_SHOWN_MAX: Final = 100  # API keys per page of /admin
 

@@ -11,7 +11,7 @@ from tessera.core.times.time_parsing import seconds
 from tessera.server.http.responses import Response
 from tessera.server.pages.handlers import Handlers
 from tessera.server.pages.page_request import PageRequest, check_query, redirect
-from tessera.server.pages.templates_rendering import path_of
+from tessera.server.pages.rendering import path_of
 
 _SCOPE_FIELDS: Final = ("kind", "resource")
 

@@ -7,7 +7,7 @@ from tessera.core.models import Nothing
 from tessera.server.http.responses import Response
 from tessera.server.pages.handlers import Handlers
 from tessera.server.pages.page_request import PageRequest, check_query, redirect
-from tessera.server.pages.templates_rendering import path_of
+from tessera.server.pages.rendering import path_of
 
 SORTS = ("tasks", "outputs", "transcripts", "events", "items", "records", "objects")
 

@@ -14,7 +14,7 @@ from tessera.queue.schedules.slots import described
 from tessera.server.http.responses import Response
 from tessera.server.pages.handlers import Handlers
 from tessera.server.pages.page_request import PageRequest, check_query, redirect
-from tessera.server.pages.templates_rendering import path_of
+from tessera.server.pages.rendering import path_of
 
 SCHEDULES_SHOWN_MAX: Final = 100  # per page of /admin
 

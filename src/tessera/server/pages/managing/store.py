@@ -21,7 +21,7 @@ from tessera.server.http.responses import Response
 from tessera.server.pages.handlers import Handlers
 from tessera.server.pages.monitoring.attention import TITLES
 from tessera.server.pages.page_request import PageRequest, check_query, query_number
-from tessera.server.pages.templates_rendering import path_of
+from tessera.server.pages.rendering import path_of
 
 LISTED_MAX: Final = 50
 OLDER_MAX: Final = 20  # versions or feed items on a page
@@ -64,7 +64,7 @@ class StorePages(Handlers):
     async def record(self, request: PageRequest) -> Response:
         """Show one version of a record, and list the others. A dead end links to its task, if that exists."""
         check_query(request.fields, "version", "before")
-        ref = models.convert(reference(request), models.RecordRef)
+        ref = models.convert(_reference(request), models.RecordRef)
         record = await self._actions.read(request, "get_record", ref)
         versions = await self._older(request, _RECORD_VERSIONS, ref.store, ref.key, "version")
         has_task = ref.store == TOMBSTONES and bool(await self._actions.read(request, TITLES, [ref.key]))
@@ -73,7 +73,7 @@ class StorePages(Handlers):
     async def file(self, request: PageRequest) -> Response:
         """Describe one version of a file, and list the others."""
         check_query(request.fields, "version", "before")
-        ref = models.convert(reference(request), models.ObjectRef)
+        ref = models.convert(_reference(request), models.ObjectRef)
         file = await self._actions.read(request, "object_meta", ref)
         versions = await self._older(request, _OBJECT_VERSIONS, ref.bucket, ref.key, "version")
         return await self._page(request, "file.html", file=file, **versions)
@@ -139,7 +139,7 @@ class StorePages(Handlers):
         return await self._attention.page(request, f"store/{template}", **context)
 
 
-def reference(request: PageRequest) -> dict[str, str]:
+def _reference(request: PageRequest) -> dict[str, str]:
     """Return the fields of a URL that identify a record, a file or one of their versions."""
     version = request.fields.get("version")
     return request.path_params | ({"version": version} if version else {})

@@ -11,7 +11,7 @@ from tessera.monitoring.alerts.models import AlertRef, Alerts, ListAlerts
 from tessera.server.http.responses import Response
 from tessera.server.pages.monitoring.attention import AttentionCache
 from tessera.server.pages.page_request import PageActions, PageRequest, check_query, redirect
-from tessera.server.pages.templates_rendering import path_of
+from tessera.server.pages.rendering import path_of
 
 if TYPE_CHECKING:
     from tessera.monitoring.alerts.notifier import Notifier

@@ -28,7 +28,7 @@ from tessera.monitoring.triage.causes import root_causes
 from tessera.monitoring.triage.filters import Handled, all_handled
 from tessera.queue import dashboard_queries
 from tessera.server.http.responses import Response
-from tessera.server.pages.access import user_mail
+from tessera.server.pages import local_user
 from tessera.server.pages.monitoring.joined_agents import read_agents
 from tessera.server.pages.page_request import PageActions, PageRequest, render
 from tessera.server.pages.page_store import with_store
@@ -107,7 +107,7 @@ class AttentionCache:
     def __init__(
         self,
         actions: PageActions,
-        read_mail: user_mail.MailReader | None = None,
+        read_mail: local_user.MailReader | None = None,
         read_stalls: StallReader | None = None,
     ) -> None:
         self._read_stalls = read_stalls
@@ -128,8 +128,10 @@ class AttentionCache:
         navigation bar. `now` is the current time, unless `context` already sets it.
         """
         summary = await self.summary(request)
-        if self._read_mail and user_mail.may_be_owner(request):
-            mail = await self._actions.engine.compute(partial(user_mail.unread, request, self._read_mail))
+        if self._read_mail and local_user.may_be_owner(request):
+            mail = await self._actions.engine.compute(
+                partial(local_user.unread_mail, request, self._read_mail)
+            )
             summary = replace(summary, mail=mail)
         context.setdefault("now", rfc3339(self._actions.runtime.now_us()))
         rendering = partial(render, request, template, status, attention=summary, **context)

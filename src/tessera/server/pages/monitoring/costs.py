@@ -14,8 +14,16 @@ from tessera.server.http.responses import Response
 from tessera.server.pages.drawing.chart_data import Link, Split, buckets, chart
 from tessera.server.pages.handlers import Handlers
 from tessera.server.pages.page_request import PageRequest, check_query
-from tessera.server.pages.periods import DAY, Period, between, read_counters, requested, seconds_of, stamp
-from tessera.server.pages.templates_rendering import path_of
+from tessera.server.pages.rendering import path_of
+from tessera.server.pages.statistics import (
+    DAY,
+    Period,
+    period_between,
+    read_counters,
+    requested_period,
+    seconds_of,
+    stamp,
+)
 
 _RUNS: Final = Guarded(costliest_runs, None)
 _GROUPS_MAX: Final = 30
@@ -83,5 +91,5 @@ class CostsPage(Handlers):
                 start = seconds_of(f"{day}T00:00:00Z")
             except InvalidRequest:
                 raise InvalidRequest("day: must be a date, such as 2026-12-01") from None
-            return between(start, start + DAY, now_us // SECOND_US)
-        return requested(request.fields, now_us, default="7d").coarse()
+            return period_between(start, start + DAY, now_us // SECOND_US)
+        return requested_period(request.fields, now_us, default="7d").coarse()

@@ -11,9 +11,9 @@ from tessera.monitoring.workflows.models import ListTeamJobs
 from tessera.server.http.responses import Response
 from tessera.server.pages.handlers import Handlers
 from tessera.server.pages.monitoring.attention import LABELS, ROOT_CAUSES, totals_by_state
-from tessera.server.pages.monitoring.chart_page import overview_charts
+from tessera.server.pages.monitoring.charts import overview_charts
 from tessera.server.pages.page_request import PageRequest, check_query
-from tessera.server.pages.periods import DAY, read_statistics, requested, stamp
+from tessera.server.pages.statistics import DAY, read_statistics, requested_period, stamp
 from tessera.server.pages.task_pages import team_board
 
 CAUSES_SHOWN_MAX: Final = 20
@@ -26,7 +26,7 @@ class Overview(Handlers):
         """Show the overview page: what needs attention, running tasks and recent statistics."""
         check_query(request.fields, "change")
         attention = await self._attention.summary(request, refresh=True)
-        period = requested({}, self._actions.runtime.now_us())
+        period = requested_period({}, self._actions.runtime.now_us())
         found = await read_statistics(self._actions, request, period)
         hours_today = (period.until - period.now // DAY * DAY) // period.bucket
         polling = {name + POLLING_QUEUE_SUFFIX for name in attention.teams}

@@ -12,12 +12,12 @@ from tessera.queue.state import queue_settings
 from tessera.server.http.responses import Response
 from tessera.server.pages.handlers import Handlers
 from tessera.server.pages.monitoring.attention import QUEUES, ROOT_CAUSES
-from tessera.server.pages.monitoring.chart_page import charts
+from tessera.server.pages.monitoring.charts import charts
 from tessera.server.pages.monitoring.slow_workers import high_failure_rate, slow_workers
 from tessera.server.pages.monitoring.sorting import ROWS_MAX
 from tessera.server.pages.page_request import PageRequest, check_query, redirect
-from tessera.server.pages.periods import read_statistics, read_table, requested
-from tessera.server.pages.templates_rendering import path_of
+from tessera.server.pages.rendering import path_of
+from tessera.server.pages.statistics import read_statistics, read_table, requested_period
 
 _NOTES: Final = Guarded(notes_on_queue, None)
 
@@ -28,7 +28,7 @@ class QueuePage(Handlers):
     async def show(self, request: PageRequest) -> Response:
         """Show a queue's task counts, charts, failures, workers, settings, instructions and notes."""
         check_query(request.fields, "within")
-        period = requested(request.fields, self._actions.runtime.now_us())
+        period = requested_period(request.fields, self._actions.runtime.now_us())
         params = models.convert(request.path_params, models.AskInstructions)
         found: models.QueueInstructions = await self._actions.read(request, "instructions", params)
         notes: list[models.Note] = await self._actions.read(request, _NOTES, params)

@@ -8,7 +8,7 @@ from tessera.server.http.responses import Response
 from tessera.server.pages.handlers import Handlers
 from tessera.server.pages.monitoring.sorting import ROWS_MAX, Sorting
 from tessera.server.pages.page_request import PageRequest, check_query
-from tessera.server.pages.periods import read_table, requested
+from tessera.server.pages.statistics import read_table, requested_period
 
 # The sortable columns that describe the present, and their fields in `QueueHealth`.
 _PRESENT: Final = {
@@ -26,7 +26,7 @@ class QueuesPage(Handlers):
     async def show(self, request: PageRequest) -> Response:
         """Show the queues that the signed-in user can access, by default with the most dead tasks first."""
         check_query(request.fields, "change", "within", "sort")
-        period = requested(request.fields, self._actions.runtime.now_us()).coarse()
+        period = requested_period(request.fields, self._actions.runtime.now_us()).coarse()
         sorting = Sorting(request.fields, *_PRESENT)
         attention = await self._attention.summary(request, refresh=True)
         found = await read_table(

@@ -15,7 +15,7 @@ from tessera.server.pages.monitoring.joined_agents import read_agents
 from tessera.server.pages.monitoring.slow_workers import SlowWorker, high_failure_rate, slow_workers
 from tessera.server.pages.monitoring.sorting import ROWS_MAX, Sorting
 from tessera.server.pages.page_request import PageRequest, check_query
-from tessera.server.pages.periods import HOUR, Period, read_table, requested
+from tessera.server.pages.statistics import HOUR, Period, read_table, requested_period
 
 QUEUES_COMPARED_MAX: Final = 20
 WORKERS_COMPARED_MAX: Final = 1_000  # per queue
@@ -41,7 +41,7 @@ class WorkersPage(Handlers):
     async def show(self, request: PageRequest) -> Response:
         """Show the workers that are alive or were active in the selected time range, slow ones first."""
         check_query(request.fields, "beyond", "within", "sort")
-        period = requested(request.fields, self._actions.runtime.now_us()).coarse()
+        period = requested_period(request.fields, self._actions.runtime.now_us()).coarse()
         sorting = Sorting(request.fields)
         beyond = request.fields.get("beyond", "")
         params = models.convert({"beyond": beyond} if beyond else {}, models.AskWorkers)
@@ -50,7 +50,7 @@ class WorkersPage(Handlers):
             self._actions, request, period, by="worker", order=sorting.order, limit=ROWS_MAX
         )
         # Comparing reads every queue separately, which would be too slow for weeks of short-lived workers.
-        compared = period if period.bucket <= HOUR else requested({}, self._actions.runtime.now_us())
+        compared = period if period.bucket <= HOUR else requested_period({}, self._actions.runtime.now_us())
         slow, uncompared = await self._slow(request, compared)
 
         series = {item.name: item for item in found.series if item.name}

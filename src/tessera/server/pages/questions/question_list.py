@@ -10,7 +10,7 @@ from tessera.core.times.timestamps import rfc3339
 from tessera.queue.dashboard_queries import ParkedTasks
 from tessera.queue.parking import input_schema
 from tessera.server.pages.questions import reviews, schema_form
-from tessera.server.pages.templates_rendering import path_of
+from tessera.server.pages.rendering import path_of
 from tessera.server.pages.wording import yes_or_no
 
 WHOLE_CHARS_MAX = 500  # a longer question is cut short in the list, and can only be answered on its own page
@@ -18,7 +18,7 @@ HEADING_CHARS_MAX = 240
 _BUDGET_SCHEMA = '{"enum":["allow"]}'
 
 
-class Row(Struct, frozen=True):
+class QuestionRow(Struct, frozen=True):
     """One open question in the web UI's list of questions.
 
     Attributes:
@@ -43,7 +43,9 @@ class Row(Struct, frozen=True):
     is_budget: bool = False
 
 
-def rows_of(parked: ParkedTasks, running: list[models.Question], known: list[models.Question]) -> list[Row]:
+def _question_rows(
+    parked: ParkedTasks, running: list[models.Question], known: list[models.Question]
+) -> list[QuestionRow]:
     """Build a row for each open question, starting with those whose tasks have stopped to wait.
 
     Args:
@@ -58,11 +60,20 @@ def rows_of(parked: ParkedTasks, running: list[models.Question], known: list[mod
         question = of_park.get((task.task_id, task.parks))
         text = (task.reason or "") if question is None else question.question
         place = path, task.task_id, task.queue
-        row = Row(*place, *_cut(text), rfc3339(task.parked_at), task.parks, task.due, *ways(question))
+        row = QuestionRow(
+            *place, *_cut(text), rfc3339(task.parked_at), task.parks, task.due, *ways_to_answer(question)
+        )
         rows.append(structs.replace(row, question=question))
     for question in running:
         place = path_of("work", "questions", question.question_id), question.task_id, question.queue
-        row = Row(*place, *_cut(question.question), question.asked_at, question.park, None, *ways(question))
+        row = QuestionRow(
+            *place,
+            *_cut(question.question),
+            question.asked_at,
+            question.park,
+            None,
+            *ways_to_answer(question),
+        )
         rows.append(structs.replace(row, question=question, is_budget=schema_of(question) == _BUDGET_SCHEMA))
     return rows
 
@@ -101,7 +112,7 @@ def _cut(text: str) -> tuple[str, bool]:
     return text if is_whole else text[: WHOLE_CHARS_MAX // 2] + "…", is_whole
 
 
-def ways(question: models.Question | None) -> tuple[bool, schema_form.Field | None]:
+def ways_to_answer(question: models.Question | None) -> tuple[bool, schema_form.Field | None]:
     """Return `(is_review, buttons)` for a question's row in the question list.
 
     `is_review` is True for a code review. `buttons` is the form field to show as one-click answer buttons, or

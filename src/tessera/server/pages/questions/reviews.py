@@ -29,7 +29,7 @@ from tessera.core.limits import PAGE_MAX
 from tessera.server.http.responses import Response
 from tessera.server.pages.handlers import Handlers
 from tessera.server.pages.page_request import PageActions, PageRequest, check_query, redirect
-from tessera.server.pages.templates_rendering import path_of
+from tessera.server.pages.rendering import path_of
 
 _PLACE: Final = re.compile(r"at\.([0-9]{1,6})\.(-?[0-9]{1,9})")  # a file's index, and a line
 _LANDINGS: Final = ".landing"  # ends the name of a queue of landings

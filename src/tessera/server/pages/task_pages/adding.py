@@ -15,7 +15,7 @@ from tessera.monitoring.triage.agent_list import PROGRAMS, AgentList
 from tessera.server.http.responses import Response
 from tessera.server.pages.handlers import Handlers
 from tessera.server.pages.page_request import PageRequest, check_query, redirect
-from tessera.server.pages.templates_rendering import path_of
+from tessera.server.pages.rendering import path_of
 
 
 class AddTask(Handlers):

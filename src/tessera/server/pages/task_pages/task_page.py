@@ -35,10 +35,10 @@ from tessera.server.pages.managing.store import FILES_NAMED
 from tessera.server.pages.monitoring.attention import LABELS
 from tessera.server.pages.page_request import PageRequest, check_query, query_number
 from tessera.server.pages.questions import reviews
+from tessera.server.pages.rendering import path_of
 from tessera.server.pages.task_pages.team_board import change_states
 from tessera.server.pages.task_pages.transcripts import RECENT, by_attempt
 from tessera.server.pages.task_pages.workflow import DETAILS, WORKFLOW, head_of
-from tessera.server.pages.templates_rendering import path_of
 
 _STORY = Guarded(dashboard_queries.story, None)
 _ABOUT = Guarded(about, None)

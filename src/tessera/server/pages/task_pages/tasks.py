@@ -29,11 +29,11 @@ from tessera.server.http.responses import Response
 from tessera.server.pages.monitoring.attention import totals_by_state
 from tessera.server.pages.monitoring.joined_agents import read_agents
 from tessera.server.pages.page_request import PageRequest, check_query, redirect
-from tessera.server.pages.periods import SPANS, since
+from tessera.server.pages.rendering import path_of
+from tessera.server.pages.statistics import SPANS, start_of_range
 from tessera.server.pages.task_pages.bulk_changes import FIND_ONCE, UNFINISHED
 from tessera.server.pages.task_pages.retry_choice import RetryHandlers, chosen_start
 from tessera.server.pages.task_pages.team_board import change_states
-from tessera.server.pages.templates_rendering import path_of
 
 TASKS_SHOWN_MAX: Final = 50  # tasks per page of /admin
 
@@ -276,7 +276,7 @@ class Tasks(RetryHandlers):
             filters["worker"] = (await read_agents(self._actions, request)).full_name(given["worker"])
         if "state" in given:
             filters["as_shown"] = "true"
-        begins = [since(given.get("within"), self._actions.runtime.now_us()), given.get("since")]
+        begins = [start_of_range(given.get("within"), self._actions.runtime.now_us()), given.get("since")]
         if any(begins):
             filters["since"] = max(filter(None, begins), key=_instant)
         if "before" in given:

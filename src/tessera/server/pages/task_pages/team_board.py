@@ -30,8 +30,8 @@ from tessera.server.pages.handlers import Handlers
 from tessera.server.pages.monitoring.attention import DESTINATIONS
 from tessera.server.pages.page_request import PageActions, PageRequest, check_query, redirect
 from tessera.server.pages.page_store import with_store
+from tessera.server.pages.rendering import path_of
 from tessera.server.pages.task_pages.transcripts import RECENT, by_attempt
-from tessera.server.pages.templates_rendering import path_of
 
 COLUMN_CARDS_MAX: Final = 10
 PAGE_CARDS_MAX: Final = 100  # on the page of one stage

@@ -27,8 +27,8 @@ from tessera.server.pages.drawing import timeline
 from tessera.server.pages.drawing.workflow_graph import draw
 from tessera.server.pages.page_request import PageRequest, check_query, query_number, redirect
 from tessera.server.pages.questions import question_list
+from tessera.server.pages.rendering import path_of
 from tessera.server.pages.task_pages.retry_choice import RetryHandlers, chosen_start
-from tessera.server.pages.templates_rendering import path_of
 
 WORKFLOW: Final = Guarded(workflow, None)
 DETAILS: Final = Guarded(details, None)
@@ -93,7 +93,7 @@ class WorkflowPage(RetryHandlers):
             stage=stage,
             more=more,
             path=path_of("admin", "tasks", request.task_id(), "workflow"),
-            ways=question_list.ways,
+            ways=question_list.ways_to_answer,
             schema_of=question_list.schema_of,
         )
 

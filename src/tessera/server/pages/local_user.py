@@ -26,10 +26,10 @@ def may_be_owner(request: PageRequest) -> bool:
     return is_local and session.key_name == sign_in.key_name(user_name())
 
 
-def unread(request: PageRequest, read: MailReader) -> Sequence[Any]:
+def unread_mail(request: PageRequest, read: MailReader) -> Sequence[Any]:
     """Return the mail, unless the connection belongs to another user of this machine. This blocks."""
     messages = read()
     ends = request.http.exchange.endpoints
-    if messages and not local_peers.uids(ends.client_port, ends.server_port) <= {os.getuid(), 0}:
+    if messages and not local_peers.peer_uids(ends.client_port, ends.server_port) <= {os.getuid(), 0}:
         return ()
     return messages

@@ -24,7 +24,7 @@ from tessera.server.pages.handlers import Handlers
 from tessera.server.pages.monitoring.attention import LABELS, TITLES, read_questions
 from tessera.server.pages.page_request import PageRequest, check_query, redirect
 from tessera.server.pages.questions import form_answers, question_list, reviews, schema_form
-from tessera.server.pages.templates_rendering import path_of, seconds_between
+from tessera.server.pages.rendering import path_of, seconds_between
 
 _PARKED_TASK = Guarded(dashboard_queries.parked_task, None)
 _MODES = ("fields", "text", "json")
@@ -38,7 +38,9 @@ class Work(Handlers):
         check_query(request.fields, "queue", "resumed", "answered", "question")
         queue = request.fields.get("queue") or None
         found, known, running = await read_questions(self._actions, request, queue)
-        rows = await self._actions.engine.compute(partial(question_list.rows_of, found, running, known))
+        rows = await self._actions.engine.compute(
+            partial(question_list._question_rows, found, running, known)
+        )
         answered = request.fields.get("resumed") or request.fields.get("answered") or ""
         answered = answered if answered.isprintable() else ""
         return await self._attention.page(

@@ -69,7 +69,7 @@ class Period(Struct, frozen=True):
         """
         length = DAY if self.bucket > HOUR else self.bucket  # a whole day shows what came before and after
         since = start - (length - self.bucket) // 2 // HOUR * HOUR
-        closer = between(since, since + length, self.now)
+        closer = period_between(since, since + length, self.now)
         return closer if closer.bucket < self.bucket else None
 
 
@@ -83,8 +83,8 @@ def seconds_of(text: str, name: str = "time") -> int:
     return (parse_time(text, name) or 0) // SECOND_US
 
 
-def between(since: int, until: int, now: int, within: str = "") -> Period:
-    """Return the statistics period from `since` to `until`, divided into intervals of a suitable size.
+def period_between(since: int, until: int, now: int, within: str = "") -> Period:
+    """Return the statistics period from `start_of_range` to `until`, divided into intervals of a suitable size.
 
     The period is rounded outward to whole intervals, and ends no later than the current interval.
     """
@@ -99,19 +99,19 @@ def between(since: int, until: int, now: int, within: str = "") -> Period:
     return Period(since // bucket * bucket, -(-min(until, now + 1) // bucket) * bucket, bucket, now, within)
 
 
-def requested(fields: Mapping[str, str], now_us: int, default: str = "1d") -> Period:
+def requested_period(fields: Mapping[str, str], now_us: int, default: str = "1d") -> Period:
     """Parse the time period from the URL's query: either `?within=1d` or `?since=...&until=...`."""
     now = now_us // SECOND_US
     if fields.get("since") or fields.get("until"):
         if fields.get("within") or not (fields.get("since") and fields.get("until")):
-            raise InvalidRequest("specify either `within`, or both `since` and `until`")
-        return between(seconds_of(fields["since"], "since"), seconds_of(fields["until"], "until"), now)
+            raise InvalidRequest("specify either `within`, or both `start_of_range` and `until`")
+        return period_between(seconds_of(fields["since"], "since"), seconds_of(fields["until"], "until"), now)
     within = fields.get("within") or default
     if within not in _LENGTHS:
         raise InvalidRequest(f"within: the time range must be one of {', '.join(_LENGTHS)}")
     length, unit = _LENGTHS[within]
     until = (now // unit + 1) * unit
-    return between(until - length, until, now, within)
+    return period_between(until - length, until, now, within)
 
 
 async def read_statistics(
@@ -147,7 +147,7 @@ def _params(period: Period, options: dict[str, str | int]) -> AskStatistics:
     return models.convert({name: str(value) for name, value in (fields | options).items()}, AskStatistics)
 
 
-def since(span: str | None, now_us: int) -> str | None:
+def start_of_range(span: str | None, now_us: int) -> str | None:
     """Return the RFC 3339 start of a time range that ends now, or None if no range is given."""
     if not span:
         return None

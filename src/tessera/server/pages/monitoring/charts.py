@@ -15,8 +15,8 @@ from tessera.server.pages.drawing.palette import Palette
 from tessera.server.pages.handlers import Handlers
 from tessera.server.pages.monitoring.joined_agents import read_agents
 from tessera.server.pages.page_request import PageRequest, check_query
-from tessera.server.pages.periods import Period, read_statistics, requested, stamp
-from tessera.server.pages.templates_rendering import path_of
+from tessera.server.pages.rendering import path_of
+from tessera.server.pages.statistics import Period, read_statistics, requested_period, stamp
 
 _VIEW: Final = ("by", "order", "queue", "worker", "model")
 
@@ -27,7 +27,7 @@ class ChartsPage(Handlers):
     async def show(self, request: PageRequest) -> Response:
         """Show every metric over a period, optionally filtered and split by queue, worker or model."""
         check_query(request.fields, "within", "since", "until", *_VIEW)
-        period = requested(request.fields, self._actions.runtime.now_us())
+        period = requested_period(request.fields, self._actions.runtime.now_us())
         view = {name: request.fields[name] for name in _VIEW if request.fields.get(name)}
         if "worker" in view:
             view["worker"] = (await read_agents(self._actions, request)).full_name(view["worker"])

@@ -33,7 +33,7 @@ from tessera.server.http.builtin_routes import MCP, MCP_SHORT
 from tessera.server.http.exchange import ClientDisconnected
 from tessera.server.http.request_parsing import Headers, check_content_type, check_no_key_in_query
 from tessera.server.http.responses import JSON, PLAIN, Response
-from tessera.server.mcp_endpoint.mcp_calls import Calls
+from tessera.server.mcp_endpoint.mcp_calls import ToolCalls
 
 if TYPE_CHECKING:  # imported on the first request
     from tessera.mcp.sdk_server import ToolServer
@@ -101,7 +101,7 @@ class Mcp:
 
     def __init__(
         self,
-        calls: Calls,
+        calls: ToolCalls,
         settings: Settings,
         authenticate: Callable[[Any], Awaitable[Caller]],
         body: Callable[[Any], Awaitable[bytes]],

@@ -23,10 +23,10 @@ from tessera.core.states import STATES
 from tessera.core.task_addresses import addresses_of, shown_labels, without_warning
 from tessera.core.text.money import NOT_MEASURED, amount_text, measured_text, total_text
 from tessera.core.times.timestamps import UNITS, format_duration, instant_us, rfc3339
-from tessera.server.pages.documents import document, reading, text
 from tessera.server.pages.drawing.charts import sparkline
 from tessera.server.pages.drawing.time_axis import span
 from tessera.server.pages.markdown import markdown, start_page
+from tessera.server.pages.user_text import document, reading, text
 from tessera.server.pages.wording import kind_hint, readable_title, state_name, yes_or_no
 
 HERE: Final = Path(__file__).parent

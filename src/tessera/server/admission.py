@@ -21,8 +21,8 @@ from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.server.callers.token_buckets import Buckets
-from tessera.server.claims.admission_limit import AdmissionLimit
 from tessera.server.claims.fair_queue import FairQueue
+from tessera.server.throttling import AdmissionLimit
 from tessera.storage.metrics import EngineMetrics
 
 _MINUTE = 60

@@ -38,7 +38,7 @@ from tessera.models import (
     SubmittedAndClaimed,
 )
 from tessera.queue import long_polling
-from tessera.server.claims.admission import AdmissionQueue
+from tessera.server.admission import AdmissionQueue
 from tessera.server.claims.chained_claims import ChainedClaims
 from tessera.server.claims.claim_withdrawal import OpenClaim, OpenClaims, WithdrawnError
 from tessera.server.claims.notifier import FEEDS, Notifier, task_channel, until_changed
