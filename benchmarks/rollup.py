@@ -27,7 +27,7 @@ from benchmarks.against import ROOT, source_of
 from benchmarks.http import RunningService, wrk
 from benchmarks.servers import LOADS, SERVE, instructions, run_load
 from tessera.core.limits import STATISTICS_EVENTS_PAGE
-from tessera.server.rollup_timer import ROLLUP_SECONDS
+from tessera.server.running import ROLLUP_SECONDS
 
 TASKS = 60_000
 SECONDS = 5

@@ -28,7 +28,7 @@ from tessera.models import (
     SubmittedAndClaimed,
 )
 from tessera.server.openapi import operation_errors
-from tessera.server.openapi.errors import COMMON_ERRORS, ErrorClass
+from tessera.server.openapi.responses import COMMON_ERRORS, ErrorClass
 
 TABLE = Path(operation_errors.__file__)
 HEADER = '''"""The error classes that each operation raises, apart from those common to all routes.

@@ -18,7 +18,7 @@ from psycopg.conninfo import conninfo_to_dict
 
 import tessera
 from tessera.agent_programs import marker_in
-from tessera.server import open_files
+from tessera.server import lifecycle
 from tessera.testing import World, temporary_store
 from tessera.testing.postgres import Server, database
 from tests.support import (
@@ -103,7 +103,7 @@ def default_signals() -> Iterator[None]:
 def many_files() -> Iterator[None]:
     """Raise the soft limit on open files for one test. The others run with the user's own limit."""
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)
-    open_files.raise_open_files_limit()
+    lifecycle.raise_open_files_limit()
     yield
     resource.setrlimit(resource.RLIMIT_NOFILE, limits)
 

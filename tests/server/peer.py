@@ -11,7 +11,7 @@ from typing import Any
 from uvicorn.server import ServerState
 
 from tessera.server.http import responses
-from tessera.server.http.exchange import ClientDisconnected, Exchange
+from tessera.server.http.request import ClientDisconnected, Exchange
 from tessera.server.server import configure
 
 

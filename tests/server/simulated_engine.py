@@ -10,8 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from heapq import heappop, heappush
 
-from tessera.server.claims.fair_queue import FairQueue
-from tessera.server.throttling import AdmissionLimit
+from tessera.server.throttling import AdmissionLimit, FairQueue
 from tessera.storage.metrics import EngineMetrics
 
 HTTP_US = 200  # time to read a request, and again to send its response

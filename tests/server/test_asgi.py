@@ -8,7 +8,7 @@ import pytest
 
 import tessera
 from tessera.core.errors import InvalidRequest, Unavailable
-from tessera.server.http import exchange
+from tessera.server.http import request
 from tessera.server.http.request import Request
 from tessera.server.service import Service
 from tests.server.asgi_host import Host
@@ -135,7 +135,7 @@ async def test_middleware_may_replay_or_reject_the_body(host):
 
 @in_loop
 async def test_a_stream_ends_if_its_client_stops_reading(host, monkeypatch):
-    monkeypatch.setattr(exchange, "WRITE_SECONDS_MAX", 0.01)
+    monkeypatch.setattr(request, "WRITE_SECONDS_MAX", 0.01)
     unread = asyncio.Queue(maxsize=1)
     async with host.app.lifespan():
         await host.call("/v1/events?follow=true", send=unread.put)

@@ -11,7 +11,7 @@ import pytest
 import tessera
 from tessera.access.grants import OWNER
 from tessera.queue.models import Claim
-from tessera.server.claims.claim_withdrawal import OpenClaims, WithdrawnError
+from tessera.server.long_polling import OpenClaims, WithdrawnError
 from tests.server.running import BackgroundCall, RunningService, serving
 from tests.support.long_runs import cases
 from tests.system.cloudflare.databases import Databases

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from tessera.core.limits import HEAD_BYTES_MAX, HEADERS_MAX, WRITE_SECONDS_MAX
-from tessera.server.http.exchange import Exchange
+from tessera.server.http.request import Exchange
 from tessera.server.server import HEAD_SECONDS_MAX, IDLE_SECONDS_MAX
 from tests.server.peer import Peer, echo, in_loop
 

@@ -7,7 +7,7 @@ from collections import Counter
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tessera.server.claims.fair_queue import FairQueue
+from tessera.server.throttling import FairQueue
 
 
 def drain(turns: FairQueue[str]) -> list[str]:

@@ -12,8 +12,8 @@ from unittest.mock import patch
 
 import pytest
 
-from tessera.server import open_files
-from tessera.server.open_files import WANTED_FILES, WARNING_INTERVAL_SECONDS, OpenFilesMonitor
+from tessera.server import lifecycle
+from tessera.server.lifecycle import WANTED_FILES, WARNING_INTERVAL_SECONDS, OpenFilesMonitor
 from tessera.testing import World
 from tests.server.running import SERVE, read_reply, serving
 from tests.support.waiting import until
@@ -74,7 +74,7 @@ def test_the_limit_is_raised_as_far_as_allowed(soft: int, hard: int, system_max:
         limits.append(new)
 
     with patch.multiple(resource, getrlimit=lambda _: limits[-1], setrlimit=setrlimit):
-        open_files.raise_open_files_limit()
+        lifecycle.raise_open_files_limit()
 
     assert limits[-1] == (expected, hard)
 

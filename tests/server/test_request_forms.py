@@ -163,7 +163,7 @@ def test_an_in_flight_request_completes_during_shutdown(own_service: RunningServ
 
 BROKEN_READINESS = """
 from tessera.cli.main import main
-from tessera.server.endpoints.readiness import Readiness
+from tessera.server.endpoints.public_documents import Readiness
 
 def fail(self):
     raise RuntimeError("the floor is lava")

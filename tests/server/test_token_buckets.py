@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tessera.core.limits import SECOND_US
-from tessera.server.callers.token_buckets import BUCKETS_MAX, Buckets
+from tessera.server.throttling import BUCKETS_MAX, Buckets
 
 
 def test_a_burst_is_followed_by_the_steady_rate() -> None:

@@ -7,7 +7,7 @@ from typing import Any
 
 from tessera.access.grants import OWNER
 from tessera.queue.models import Claim, Empty
-from tessera.server.claims.waiting_claims import WaitingClaims
+from tessera.server.long_polling import WaitingClaims
 from tessera.storage.port import CommitSummary
 
 REQUEST = Claim(worker="w", queue="q", wait_seconds=20)

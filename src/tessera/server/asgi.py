@@ -17,8 +17,7 @@ from tessera.core.loggers import get_logger
 from tessera.core.names import API_KEY_PATTERN
 from tessera.core.system.asgi_shutdown import EXIT_POLL_SECONDS, is_server_exiting
 from tessera.server.http import responses
-from tessera.server.http.exchange import Exchange, Receive, Scope, Send
-from tessera.server.http.request import Request
+from tessera.server.http.request import Exchange, Receive, Request, Scope, Send
 from tessera.server.running import ServiceParts, in_background, open_store, running_service
 from tessera.server.service import Service
 from tessera.server.telemetry.tracing import create_spans

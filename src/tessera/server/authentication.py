@@ -1,4 +1,4 @@
-"""Authentication of API keys, with a cache indexed by the key's hash.
+"""Authenticate a request: its API key, and the reverse proxy that it came through.
 
 Every transaction checks again that its key is valid, so revocation and expiry take effect immediately despite
 the cache.
@@ -8,21 +8,22 @@ Why: docs/decisions/keys.md#revocation-is-immediate
 
 from __future__ import annotations
 
+import hmac
 from typing import Final
 
 from tessera.access.api_keys import caller_for, digest
 from tessera.access.grants import Caller
-from tessera.core.errors import RateLimited, Unauthorized
+from tessera.core.errors import Forbidden, RateLimited, Unauthorized
 from tessera.core.runtime import Runtime
-from tessera.server.callers.token_buckets import Buckets
+from tessera.server.http.request import Request
 from tessera.server.http.request_parsing import Headers
+from tessera.server.throttling import Buckets
 from tessera.storage.port import AsyncEngine
 
 KEYS_CACHED_MAX: Final = 10_000
 # Invalid keys allowed per address and per key prefix before the service sends 429.
 WRONG_KEYS_BURST: Final = 20
 WRONG_KEYS_SECONDS: Final = 3  # one more invalid key is allowed after each such interval
-
 # for operations that need no API key
 ANONYMOUS = Caller(queues=frozenset(), kinds=frozenset(), effects=frozenset())
 _PREFIX_CHARS = 16
@@ -78,3 +79,36 @@ def bearer_token(headers: Headers) -> str:
     if scheme.lower() != b"bearer" or not secret:
         raise Unauthorized("missing API key; send the header Authorization: Bearer KEY")
     return secret.strip().decode("latin-1")
+
+
+class Edge:
+    """Checks that a request came through the edge proxy, and finds the client's real address.
+
+    The proxy identifies itself with a shared secret. If no secret is configured, no proxy is trusted.
+    """
+
+    def __init__(self, secret: str | None) -> None:
+        self._secret = secret.encode() if secret else None
+
+    def check(self, request: Request) -> None:
+        """Raise `Forbidden` if a request bypassed the reverse proxy in front of the service.
+
+        The proxy adds a shared secret to each request. If no secret is configured, every request passes.
+        """
+        if self._secret is None:
+            return
+        given = request.headers.single(b"x-edge-auth") or b""
+        if not hmac.compare_digest(given, self._secret):
+            raise Forbidden(
+                "this service only accepts requests through its reverse proxy: use the proxy's URL"
+            )
+
+    def address(self, request: Request) -> str:
+        """Return the client's IP address.
+
+        `X-Forwarded-For` is trusted only if the service is configured with a reverse proxy's shared secret.
+        """
+        forwarded = request.headers.single(b"x-forwarded-for") if self._secret is not None else None
+        if forwarded:
+            return forwarded.rsplit(b",", 1)[-1].strip().decode("latin-1")
+        return request.exchange.endpoints.client_host

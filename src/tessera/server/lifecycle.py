@@ -1,4 +1,11 @@
-"""Run the service in its own process: its sockets, signals, startup and shutdown."""
+"""Run the service in its own process: its sockets, certificate, signals, startup and shutdown.
+
+The usual soft limit is 1,024 on Linux and 256 on macOS. At that limit, the event loop closes new connections
+without reporting an error. So the service raises the limit, and checks for itself whether it was reached.
+
+The low default protects programs that call `select`, which fails on descriptors above 1,023. The service does
+not call it, and starts no program that would inherit the limit.
+"""
 
 from __future__ import annotations
 
@@ -6,13 +13,16 @@ import asyncio
 import errno
 import gc
 import os
+import resource
 import signal
 import socket
+import ssl
 import sys
 import threading
 from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress
 from functools import partial
+from pathlib import Path
 from typing import Any, Final
 
 import uvloop
@@ -21,18 +31,18 @@ from msgspec import Struct, field
 from tessera.access import sign_in
 from tessera.access.grants import OWNER
 from tessera.core.errors import InvalidRequest, TesseraError
+from tessera.core.limits import SECOND_US
 from tessera.core.locations import service_address
 from tessera.core.locations.git_layout import is_agents_process
 from tessera.core.loggers import get_logger
 from tessera.core.proxies import is_loopback
+from tessera.core.runtime import Runtime
 from tessera.core.settings import Settings
-from tessera.server import open_files
 from tessera.server.endpoints.prometheus import LocalMetricsApp
 from tessera.server.running import ServiceParts, every, in_background, open_store, running_service
 from tessera.server.server import BACKLOG, configure, serving
 from tessera.server.telemetry.request_log import set_up_logging
 from tessera.server.telemetry.tracing import create_spans
-from tessera.server.tls import Certificate
 from tessera.storage.port import AsyncEngine
 
 log = get_logger("tessera.service")
@@ -45,6 +55,8 @@ ACCEPTS_PER_TURN: Final = 16
 # The garbage collector's threshold for young objects. The CLI sets a higher one, at which a collection would
 # pause all requests for 15 ms.
 YOUNG_OBJECTS_MAX: Final = 2_000
+WANTED_FILES: Final = 65_536
+WARNING_INTERVAL_SECONDS: Final = 60
 
 
 def serve(
@@ -69,7 +81,7 @@ def serve(
     _check_metrics_port(settings)
     certificate = None if tls is None else Certificate(*tls)
     set_up_logging(sys.stderr, parts.runtime, settings.log == "json")
-    open_files.raise_open_files_limit()
+    raise_open_files_limit()
     runner = _ServiceRunner(parts, create_spans(settings), started, certificate, show_link, port_fallback)
     uvloop.run(runner.run())
 
@@ -118,7 +130,7 @@ class _ServiceRunner(Struct, frozen=True):
         if engine is None:
             return
         async with running_service(self.parts, engine, self.spans) as service, AsyncExitStack() as stack:
-            monitor = open_files.OpenFilesMonitor(self.parts.runtime)
+            monitor = OpenFilesMonitor(self.parts.runtime)
             timers = [every(OPEN_FILES_POLL_SECONDS, monitor.poll)]
             tls = None
             if self.certificate is not None:
@@ -224,3 +236,107 @@ def _listener(host: str, port: int, prefix: str = "") -> socket.socket:
         )
         raise InvalidRequest(f"{prefix}cannot listen on {host}:{port}: {reason}{advice}") from error
     return listener
+
+
+class Certificate:
+    """A certificate and its private key. `context` gives each new connection the latest valid pair."""
+
+    def __init__(self, certificate_path: str, key_path: str) -> None:
+        """Load both PEM files. Raise `InvalidRequest`, with their names, if that fails."""
+        self._certificate_path = certificate_path
+        self._key_path = key_path
+        self._contents = self._read()
+        self._last_error = ""
+        self.context = self._latest = self._load()
+        self.context.sni_callback = self._use_latest  # also called if the client sends no name
+
+    def reload(self) -> None:
+        """Load the files again if they have changed. If they are invalid, keep the certificate and warn."""
+        try:
+            contents = self._read()
+            if contents != self._contents:
+                self._latest = self._load(password=b"")  # a prompt would block the service
+                self._contents = contents
+                log.info("reloaded the TLS certificate from %s", self._certificate_path)
+        except InvalidRequest as error:
+            if error.detail != self._last_error:
+                log.warning("keeping the previous TLS certificate: %s", error.detail)
+            self._last_error = error.detail
+        else:
+            self._last_error = ""
+
+    def _use_latest(self, connection: ssl.SSLSocket | ssl.SSLObject, name: object, context: object) -> None:
+        connection.context = self._latest
+
+    def _read(self) -> list[bytes]:
+        """Return the contents of the files, except for a pipe, which can be read only once."""
+        paths = [Path(self._certificate_path), Path(self._key_path)]
+        try:
+            return [path.read_bytes() for path in paths if not path.is_fifo()]
+        except OSError as error:
+            raise InvalidRequest(
+                f"cannot read the TLS file {error.filename}: {error.strerror}; check its path and permissions"
+            ) from error
+
+    def _load(self, password: bytes | None = None) -> ssl.SSLContext:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        try:
+            context.load_cert_chain(self._certificate_path, self._key_path, password)
+        except OSError as error:
+            raise InvalidRequest(
+                f"cannot load the TLS certificate {self._certificate_path} with the key {self._key_path}: "
+                f"{error.strerror}; both must be in PEM format, and belong together"
+            ) from error
+        return context
+
+
+def raise_open_files_limit() -> None:
+    """Raise the soft limit on open files towards `WANTED_FILES`, as far as the system allows."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if soft == resource.RLIM_INFINITY:
+        return
+    wanted = WANTED_FILES if hard == resource.RLIM_INFINITY else min(WANTED_FILES, hard)
+    while wanted > soft:
+        try:
+            resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
+        except (ValueError, OSError):  # macOS has a further maximum, which the hard limit does not show
+            wanted //= 2
+        else:
+            return
+
+
+class OpenFilesMonitor:
+    """Logs a warning, at most once a minute, while the process cannot open another file."""
+
+    def __init__(self, runtime: Runtime) -> None:
+        self._runtime = runtime
+        self._quiet_until_us = runtime.elapsed_us()
+
+    async def poll(self) -> None:
+        """Call `check` from a timer."""
+        self.check()
+
+    def check(self) -> None:
+        """Try to open a file, and warn if no descriptor is free."""
+        now_us = self._runtime.elapsed_us()
+        if now_us < self._quiet_until_us:
+            return
+        if shortage := _file_shortage():
+            self._quiet_until_us = now_us + WARNING_INTERVAL_SECONDS * SECOND_US
+            log.warning("out of file descriptors, so new connections are dropped: %s", shortage)
+
+
+def _file_shortage() -> str | None:
+    """Return the limit that prevents opening a file and how to raise it, or None."""
+    try:
+        os.close(os.open(os.devnull, os.O_RDONLY))
+    except OSError as error:
+        if error.errno == errno.EMFILE:
+            limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+            return (
+                f"the service has reached its limit of {limit:,} open files; "
+                "raise it with `ulimit -n` or systemd's `LimitNOFILE`, and restart the service"
+            )
+        if error.errno == errno.ENFILE:
+            return "the system has reached its limit on open files; raise `fs.file-max` or `kern.maxfiles`"
+    return None

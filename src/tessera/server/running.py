@@ -1,11 +1,14 @@
-"""The life of the service under any server: opening the store, the background tasks, and closing."""
+"""The life of the service under any server: opening the store, the background timers, and closing.
+
+Without the timer, the periodic `reap` operation would still enqueue them, but seconds late.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager
 from typing import TYPE_CHECKING, Any, Final
 
 from msgspec import Struct
@@ -21,13 +24,13 @@ from tessera.core.models import Nothing
 from tessera.core.runtime import Runtime
 from tessera.core.settings import Settings
 from tessera.core.system.asyncio_waits import cancel_all, wait_until_set
+from tessera.queue.schedules import slot_clock
+from tessera.queue.schedules.rows import SlotClock
 from tessera.search import indexing
 from tessera.server.endpoints.prometheus import GaugeSource
 from tessera.server.pages.local_user import MailReader
 from tessera.server.pages.monitoring.attention import StallReader
-from tessera.server.rollup_timer import run_rollup_timer
 from tessera.server.service import Service
-from tessera.server.slot_timer import BILLED_SCHEDULE_POLL_SECONDS, SCHEDULE_POLL_SECONDS, run_slot_timer
 from tessera.server.telemetry.request_log import RequestLog
 from tessera.storage.operations_async import run_steps_async
 from tessera.storage.port import AsyncEngine, StoreStarting
@@ -40,9 +43,17 @@ INDEX_CHECK_SECONDS: Final = 10
 INDEX_PAUSE_SECONDS: Final = 0.25  # between pages, so that indexing takes a few percent of the writer's time
 START_RETRY_SECONDS: Final = 1  # the interval between those connection attempts
 SAMPLE_SECONDS: Final = 10  # the dashboard's sampling interval
-
 log = get_logger("tessera.service")
 Timer = Coroutine[Any, Any, None]
+schedule_log = get_logger("tessera.schedules")
+Listening = Callable[[], AbstractContextManager[asyncio.Event]]
+SCHEDULE_POLL_SECONDS: Final = 1.0  # interval between polls of the store
+BILLED_SCHEDULE_POLL_SECONDS: Final = 30.0  # on D1, where reads are billed; new events shorten the wait
+CLOCK_SECONDS: Final = 0.5  # interval between checks of the wall clock, which may jump
+ROLLUP_SECONDS: Final = 2
+# D1 bills every request and written row. Reports include what is not counted yet, so they stay current.
+BILLED_ROLLUP_SECONDS: Final = 60
+BILLED_IDLE_SECONDS: Final = 300
 
 
 class ServiceParts(Struct, frozen=True):
@@ -152,3 +163,75 @@ async def every(seconds: float, action: Callable[[], Awaitable[Any]], *, immedia
         except Exception:
             log.exception("background task failed and will be retried")
         await asyncio.sleep(seconds)
+
+
+async def run_slot_timer(
+    engine: AsyncEngine, runtime: Runtime, listening: Listening, rest_seconds: float = SCHEDULE_POLL_SECONDS
+) -> None:
+    """Enqueue each schedule's task whenever the schedule is due, until this coroutine is cancelled.
+
+    `listening` provides an `asyncio.Event` that is set whenever the event log grows. The timer then rereads
+    the schedules, in case they were changed.
+    """
+    reap = SURFACE["reap"].run()
+    with listening() as changed:
+        while True:
+            changed.clear()
+            clock = SlotClock(None, None)
+            try:
+                clock = await engine.read(slot_clock.next_of_all)
+                if slot_clock.is_due(clock, runtime.now_us()):
+                    await engine.submit(reap, OWNER, Nothing())
+                    clock = SlotClock(runtime.now_us(), None)  # read again right away, to find the next slot
+            except TesseraError as error:
+                schedule_log.warning(
+                    "processing schedules failed and will be retried: %s: %s", error.code, error
+                )
+            except Exception:
+                schedule_log.exception("processing schedules failed and will be retried")
+            await _sleep_until_due(clock, runtime, changed, rest_seconds)
+
+
+async def _sleep_until_due(
+    clock: SlotClock, runtime: Runtime, changed: asyncio.Event, rest_seconds: float
+) -> None:
+    """Sleep until the next schedule is due, or until the schedules may have changed."""
+    since = runtime.elapsed_us()
+    while True:
+        left = CLOCK_SECONDS
+        if clock.next_at is not None:
+            left = min(left, (clock.next_at - runtime.now_us()) / SECOND_US)
+        await asyncio.sleep(max(left, 0.01))
+        slept = (runtime.elapsed_us() - since) / SECOND_US
+        if slot_clock.is_due(clock, runtime.now_us()) or slept >= rest_seconds:
+            return
+        if changed.is_set() and slept >= SCHEDULE_POLL_SECONDS:
+            return
+
+
+async def run_rollup_timer(engine: AsyncEngine, *, is_billed: bool) -> None:
+    """Periodically add new events and LLM calls to the statistics tables, until cancelled.
+
+    With `is_billed`, updates are less frequent, because the database charges for each request.
+    """
+    update = SURFACE["update_statistics"].run()
+    clock = asyncio.get_running_loop().time
+    rest, idle = (
+        (BILLED_ROLLUP_SECONDS, BILLED_IDLE_SECONDS) if is_billed else (ROLLUP_SECONDS, ROLLUP_SECONDS)
+    )
+    pause: float = rest
+    while True:
+        await asyncio.sleep(pause)
+        pause = rest
+        started = clock()
+        try:
+            updated = await engine.submit(update, OWNER, Nothing())
+        except TesseraError as error:
+            log.warning("could not update the statistics, and will retry: %s: %s", error.code, error)
+        except Exception:
+            log.exception("could not update the statistics, and will retry")
+        else:
+            if updated.more:  # catching up takes at most half of the writer's time
+                pause = min(rest, clock() - started)
+            elif not updated.counted:
+                pause = idle

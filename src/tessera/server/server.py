@@ -30,7 +30,7 @@ from tessera.core.errors import (
 )
 from tessera.core.limits import HEAD_BYTES_MAX, HEADERS_MAX, STOP_SECONDS_MAX, WRITE_BYTES, WRITE_SECONDS_MAX
 from tessera.server.asgi import Handler, serve_request
-from tessera.server.http.exchange import Pairs
+from tessera.server.http.request import Pairs
 from tessera.server.http.responses import Response
 
 BACKLOG: Final = 2_048

@@ -23,24 +23,21 @@ from tessera.core.settings import Settings
 from tessera.models import Claim, ClaimNext, ClaimTask, Model, SubmitAndClaim
 from tessera.queue import long_polling
 from tessera.queue.task_traces import of_tasks
-from tessera.server.authentication import ANONYMOUS, KeyCache, bearer_token
-from tessera.server.callers.edge_secret import Edge
+from tessera.server.authentication import ANONYMOUS, Edge, KeyCache, bearer_token
 from tessera.server.claims.notifier import LOG, Notifier
 from tessera.server.endpoints.blob_routes import BlobRoutes
-from tessera.server.endpoints.event_followers import EventStreams
-from tessera.server.endpoints.event_streams import Followed
-from tessera.server.endpoints.mcp import ALLOW, PATHS, Mcp
+from tessera.server.endpoints.event_streams import EventStreams, Followed
+from tessera.server.endpoints.mcp import ALLOW, PATHS, Mcp, ToolCalls
 from tessera.server.endpoints.prometheus import GaugeSource, PrometheusExporter
-from tessera.server.endpoints.public_documents import DOCUMENT_PATHS, check_read_method, serve_document
-from tessera.server.endpoints.readiness import Readiness
+from tessera.server.endpoints.public_documents import (
+    DOCUMENT_PATHS,
+    Readiness,
+    check_read_method,
+    serve_document,
+)
 from tessera.server.http import responses
-from tessera.server.http.body_limits import check_container_count
-from tessera.server.http.builtin_routes import METRICS, OPEN_PATHS, READYZ
-from tessera.server.http.cors import Cors
-from tessera.server.http.exchange import ClientDisconnected, WaitForDisconnect
-from tessera.server.http.preferences import as_preferred
-from tessera.server.http.request import Request
-from tessera.server.http.request_bodies import BodyReader
+from tessera.server.http.request import ClientDisconnected, Request, WaitForDisconnect
+from tessera.server.http.request_bodies import BodyReader, check_container_count
 from tessera.server.http.request_parsing import (
     check_no_key_in_body,
     check_no_key_in_query,
@@ -49,16 +46,15 @@ from tessera.server.http.request_parsing import (
     query_fields,
     without_api_version,
 )
-from tessera.server.http.routes import BATCHES, RoutedOperation, Routes
+from tessera.server.http.responses import Cors, as_preferred
+from tessera.server.http.routes import BATCHES, METRICS, OPEN_PATHS, READYZ, RoutedOperation, Routes
 from tessera.server.long_polling import LongPolling
-from tessera.server.mcp_endpoint.mcp_calls import ToolCalls
 from tessera.server.pages.local_user import MailReader
 from tessera.server.pages.monitoring.attention import StallReader
 from tessera.server.pages.routes import Pages
 from tessera.server.telemetry import tracing
 from tessera.server.telemetry.metrics import GONE, OK, Metrics
-from tessera.server.telemetry.request_log import RequestLog
-from tessera.server.telemetry.request_tracker import RequestTracker
+from tessera.server.telemetry.request_log import RequestLog, RequestTracker
 from tessera.storage.operations_async import run_steps_async
 from tessera.storage.port import AsyncEngine, CommitSummary
 

@@ -1,4 +1,4 @@
-"""An adaptive concurrency limit for claims.
+"""The algorithms that limit load: an adaptive concurrency limit, a fair queue and token buckets.
 
 The limit should keep the storage engine busy without delaying other operations, such as heartbeats. It is
 adjusted by comparing claim latency with disk sync (fsync) time. A claim normally takes two syncs: the sync
@@ -14,13 +14,17 @@ too low for commits to be batched.
 
 This module does no I/O: callers pass in times and latencies.
 
+A key that queues more items does not get more turns. Items with the same key leave in arrival order.
+
 Why: docs/decisions/service.md#adaptive-admission-control
 """
 
 from __future__ import annotations
 
+from collections import OrderedDict, deque
+from heapq import heappop, heappush
 from math import ceil
-from typing import Final
+from typing import Final, Generic, TypeVar
 
 from tessera.core.limits import RETRY_AFTER_SECONDS_MAX, SECOND_US
 
@@ -36,6 +40,8 @@ SHRINK_MAX: Final = 0.5  # smallest factor per adjustment
 SAMPLES_MIN: Final = 8  # minimum number of claims per adjustment
 ROUNDS_MIN: Final = 3  # minimum length of a sampling window, in average claim latencies
 RESET_US: Final = SECOND_US  # the limit resets after this long without a successful claim
+T = TypeVar("T")
+BUCKETS_MAX: Final = 10_000
 
 
 class AdmissionLimit:
@@ -104,3 +110,97 @@ class AdmissionLimit:
         self.took_us = 0.0  # the recent average claim latency, or 0 if unknown
         self._has_samples = False
         self._begin_window(0)
+
+
+class FairQueue(Generic[T]):
+    """A queue that shares service fairly between groups of items, such as the requests of each API key.
+
+    Each item has a cost, and a `key` that names its group. The next item comes from the group with the lowest
+    total cost served so far. A group cannot save up a larger share by staying idle. This is start-time fair
+    queuing.
+    """
+
+    def __init__(self) -> None:
+        self._queues: dict[str, deque[tuple[T, int]]] = {}
+        self._order: list[tuple[int, int, str]] = []  # heap of (total charged, arrival number, key)
+        self._charged: dict[str, int] = {}
+        self._now = 0  # virtual time: the total charged to the last key served, before that item
+        self._arrivals = 0
+
+    def __len__(self) -> int:
+        return sum(map(len, self._queues.values()))
+
+    def add(self, key: str, item: T, cost: int) -> None:
+        """Add an item under `key`."""
+        if key in self._queues:
+            self._queues[key].append((item, cost))
+            return
+        self._queues[key] = deque([(item, cost)])
+        self._charged[key] = max(self._charged.get(key, 0), self._now)
+        self._schedule(key)
+
+    def next(self) -> T | None:
+        """Remove and return the item whose turn is next. Return None if the queue is empty."""
+        if not self._order:
+            self._charged.clear()
+            return None
+        self._now, _, key = heappop(self._order)
+        queue = self._queues[key]
+        item, cost = queue.popleft()
+        self._charged[key] = self._now + cost
+        if queue:
+            self._schedule(key)
+        else:
+            del self._queues[key]
+            self._prune()
+        return item
+
+    def _schedule(self, key: str) -> None:
+        self._arrivals += 1
+        heappush(self._order, (self._charged[key], self._arrivals, key))
+
+    def _prune(self) -> None:
+        """Free memory by dropping the cost totals of groups that have no items queued.
+
+        A group that has had more than its fair share keeps its total. Otherwise, it could jump ahead of the
+        other groups when it adds an item again.
+        """
+        if len(self._charged) > 2 * len(self._queues) + 100:
+            self._charged = {
+                key: charged
+                for key, charged in self._charged.items()
+                if key in self._queues or charged > self._now
+            }
+
+
+class Buckets:
+    """A rate limiter with one token bucket for each name.
+
+    A bucket holds up to `size` tokens and gains a token every `seconds_each` seconds. If there are too many
+    buckets, the least recently used bucket is dropped. A dropped bucket is recreated full when it is next
+    used.
+    """
+
+    def __init__(self, size: float, seconds_each: float) -> None:
+        self._size = size
+        self._each_us = seconds_each * SECOND_US
+        # tokens left, and the time of that count
+        self._buckets: OrderedDict[str, tuple[float, int]] = OrderedDict()
+
+    def take(self, name: str, now_us: int) -> int | None:
+        """Take a token from the named bucket and return None.
+
+        If the bucket is empty, return the number of seconds until a token is available, rounded up.
+        """
+        left = self._left(name, now_us)
+        if left < 1:
+            return max(1, ceil((1 - left) * self._each_us / SECOND_US))
+        self._buckets[name] = (left - 1, now_us)
+        self._buckets.move_to_end(name)
+        if len(self._buckets) > BUCKETS_MAX:
+            self._buckets.popitem(last=False)
+        return None
+
+    def _left(self, name: str, now_us: int) -> float:
+        left, since = self._buckets.get(name, (self._size, now_us))
+        return min(self._size, left + max(0, now_us - since) / self._each_us)

@@ -13,8 +13,8 @@ from tessera import models
 from tessera.api.operations import Row
 from tessera.core.errors import InvalidState, NotFound
 from tessera.core.models import Model
+from tessera.server.openapi.document import Operations
 from tessera.server.openapi.operation_errors import OPERATION_ERRORS
-from tessera.server.openapi.operations import Operations
 from tessera.server.openapi.responses import Responses
 from tessera.server.openapi.schemas import Schemas
 from tessera.storage.operations import Operation, TakeBytes

@@ -21,9 +21,9 @@ from tessera import models
 from tessera.api.operations import SURFACE
 from tessera.core.errors import KINDS, RateLimited, UnsupportedMedia
 from tessera.queue.models import Claim
-from tessera.server.http.builtin_routes import BUILTIN_ROUTES
+from tessera.server.http.routes import BUILTIN_ROUTES
 from tessera.server.openapi.document import document
-from tessera.server.openapi.errors import http_errors
+from tessera.server.openapi.responses import http_errors
 from tests.server.operation_data import ROWS, OperationData, call_operation
 from tests.server.running import Reply, RunningService, serving
 from tests.support.operation_records import RECORDS

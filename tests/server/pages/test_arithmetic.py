@@ -7,8 +7,7 @@ from typing import Any
 from tessera.core.limits import SAMPLES_MAX
 from tessera.monitoring.triage.activity import RecentThroughput
 from tessera.monitoring.triage.rows import DoneInMinute
-from tessera.server.pages.drawing.charts import CHART_HEIGHT, CHART_WIDTH, bars
-from tessera.server.pages.drawing.sparklines import MINUTE_US, Activity
+from tessera.server.pages.drawing.sparklines import CHART_HEIGHT, CHART_WIDTH, MINUTE_US, Activity, bars
 from tessera.server.pages.rendering import duration
 from tessera.server.pages.user_text import document, text
 

@@ -8,7 +8,7 @@ import pytest
 import tessera
 from tessera.core.limits import DAY_SECONDS
 from tessera.core.names import APP_SIGNATURES
-from tessera.server.pages.wording import kind_hint
+from tessera.server.pages.rendering import kind_hint
 from tessera.testing import World
 from tests.server.pages.every_page import signed_in
 from tests.server.pages.retried_tasks import check_counts, fail_next

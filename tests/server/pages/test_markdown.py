@@ -8,8 +8,8 @@ import pytest
 
 from tessera.api.briefing.untrusted import attributed
 from tessera.core.task_addresses import without_warning
-from tessera.server.pages.markdown import MARKS_MAX, PAGE_MARKS_MAX, markdown, start_page
 from tessera.server.pages.rendering import cost
+from tessera.server.pages.user_text import MARKS_MAX, PAGE_MARKS_MAX, markdown, start_page
 
 STAT = " src/__init__.py |  2 +-\n src/b_*.py      | 10 +++++-----\n 2 files changed"
 PATCH = "diff --git a/a b/a\n--- a/a\n+++ b/a\n@@ -1 +1 @@\n- old\n+ new\n\n # kept"

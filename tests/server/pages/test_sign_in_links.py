@@ -18,7 +18,7 @@ from tessera.cli.access.sign_in import sign_in
 from tessera.core.errors import Forbidden, ScopeDenied, Unauthorized
 from tessera.core.limits import SIGN_IN_LINK_SECONDS
 from tessera.core.locations import service_address
-from tessera.server.pages.access import local_peers
+from tessera.server.pages import local_user
 from tessera.testing import World
 from tests.server.pages.sign_in_command import run
 from tests.server.pages.ui_client import UiClient, parked
@@ -90,7 +90,7 @@ def test_link_expires_and_is_only_for_its_recipient(tmp_path: Path, monkeypatch:
 
 def test_finds_the_owner_of_a_local_connection(service: RunningService) -> None:
     with socket.create_connection((HOST, service.port)) as client:
-        assert local_peers.peer_uids(client.getsockname()[1], service.port) == {os.getuid()}
+        assert local_user.peer_uids(client.getsockname()[1], service.port) == {os.getuid()}
 
 
 def test_serve_prints_a_link_only_to_a_terminal(

@@ -19,7 +19,6 @@ from tessera.messages import Mail
 from tessera.monitoring.triage.agent_list import AgentList
 from tessera.monitoring.triage.models import AgentView
 from tessera.server.pages import local_user
-from tessera.server.pages.access import local_peers
 from tests.server.pages.page_parts import table
 from tests.server.pages.team_sample import ANSWER, CLAUDE, CODEX, serving_team
 from tests.server.pages.ui_client import Page, UiClient, parked
@@ -183,5 +182,5 @@ def test_mail_is_not_sent_to_another_machine_or_user(monkeypatch):
     assert local_user.may_be_owner(request)
     request.address = "192.0.2.1"
     assert not local_user.may_be_owner(request)
-    monkeypatch.setattr(local_peers, "peer_uids", lambda *_: {os.getuid() + 1})
+    monkeypatch.setattr(local_user, "peer_uids", lambda *_: {os.getuid() + 1})
     assert not local_user.unread_mail(request, lambda: ["a letter"])

@@ -28,7 +28,7 @@ SOURCE_EXCEPTIONS = {
     "cli/workers/steering.py": {"notes"},
     "team/agents/prompts.py": {"documents"},
     "team/agents/agent_tools.py": {"documents", "reflex"},
-    "server/http/builtin_routes.py": {"guide", "openapi"},
+    "server/http/routes.py": {"guide", "openapi"},
     # Patterns for permission rules, which are not hints.
     "team/setup/permission_rules.py": {"accept", "resume", "review"},
     # The next step after a low-level command.

@@ -14,8 +14,7 @@ from tessera import models
 from tessera.access.grants import Caller
 from tessera.core.limits import BLOB_BYTES_MAX
 from tessera.models import Content, GetBlob, GetObject, Model, ReadStepBlob
-from tessera.server.http.exchange import Exchange, Pairs
-from tessera.server.http.request import Request
+from tessera.server.http.request import Exchange, Pairs, Request
 from tessera.server.http.request_bodies import BodyReader, Upload, check_body_headers
 from tessera.server.http.request_parsing import params_from_url
 from tessera.server.http.responses import NOSNIFF, Response, from_result

@@ -1,33 +1,84 @@
-"""The event log and tasks' streams as server-sent events. Each is sent once, and only after it is durable."""
+"""Stream the event log and the output of tasks to clients as server-sent events."""
 
 from __future__ import annotations
 
 import asyncio
 import re
 from collections.abc import Awaitable, Callable
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 from msgspec import structs
 
-from tessera.core.errors import InvalidRequest
+from tessera.access.grants import Caller
+from tessera.core.errors import InvalidRequest, TesseraError, Unavailable
 from tessera.core.limits import INTEGER_MAX, STREAM_KEEPALIVE_SECONDS
+from tessera.core.loggers import get_logger
 from tessera.models import Event, Events, ListEvents, ReadStream, StreamPage
 from tessera.queue.transcripts import stream_format
-from tessera.server.claims.notifier import until_changed
-from tessera.server.http.exchange import Pairs
-from tessera.server.http.request import Request
+from tessera.queue.transcripts.stream_format import is_exhausted
+from tessera.server.claims.notifier import LOG, Notifier, until_changed
+from tessera.server.http.request import ClientDisconnected, Pairs, Request
 from tessera.server.http.request_parsing import Headers
+from tessera.server.http.responses import NO_STORE, Response
+from tessera.server.http.routes import RoutedOperation
+from tessera.server.long_polling import until_disconnect
+from tessera.storage.port import AsyncEngine
 
+STREAMS_MAX: Final = 256  # concurrent event stream subscribers
+log = get_logger("tessera.service")
 STREAM_PAGE: Final = 500  # events read per poll of a stream
 STREAM_POLL_SECONDS: Final = 0.05  # between polls, so that bursts of events are sent in batches
 _HEADERS: Final = [(name.encode(), value.encode()) for name, value in stream_format.HEADERS.items()]
 _SEQ: Final = re.compile(rb"[0-9]{1,16}")
-
 _IDLE_POLL_SECONDS: Final = 0.25  # of a task's stream, whose chunks cause no notification
-
 Followed = ListEvents | ReadStream
 ReadPage = Callable[[Followed], Awaitable[Events | StreamPage]]
+
+
+class EventStreams:
+    """The open event streams of a service, limited to `STREAMS_MAX`."""
+
+    def __init__(self, engine: AsyncEngine, notifier: Notifier) -> None:
+        self._engine = engine
+        self._notifier = notifier
+        self._stopping = False
+        self.count = 0
+
+    def stop(self) -> None:
+        """Reject new streams and let the open ones finish."""
+        self._stopping = True
+
+    async def follow(
+        self, request: Request, target: RoutedOperation, caller: Caller, params: Followed, headers: Pairs
+    ) -> Response | None:
+        """Stream events until the client disconnects or the service stops.
+
+        Returns a response only if there is nothing to stream. Raises `Unavailable` if too many are open.
+        """
+        if self.count >= STREAMS_MAX or self._stopping:
+            raise Unavailable("cannot open another event stream now; try again later", definite=True)
+
+        async def read_page(page: Followed) -> Any:
+            return await self._engine.read(target.run, caller, page)
+
+        params = apply_last_event_id(params, request.headers)
+        stream = Stream(request, read_page, params, lambda: self._stopping)
+        self.count += 1
+        try:
+            with self._notifier.listening(LOG) as changed:
+                first = await read_page(params)
+                if isinstance(first, StreamPage) and is_exhausted(str(params.after), first):
+                    return Response(204, [NO_STORE])
+                await stream.start(headers, first)
+                try:
+                    await until_disconnect(stream.follow(changed), request.exchange.wait_for_disconnect)
+                except (TesseraError, ClientDisconnected) as error:
+                    log.info("event stream ended: %s", type(error).__name__)
+                await request.exchange.end()
+        finally:
+            self.count -= 1
+        return None
 
 
 def apply_last_event_id(params: Followed, headers: Headers) -> Followed:

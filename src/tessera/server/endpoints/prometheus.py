@@ -32,8 +32,8 @@ from tessera.queue.dashboard_queries import every_queue
 from tessera.server.admission import AdmissionQueue
 from tessera.server.authentication import ANONYMOUS
 from tessera.server.http import responses
-from tessera.server.http.builtin_routes import METRICS
 from tessera.server.http.request import Request
+from tessera.server.http.routes import METRICS
 from tessera.server.telemetry.metrics import Gauge, Metrics
 from tessera.storage.metrics import EngineMetrics, Histogram
 from tessera.storage.port import AsyncEngine

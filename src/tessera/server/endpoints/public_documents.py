@@ -1,22 +1,28 @@
-"""Documents that need no API key: the liveness check, the OpenAPI document and the worker guide."""
+"""Routes that need no API key: the liveness and readiness probes, the OpenAPI document and the worker guide."""
 
 from __future__ import annotations
 
+import asyncio
 from typing import Final
 
+from tessera.access.guard import Guarded
 from tessera.core import guide
-from tessera.core.errors import MethodNotAllowed
+from tessera.core.errors import MethodNotAllowed, TesseraError, Unavailable
+from tessera.core.models import Nothing
+from tessera.maintenance.health import check_tables
+from tessera.server.authentication import ANONYMOUS
 from tessera.server.http import responses
-from tessera.server.http.builtin_routes import GUIDE, HEALTHZ, OPENAPI
-from tessera.server.http.cors import Cors
 from tessera.server.http.request import Request
 from tessera.server.http.request_parsing import check_no_key_in_query
+from tessera.server.http.responses import Cors
+from tessera.server.http.routes import GUIDE, HEALTHZ, OPENAPI
 from tessera.server.openapi import document
 from tessera.storage.port import AsyncEngine
 
 DOCUMENT_PATHS: Final = (HEALTHZ, OPENAPI, GUIDE)
 _ALLOW: Final = "GET, HEAD, OPTIONS"
 _HEALTHY: Final = b'{"ok":true}'  # the store's health is at /v1/health
+_CHECK = Guarded(check_tables, provisional=True)
 
 
 async def serve_document(request: Request, engine: AsyncEngine, cors: Cors) -> responses.Response:
@@ -39,3 +45,26 @@ def check_read_method(request: Request, cors: Cors) -> responses.Response | None
         raise MethodNotAllowed(allow=_ALLOW)
     check_no_key_in_query(request.query)
     return None
+
+
+class Readiness:
+    """Serves the probe. Concurrent requests share one query, so that they do not pile up during an outage."""
+
+    def __init__(self, engine: AsyncEngine) -> None:
+        self._engine = engine
+        self._check: asyncio.Task[TesseraError | None] | None = None
+
+    async def respond(self) -> responses.Response:
+        """Return a success response, or raise `Unavailable` with the reason why the node cannot serve."""
+        if self._check is None or self._check.done():
+            self._check = asyncio.create_task(self._failure())
+        if error := await asyncio.shield(self._check):
+            raise Unavailable(f"this node cannot use its store: {error.detail}", definite=True)
+        return responses.document(b'{"ok":true}')
+
+    async def _failure(self) -> TesseraError | None:
+        try:
+            await self._engine.read(_CHECK, ANONYMOUS, Nothing())
+        except TesseraError as error:
+            return error
+        return None

@@ -1,4 +1,4 @@
-"""Conversion of a request's query, headers and body to an operation's parameters.
+"""Convert a request's query, headers and body to an operation's parameters.
 
 Every input has a size limit, and errors never echo the values that were sent.
 """
@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
+from contextlib import suppress
+from functools import cache
 from typing import Final
 from urllib.parse import parse_qsl
 
@@ -20,7 +22,6 @@ from tessera.core.errors import InvalidRequest, Unauthorized, UnsupportedMedia
 from tessera.core.models import Model
 from tessera.core.names import API_VERSION, IDEMPOTENCY_KEY_PATTERN, VERSION
 from tessera.core.text.text_decoding import strip_bom
-from tessera.server.http.duplicate_fields import check_duplicate_fields
 
 _KEY_IN_QUERY = re.compile(
     rb"(?i:(?:^|&)(?:key|token|api_?key|access_token|authorization)=)"
@@ -31,7 +32,6 @@ _API_VERSION: Final = re.compile(rb"api_version=(\d{1,9})(?:&|\Z)")
 _JSON: Final = (b"application/json", b"text/json")
 _WHITESPACE: Final = b" \t"  # optional whitespace around header values
 _UTF8: Final = (b"utf-8", b"utf8", b'"utf-8"')
-
 # The headers that may be repeated, and how their values are joined. HTTP/2 may send each cookie separately.
 _SEPARATORS: Final = {
     b"accept": b", ",
@@ -206,3 +206,46 @@ def check_content_type(content_type: bytes | None) -> None:
         name, _, value = parameter.partition(b"=")
         if name == b"charset" and value not in _UTF8:
             raise UnsupportedMedia("the body's charset must be UTF-8")
+
+
+@cache
+def _quoted_field_names(model: type[Model]) -> tuple[bytes, ...]:
+    return tuple(f'"{name}"'.encode() for name in model.__struct_fields__)
+
+
+def check_duplicate_fields(document: bytes, model: type[Model]) -> None:
+    """Raise `InvalidRequest` if a top-level field appears twice.
+
+    JSON parsers disagree on which of the two values to use, so neither is accepted.
+
+    Most bodies need only a quick search of their bytes. A body is parsed only if the search finds a field
+    name twice, or finds an escape sequence that could hide a name. Parsing stops at the first unknown field,
+    because the model's decoder will reject that body anyway.
+    """
+    for name in _quoted_field_names(model):
+        if document.count(name) > 1:
+            break
+    else:
+        if b"\\u00" not in document:
+            return
+    seen: set[str] = set()
+
+    def record_name(_: type, name: str) -> _Name:
+        if name in seen:
+            raise InvalidRequest("the body contains the same field twice")
+        if name not in model.__struct_fields__:
+            raise _UnknownField
+        seen.add(name)
+        return _Name()
+
+    # the model's decoder reports these
+    with suppress(msgspec.MsgspecError, UnicodeDecodeError, RecursionError, _UnknownField):
+        msgspec.json.decode(document, type=dict[_Name, Raw], dec_hook=record_name)
+
+
+class _Name:
+    """A placeholder for a JSON object key. No two instances are equal, so duplicate keys stay separate."""
+
+
+class _UnknownField(Exception):
+    """Raised to stop parsing at a field that the model does not have."""

@@ -1,4 +1,9 @@
-"""HTTP responses: JSON documents, problem documents and empty responses, with their standard headers."""
+"""HTTP responses: JSON documents, problem documents and empty responses, with their standard headers.
+
+Each would otherwise repeat the task's input, which can saturate a slow link until the lease expires.
+
+An allowed origin grants no permissions; requests still need an API key.
+"""
 
 from __future__ import annotations
 
@@ -6,26 +11,36 @@ from http import HTTPStatus
 from typing import Any, Final
 
 import msgspec
+from msgspec import Raw
+from msgspec.structs import replace
 
 from tessera import models
 from tessera.api.operations import Row
 from tessera.core.errors import RangeNotSatisfiable, RateLimited, TesseraError, Unauthorized, Unavailable
-from tessera.core.names import OTHER_BRIEFS
-from tessera.server.http.exchange import Exchange, Pairs
+from tessera.core.names import LEASE_KEEPERS, OMIT_BRIEF, OTHER_BRIEFS
+from tessera.queue.models import Extended, Lease
+from tessera.server.http.request import Exchange, Pairs, Request
+from tessera.server.http.request_parsing import Headers
 
 OTHER_BRIEFS_LISTED_MAX: Final = 100  # task positions listed in a header; proxies allow only a few KiB
 JSON: Final = (b"content-type", b"application/json")
 PROBLEM: Final = (b"content-type", b"application/problem+json")
 NO_STORE: Final = (b"cache-control", b"no-store")
 NOSNIFF: Final = (b"x-content-type-options", b"nosniff")
-
 # The headers of most responses.
 PLAIN: Final[Pairs] = [JSON, NO_STORE, NOSNIFF]
-
 _WITHOUT_BODY: Final = (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED)
 _encode = msgspec.json.Encoder().encode
 # Results that created nothing, and so get status 200.
 REPLAYED_RESULTS: Final = (models.EnqueuedBefore, models.KnownJob)
+_EMPTY_BRIEF: Final = Raw(b"{}")
+_ALLOWED_HEADERS: Final = (
+    b"authorization, content-type, idempotency-key, if-match, if-none-match, if-range, last-event-id, "
+    b"mcp-method, mcp-name, mcp-protocol-version, mcp-session-id, range, traceparent, tracestate"
+)
+_EXPOSED_HEADERS: Final = b"allow, content-range, etag, retry-after, x-created-at, x-request-id, x-version"
+_MAX_AGE_SECONDS: Final = b"600"
+_VARY: Final = (b"vary", b"Origin")
 
 
 class Response:
@@ -103,3 +118,51 @@ def no_content(headers: Pairs) -> Response:
 
 def _retry_after(seconds: object) -> tuple[bytes, bytes]:
     return b"retry-after", str(seconds).encode()
+
+
+def as_preferred(request: Request, result: Any) -> Any:
+    """Return an operation's result in the form that the client prefers."""
+    if request.verb not in LEASE_KEEPERS:
+        return result
+    preferences = (request.headers.single(b"prefer") or b"").split(b",")
+    if OMIT_BRIEF.encode() not in map(bytes.strip, preferences):
+        return result
+    if isinstance(result, Extended):
+        return replace(result, results=[_without_brief(entry) for entry in result.results])
+    return _without_brief(result)
+
+
+def _without_brief(entry: object) -> object:
+    return replace(entry, brief=_EMPTY_BRIEF) if isinstance(entry, Lease) else entry
+
+
+class Cors:
+    """The CORS policy for a list of allowed origins."""
+
+    def __init__(self, origins: tuple[str, ...]) -> None:
+        self._origins = frozenset(origin.encode() for origin in origins)
+
+    def headers(self, headers: Headers) -> Pairs:
+        """Return the CORS response headers for a request."""
+        if not self._origins:
+            return []
+        origin = headers.single(b"origin")
+        if origin is None or origin not in self._origins:
+            return [_VARY]
+        return [
+            _VARY,
+            (b"access-control-allow-origin", origin),
+            (b"access-control-expose-headers", _EXPOSED_HEADERS),
+        ]
+
+    def preflight(self, allow: str) -> Response:
+        """Build the response to OPTIONS: the allowed methods, plus preflight headers if CORS is enabled."""
+        methods = allow.encode()
+        headers: Pairs = [(b"allow", methods)]
+        if self._origins:
+            headers += [
+                (b"access-control-allow-methods", methods),
+                (b"access-control-allow-headers", _ALLOWED_HEADERS),
+                (b"access-control-max-age", _MAX_AGE_SECONDS),
+            ]
+        return no_content(headers)

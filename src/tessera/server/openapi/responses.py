@@ -9,18 +9,18 @@ from types import UnionType
 from typing import Any, Final, get_args, get_origin, get_type_hints
 
 from tessera.api.operations import Row
+from tessera.core import errors
 from tessera.core.errors import REGISTRY, RangeNotSatisfiable, TesseraError, Unauthorized, VersionConflict
 from tessera.models import OCTETS, Claim, Content, GetObject, ListEvents, ReadStream
 from tessera.server.http.responses import REPLAYED_RESULTS
-from tessera.server.openapi.errors import ErrorClass, http_errors
-from tessera.server.openapi.examples import Examples
-from tessera.server.openapi.schemas import PROBLEM, Schema, Schemas, pointer, prose
+from tessera.server.http.routes import OPEN_PATHS
+from tessera.server.openapi.operation_errors import OPERATION_ERRORS
+from tessera.server.openapi.schemas import PROBLEM, Examples, Schema, Schemas, pointer, prose
 
 JSON: Final = "application/json"
 PROBLEM_JSON: Final = "application/problem+json"
 EVENTS: Final = "text/event-stream"
 BYTES: Final = "*/*"
-
 _TEXT: Final[Schema] = {"type": "string"}
 _NUMBER: Final[Schema] = {"type": "integer", "minimum": 0}
 HEADERS: Final[dict[str, tuple[str, Schema]]] = {
@@ -53,6 +53,17 @@ _EVENT_STREAMS: Final[dict[type, tuple[str, str]]] = {
         'event: end\ndata: {"state":"done"}\n\n',
     ),
 }
+ErrorClass = type[errors.TesseraError]
+# Any request can be malformed, be too large, carry an API key in its query string, or fail internally.
+COMMON_ERRORS: Final[frozenset[ErrorClass]] = frozenset(
+    {
+        errors.InvalidRequest,
+        errors.TargetTooLong,
+        errors.HeadersTooLarge,
+        errors.Unauthorized,
+        errors.TesseraError,
+    }
+)
 
 
 def headers(*names: str) -> dict[str, Any]:
@@ -241,3 +252,16 @@ def _example(kind: ErrorClass) -> dict[str, object]:
     if kind is RangeNotSatisfiable:
         more["size"] = 4
     return kind(**more).problem()
+
+
+def http_errors(row: Row) -> frozenset[ErrorClass]:
+    """Return every error class that a request for the operation can fail with."""
+    own = (getattr(errors, name) for name in OPERATION_ERRORS.get(row.name, "").split())
+    classes = {*COMMON_ERRORS, errors.Unavailable, *own}
+    if row.path not in OPEN_PATHS:
+        classes.add(errors.Forbidden)  # wrong or missing edge secret
+    if row.needs != "nothing":
+        classes.add(errors.RateLimited)  # too many invalid API keys
+    if row.method != "GET":
+        classes.add(errors.UnsupportedMedia)
+    return frozenset(classes)

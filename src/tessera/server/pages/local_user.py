@@ -1,4 +1,4 @@
-"""Show the mail of the user who runs the service to that user, and to no other key.
+"""Recognise the user who runs the service, so that only that user sees their mail in the web UI.
 
 Mail is in that user's files, so no grant of the store covers it. Why: docs/decisions/web-ui.md#mail
 """
@@ -7,14 +7,30 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
 from typing import Any
 
 from tessera.access import sign_in
 from tessera.core.system.user_name import user_name
-from tessera.server.pages.access import local_peers
 from tessera.server.pages.page_request import PageRequest
 
 MailReader = Callable[[], Sequence[Any]]  # returns the unread messages, oldest first
+
+
+def peer_uids(client_port: int, server_port: int) -> frozenset[int]:
+    """Return the user ids that own a local TCP connection from `client_port` to `server_port`.
+
+    The set is empty if the client is on another machine.
+    """
+    client = f":{client_port:04X}"
+    server = f":{server_port:04X}"
+    found: set[int] = set()
+    for table in ("tcp", "tcp6"):
+        with suppress(OSError):
+            rows = map(str.split, Path("/proc/net", table).read_text().splitlines())
+            found.update(int(row[7]) for row in rows if row[1].endswith(client) and row[2].endswith(server))
+    return frozenset(found)
 
 
 def may_be_owner(request: PageRequest) -> bool:
@@ -30,6 +46,6 @@ def unread_mail(request: PageRequest, read: MailReader) -> Sequence[Any]:
     """Return the mail, unless the connection belongs to another user of this machine. This blocks."""
     messages = read()
     ends = request.http.exchange.endpoints
-    if messages and not local_peers.peer_uids(ends.client_port, ends.server_port) <= {os.getuid(), 0}:
+    if messages and not peer_uids(ends.client_port, ends.server_port) <= {os.getuid(), 0}:
         return ()
     return messages

@@ -1,32 +1,34 @@
-"""The request context and helpers that all pages share: forms, operations and rendering."""
+"""A request to the web UI, and how a page reads its form, runs operations and responds."""
 
 from __future__ import annotations
 
+import asyncio
 import gzip
 import hashlib
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from http import HTTPStatus
-from typing import Any, Final
+from types import SimpleNamespace
+from typing import Any, Final, TypeVar, cast
 from urllib.parse import parse_qsl
 
+from tessera import models
 from tessera.access.api_keys import digest
 from tessera.access.grants import Caller
 from tessera.access.guard import Guarded
 from tessera.access.rows import KeyRow
 from tessera.api.operations import SURFACE
+from tessera.api.tessera import Door, Tessera
 from tessera.changes.git_history.reader import Reader
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, UnsupportedMedia
 from tessera.core.limits import BODY_SECONDS_MAX
 from tessera.core.runtime import Runtime
 from tessera.server.authentication import KeyCache
-from tessera.server.http.exchange import Pairs
-from tessera.server.http.request import Request
+from tessera.server.http.request import Pairs, Request
 from tessera.server.http.request_bodies import BodyReader
 from tessera.server.http.responses import NO_STORE, NOSNIFF, Response
-from tessera.server.pages.access.cookies import Cookies
 from tessera.server.pages.rendering import page
-from tessera.server.pages.sessions import Session, Sessions, form_token, split_prefix, tokens_equal
+from tessera.server.pages.sessions import Cookies, Session, Sessions, form_token, split_prefix, tokens_equal
 from tessera.storage.operations_async import run_steps_async
 from tessera.storage.port import AsyncEngine, Transaction
 
@@ -52,6 +54,7 @@ POLICY_LIVE: Final = (  # for pages that refresh themselves
 FORM: Final = b"application/x-www-form-urlencoded"
 FORM_FIELDS_MAX: Final = 2_000
 _KEY = re.compile(r"tessera_[A-Za-z0-9_-]{16,}")
+T = TypeVar("T")
 
 
 class PageRequest:
@@ -257,3 +260,18 @@ def query_number(fields: Mapping[str, str], name: str) -> int | None:
     if text is not None and not (text.isascii() and text.isdigit() and len(text) <= 16):
         raise InvalidRequest(f"{name}: must be a whole number")
     return None if text is None else int(text)
+
+
+async def with_store(actions: PageActions, request: PageRequest, action: Callable[[Tessera, str], T]) -> T:
+    """Call `action` in a thread, with a store and the user's name. Operations run on the event loop."""
+    loop = asyncio.get_running_loop()
+
+    def call(verb: str, ask: bytes, body: object = b"") -> Any:
+        row = SURFACE[verb]
+        run = actions.read if row.reads else actions.write
+        return asyncio.run_coroutine_threadsafe(
+            run(request, verb, models.decode(ask, row.request)), loop
+        ).result()
+
+    name = (request.session.key_name if request.session else None) or "a user of the web UI"
+    return await asyncio.to_thread(action, Tessera(cast(Door, SimpleNamespace(call=call))), name)

@@ -1,4 +1,7 @@
-"""Jinja rendering and template filters. All output is escaped, so user content is only ever shown as text."""
+"""Jinja rendering and template filters. All output is escaped, so user content is only ever shown as text.
+
+Only displayed text is reworded. URLs and form values still use the API's terms.
+"""
 
 from __future__ import annotations
 
@@ -19,18 +22,19 @@ from tessera.core.credentials.redaction import redact
 from tessera.core.error_causes import error_summary, readable_error
 from tessera.core.limits import SECOND_US
 from tessera.core.names import VERSION
-from tessera.core.states import STATES
+from tessera.core.states import STATES, state_word
 from tessera.core.task_addresses import addresses_of, shown_labels, without_warning
 from tessera.core.text.money import NOT_MEASURED, amount_text, measured_text, total_text
+from tessera.core.text_tasks import DEFAULT_KIND
 from tessera.core.times.timestamps import UNITS, format_duration, instant_us, rfc3339
-from tessera.server.pages.drawing.charts import sparkline
+from tessera.server.pages.drawing.sparklines import sparkline
 from tessera.server.pages.drawing.time_axis import span
-from tessera.server.pages.markdown import markdown, start_page
-from tessera.server.pages.user_text import document, reading, text
-from tessera.server.pages.wording import kind_hint, readable_title, state_name, yes_or_no
+from tessera.server.pages.user_text import document, markdown, reading, start_page, text
 
 HERE: Final = Path(__file__).parent
 _JUST_NOW_SECONDS: Final = 5
+_STATE_NAMES: Final = {"working": "running", "parked": "needs you"}
+_JSON_TOKEN: Final = re.compile(r'"((?:[^"\\]|\\.)*)"?|[{}]|[:,] ?')
 
 
 def page(template: str, **context: Any) -> bytes:
@@ -257,3 +261,30 @@ def short(task_id: str) -> str:
 def seconds_between(later_us: int, earlier_us: int) -> float:
     """Return the seconds between two times given in microseconds."""
     return (later_us - earlier_us) / SECOND_US
+
+
+def state_name(state: str) -> str:
+    """Return the web UI's label for a task's state or board stage, such as "failed" for `dead`."""
+    return _STATE_NAMES.get(state, state_word(state).replace("-", " "))
+
+
+def yes_or_no(document: str) -> str:
+    """Return "Yes" or "No" for a JSON boolean, and any other document unchanged."""
+    return {"true": "Yes", "false": "No"}.get(document, document)
+
+
+def readable_title(title: str) -> str:
+    """Rewrite a title that is the beginning of a JSON object, so that `{"page":3}` becomes `page: 3`."""
+
+    def rewrite(token: re.Match[str]) -> str:
+        if token[1] is not None:
+            return token[1]
+        return "" if token[0] in "{}" else f"{token[0][0]} "
+
+    return _JSON_TOKEN.sub(rewrite, title) if title.startswith('{"') else title
+
+
+def kind_hint(kind: str, title: str, queue: str) -> str:
+    """Return a task's kind, or an empty string if it adds nothing to its title and queue."""
+    first_word = title.partition(" ")[0].removesuffix(":")
+    return "" if kind.casefold() in (DEFAULT_KIND, queue.casefold(), first_word.casefold()) else kind

@@ -1,7 +1,13 @@
-"""The web UI's routes, and the sign-in and CSRF checks that run before each page."""
+"""The web UI's routes, and the sign-in and CSRF checks that run before each page.
+
+Pages are rendered with paths from the root, which get the prefix here. Templates escape quotes in all data,
+so only real attributes match.
+"""
 
 from __future__ import annotations
 
+import gzip
+import re
 from collections.abc import Awaitable, Callable
 from functools import partial
 from http import HTTPStatus
@@ -23,40 +29,34 @@ from tessera.core.errors import (
 from tessera.core.runtime import Runtime
 from tessera.core.settings import Settings
 from tessera.server.authentication import KeyCache
-from tessera.server.http.exchange import Pairs
-from tessera.server.http.request import Request
+from tessera.server.http.request import Pairs, Request
 from tessera.server.http.request_bodies import BodyReader
 from tessera.server.http.request_parsing import check_no_key_in_query, query_fields
 from tessera.server.http.responses import NOSNIFF, Response, no_content
 from tessera.server.http.routes import matched
-from tessera.server.pages import base_path
-from tessera.server.pages.access.cookies import Cookies
 from tessera.server.pages.access.sign_in import SignIn
 from tessera.server.pages.api_docs import Docs
-from tessera.server.pages.drawing.palette import Palette
+from tessera.server.pages.drawing.chart_data import Palette
 from tessera.server.pages.live import LiveUpdates
 from tessera.server.pages.local_user import MailReader
 from tessera.server.pages.managing.admin import Admin
-from tessera.server.pages.managing.downloads import Downloads
 from tessera.server.pages.managing.limits import LimitPages
 from tessera.server.pages.managing.retention import RetentionPage
 from tessera.server.pages.managing.schedules import SchedulePages
-from tessera.server.pages.managing.store import StorePages
+from tessera.server.pages.managing.store import Downloads, StorePages
 from tessera.server.pages.monitoring.alerts import AlertPages
 from tessera.server.pages.monitoring.attention import AttentionCache, StallReader
 from tessera.server.pages.monitoring.board import Board
-from tessera.server.pages.monitoring.charts import ChartsPage
-from tessera.server.pages.monitoring.costs import CostsPage
+from tessera.server.pages.monitoring.charts import ChartsPage, CostsPage
 from tessera.server.pages.monitoring.doubts import Doubts
 from tessera.server.pages.monitoring.overview import Overview
-from tessera.server.pages.monitoring.queue_page import QueuePage
-from tessera.server.pages.monitoring.queues import QueuesPage
+from tessera.server.pages.monitoring.queues import QueuePage, QueuesPage
 from tessera.server.pages.monitoring.workers import WorkersPage
 from tessera.server.pages.page_request import PageActions, PageRequest, redirect, render
 from tessera.server.pages.questions.inbox import Work
 from tessera.server.pages.questions.reviews import ReviewPage
 from tessera.server.pages.rendering import static, static_names
-from tessera.server.pages.sessions import form_token, split_prefix
+from tessera.server.pages.sessions import Cookies, form_token, split_prefix
 from tessera.server.pages.task_pages.adding import AddTask
 from tessera.server.pages.task_pages.bulk_changes import Changes
 from tessera.server.pages.task_pages.task_page import StepPages, TaskPage
@@ -77,6 +77,7 @@ _MEDIA_TYPES: Final = {
     "svg": b"image/svg+xml",
 }
 _IMMUTABLE: Final = (b"cache-control", b"public, max-age=31536000, immutable")  # URLs include a content hash
+_LINK: Final = re.compile(rb'\s(?:href|src|action)="(?=/(?!/))')
 
 
 class PageRoute(Struct, frozen=True):
@@ -254,7 +255,7 @@ class Pages:
         """Handle a page request, rendering any error as a page."""
         request = PageRequest(http, route.area, path_params, address, Cookies(http, has_edge=self._has_edge))
         response = await self._respond(request, route)
-        return base_path._with_base_path(http, response, request.prefix)
+        return _with_base_path(http, response, request.prefix)
 
     async def _respond(self, request: PageRequest, route: PageRoute) -> Response:
         try:
@@ -346,3 +347,18 @@ def _static(name: str) -> PageRoute:
         return Response(HTTPStatus.OK, [(b"content-type", media_type), _IMMUTABLE, NOSNIFF], static(name))
 
     return PageRoute(f"/pages/{name}", get=serve, open=True)
+
+
+def _with_base_path(request: Request, response: Response, session_prefix: str) -> Response:
+    """Return `response` with the request's base path and `session_prefix` in its links and its redirect."""
+    prefix = (request.base_path + session_prefix).encode()
+    known = dict(response.headers)
+    body = response.body
+    if not prefix or b"content-disposition" in known:  # a download has no links, and may be streamed
+        return response
+    if known.get(b"content-type", b"").startswith(b"text/html"):
+        is_gzipped = b"content-encoding" in known
+        body = _LINK.sub(lambda link: link[0] + prefix, gzip.decompress(body) if is_gzipped else body)
+        body = gzip.compress(body, 1) if is_gzipped else body
+    headers = [(name, prefix + value if name == b"location" else value) for name, value in response.headers]
+    return Response(response.status, headers, body, response.code)

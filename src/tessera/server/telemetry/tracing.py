@@ -12,9 +12,8 @@ from tessera.core.settings import Settings
 from tessera.core.system.install_hints import HOW_TO_GET_OTEL
 from tessera.core.trace_context import well_formed
 from tessera.queue.state import briefs
-from tessera.server.http.builtin_routes import GUIDE, HEALTHZ, METRICS, OPENAPI, READYZ
 from tessera.server.http.request_parsing import Headers
-from tessera.server.http.routes import RoutedOperation
+from tessera.server.http.routes import GUIDE, HEALTHZ, METRICS, OPENAPI, READYZ, RoutedOperation
 from tessera.storage.port import AsyncEngine
 
 UNTRACED: Final = (HEALTHZ, READYZ, METRICS, OPENAPI, GUIDE, "/docs", "/pages/")

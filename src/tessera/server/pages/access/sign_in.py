@@ -13,9 +13,9 @@ from tessera.core.errors import InvalidRequest, TesseraError, Unauthorized
 from tessera.core.limits import SESSION_SECONDS
 from tessera.core.locations.store_paths import DEFAULT_STORE
 from tessera.core.locations.store_urls import default_store_path
-from tessera.server.http.exchange import Pairs
+from tessera.server.http.request import Pairs
 from tessera.server.http.responses import Response
-from tessera.server.pages.access import local_peers
+from tessera.server.pages import local_user
 from tessera.server.pages.page_request import PageActions, PageRequest, redirect, render
 from tessera.server.pages.sessions import form_token
 
@@ -125,7 +125,7 @@ class SignIn:
             await engine.read(self._actions.key_name_query, caller, None)  # the cache may be out of date
             return caller
         ends = request.http.exchange.endpoints
-        uids = await engine.compute(partial(local_peers.peer_uids, ends.client_port, ends.server_port))
+        uids = await engine.compute(partial(local_user.peer_uids, ends.client_port, ends.server_port))
         try:
             caller = await engine.submit(sign_in.redeem_link, sign_in.Redemption(token, uids))
         except Unauthorized:

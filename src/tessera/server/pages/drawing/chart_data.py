@@ -6,6 +6,7 @@ draws the chart from that table with the uPlot library, so the two always agree.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Sequence
 from statistics import median
 from typing import Final
@@ -18,6 +19,8 @@ from tessera.server.pages.rendering import figure, plural
 from tessera.server.pages.statistics import DAY, HOUR, MINUTE, Period, seconds_of, stamp
 
 LINES_MAX: Final = 4  # more lines cannot be told apart
+_COLOURS: Final = tuple(f"series-{number}" for number in range(1, 13))
+_NAMES_MAX: Final = 1_000  # per dimension
 
 
 class Link(Struct, frozen=True):
@@ -241,3 +244,28 @@ def _summary(name: str, total: Series) -> str:
         return f"{figure(getattr(totals, f'{name}_p50'), 'seconds')} median"
     field = METRICS[name].field
     return figure(getattr(totals, field), _unit(field), totals.unpriced)
+
+
+class Palette:
+    """Remembers the colour of each queue, worker and model, so that it is the same in every chart."""
+
+    def __init__(self) -> None:
+        self._known: dict[str, dict[str, str]] = {}
+
+    def colours(self, dimension: str, names: Sequence[str]) -> dict[str, str]:
+        """Return the colour of each series name in one chart. `dimension` is "queue", "worker" or "model".
+
+        A name keeps the colour that it had in earlier charts, unless another name in this chart has that
+        colour too.
+        """
+        known = self._known.setdefault(dimension, {})
+        chosen: dict[str, str] = {}
+        for name in sorted(names, key=lambda name: name not in known):
+            if name not in known or known[name] in chosen.values():
+                uses = Counter(known.values())
+                taken = {*chosen.values(), *(known.get(other) for other in names)}
+                known[name] = min(_COLOURS, key=lambda colour: (colour in taken, uses[colour]))
+            chosen[name] = known[name]
+        if len(known) > _NAMES_MAX:
+            self._known[dimension] = dict(chosen)
+        return chosen

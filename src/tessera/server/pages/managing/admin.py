@@ -16,8 +16,7 @@ from tessera.core.errors import InvalidState
 from tessera.core.models import ListNames
 from tessera.queue.models import Cancel, QueueRef
 from tessera.server.http.responses import Response
-from tessera.server.pages.page_request import PageRequest, check_query, redirect
-from tessera.server.pages.page_store import with_store
+from tessera.server.pages.page_request import PageRequest, check_query, redirect, with_store
 from tessera.server.pages.rendering import path_of
 from tessera.server.pages.task_pages.retry_choice import RetryHandlers, chosen_start
 

@@ -20,18 +20,17 @@ from tessera.core.limits import PARKED_SHOWN_MAX, SECOND_US
 from tessera.core.models import Nothing
 from tessera.core.names import TEAM_QUEUE
 from tessera.core.states import STATES
+from tessera.core.system.machine_identity import has_exited
 from tessera.core.times.timestamps import rfc3339
 from tessera.monitoring import attention
 from tessera.monitoring.agent_reasons import AgentReasons
-from tessera.monitoring.triage.agent_list import AgentList
+from tessera.monitoring.triage.agent_list import GONE, AgentList
 from tessera.monitoring.triage.causes import root_causes
 from tessera.monitoring.triage.filters import Handled, all_handled
 from tessera.queue import dashboard_queries
 from tessera.server.http.responses import Response
 from tessera.server.pages import local_user
-from tessera.server.pages.monitoring.joined_agents import read_agents
-from tessera.server.pages.page_request import PageActions, PageRequest, render
-from tessera.server.pages.page_store import with_store
+from tessera.server.pages.page_request import PageActions, PageRequest, render, with_store
 
 ATTENTION_CACHE_SECONDS: Final = 3  # how long the web UI caches its list of items that need attention
 CALLERS_MAX: Final = 1_000  # maximum number of cached summaries
@@ -267,3 +266,13 @@ def _may_answer(request: PageRequest, question: models.Question) -> bool:
     caller = request.caller
     covered = caller.kinds is None or question.kind in caller.kinds
     return covered and (caller.admin or caller.key_id != question.asked_key)
+
+
+async def read_agents(actions: PageActions, request: PageRequest) -> AgentList:
+    """List the agents. Those that ran on the service's own system count as gone as soon as they exit."""
+    found: models.JoinedAgents = await actions.read(request, "joined_agents", Nothing())
+    agents = (
+        replace(agent, state=GONE) if has_exited(agent.machine, agent.pid) else agent
+        for agent in found.agents
+    )
+    return AgentList(agents, workers=found.workers or ())

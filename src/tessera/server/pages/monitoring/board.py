@@ -17,8 +17,7 @@ from tessera.core.times.timestamps import rfc3339
 from tessera.monitoring.triage.activity import recent_throughput
 from tessera.server.authentication import ANONYMOUS
 from tessera.server.http.responses import Response
-from tessera.server.pages.drawing.charts import CHART_HEIGHT, CHART_WIDTH, bars
-from tessera.server.pages.drawing.sparklines import Activity
+from tessera.server.pages.drawing.sparklines import CHART_HEIGHT, CHART_WIDTH, Activity, bars
 from tessera.server.pages.monitoring.attention import HANDLED, QUEUES, shown_counts, totals_by_state
 from tessera.server.pages.page_request import POLICY_LIVE, PageActions, PageRequest, PublicPage, check_query
 

@@ -9,8 +9,7 @@ from tessera.core.times.timestamps import rfc3339
 from tessera.monitoring.doubts import all_doubted, dismiss_all
 from tessera.server.http.responses import Response
 from tessera.server.pages.handlers import Handlers
-from tessera.server.pages.page_request import PageRequest, check_query, redirect
-from tessera.server.pages.page_store import with_store
+from tessera.server.pages.page_request import PageRequest, check_query, redirect, with_store
 
 TASKS_SHOWN_MAX: Final = 200
 

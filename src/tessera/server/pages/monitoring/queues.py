@@ -1,14 +1,22 @@
-"""The table of queues at `/admin/queues`."""
+"""The table of queues at `/admin/queues`, and the page for each queue."""
 
 from __future__ import annotations
 
 from typing import Final
 
+from tessera import models
+from tessera.access.guard import Guarded
+from tessera.core.models import Nothing
+from tessera.queue.handover.notes import notes_on_queue
+from tessera.queue.state import queue_settings
 from tessera.server.http.responses import Response
 from tessera.server.pages.handlers import Handlers
-from tessera.server.pages.monitoring.sorting import ROWS_MAX, Sorting
-from tessera.server.pages.page_request import PageRequest, check_query
-from tessera.server.pages.statistics import read_table, requested_period
+from tessera.server.pages.monitoring.attention import QUEUES, ROOT_CAUSES
+from tessera.server.pages.monitoring.charts import charts
+from tessera.server.pages.monitoring.workers import high_failure_rate, slow_workers
+from tessera.server.pages.page_request import PageRequest, check_query, redirect
+from tessera.server.pages.rendering import path_of
+from tessera.server.pages.statistics import ROWS_MAX, Sorting, read_statistics, read_table, requested_period
 
 # The sortable columns that describe the present, and their fields in `QueueHealth`.
 _PRESENT: Final = {
@@ -18,6 +26,7 @@ _PRESENT: Final = {
     "dead": "dead",
     "oldest": "oldest_ready_age_seconds",
 }
+_NOTES: Final = Guarded(notes_on_queue, None)
 
 
 class QueuesPage(Handlers):
@@ -51,3 +60,64 @@ class QueuesPage(Handlers):
             period=period,
             sorting=sorting,
         )
+
+
+class QueuePage(Handlers):
+    """Handlers for a queue's page and its forms."""
+
+    async def show(self, request: PageRequest) -> Response:
+        """Show a queue's task counts, charts, failures, workers, settings, instructions and notes."""
+        check_query(request.fields, "within")
+        period = requested_period(request.fields, self._actions.runtime.now_us())
+        params = models.convert(request.path_params, models.AskInstructions)
+        found: models.QueueInstructions = await self._actions.read(request, "instructions", params)
+        notes: list[models.Note] = await self._actions.read(request, _NOTES, params)
+        attention = await self._attention.summary(request, refresh=True)
+        view = {"queue": params.queue}
+        statistics = await read_statistics(self._actions, request, period, **view)
+        workers = await read_table(
+            self._actions, request, period.coarse(), by="worker", limit=ROWS_MAX, **view
+        )
+        failures: models.FailureGroups = await self._actions.read(
+            request, "failures", models.AskFailures(queue=params.queue)
+        )
+        configs: list[models.QueueConfig] = await self._actions.read(request, QUEUES, Nothing())
+        config = next(config for config in configs if config.name == params.queue)
+        return await self._attention.page(
+            request,
+            "queue.html",
+            name=params.queue,
+            queue=attention.health.queues[params.queue],
+            is_paused=params.queue in attention.paused,
+            instructions=found.instructions,
+            notes=notes,
+            period=period,
+            charts=charts(statistics, period, view, self._palette),
+            workers=workers,
+            high_rate=high_failure_rate(workers.series),
+            slow={item.worker: item for item in slow_workers(params.queue, workers.series)},
+            failures=failures,
+            causes=await self._actions.read(request, ROOT_CAUSES, failures.failures),
+            config=config,
+            other_settings=queue_settings.for_display(config),
+            this=path_of("admin", "queues", params.queue),
+        )
+
+    async def note(self, request: PageRequest) -> Response:
+        """Add a note for all of the queue's workers."""
+        fields = {**request.path_params, "text": _text(request)}
+        await self._actions.write(request, "note", models.convert(fields, models.AddNote))
+        return redirect(path_of("admin", "queues", request.path_params["queue"]))
+
+    async def instruct(self, request: PageRequest) -> Response:
+        """Set the instructions for a queue, or for one kind of task in it."""
+        fields = {**request.path_params, "text": _text(request)}
+        if kind := request.form_value("kind").strip():
+            fields["kind"] = kind
+        params = models.convert(fields, models.SetInstructions)
+        await self._actions.write(request, "set_instructions", params)
+        return redirect(path_of("admin", "queues", request.path_params["queue"]))
+
+
+def _text(request: PageRequest) -> str:
+    return request.form_value("text").replace("\r\n", "\n").strip()

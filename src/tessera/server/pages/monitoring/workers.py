@@ -1,7 +1,9 @@
-"""The table of workers at `/admin/workers`."""
+"""The table of workers at `/admin/workers`, which highlights slow and failing ones."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
+from statistics import median
 from typing import Final
 
 from msgspec import Struct
@@ -11,14 +13,18 @@ from tessera.core.times.timestamps import rfc3339
 from tessera.monitoring.statistics.models import Series
 from tessera.server.http.responses import Response
 from tessera.server.pages.handlers import Handlers
-from tessera.server.pages.monitoring.joined_agents import read_agents
-from tessera.server.pages.monitoring.slow_workers import SlowWorker, high_failure_rate, slow_workers
-from tessera.server.pages.monitoring.sorting import ROWS_MAX, Sorting
+from tessera.server.pages.monitoring.attention import read_agents
 from tessera.server.pages.page_request import PageRequest, check_query
-from tessera.server.pages.statistics import HOUR, Period, read_table, requested_period
+from tessera.server.pages.statistics import HOUR, ROWS_MAX, Period, Sorting, read_table, requested_period
 
 QUEUES_COMPARED_MAX: Final = 20
 WORKERS_COMPARED_MAX: Final = 1_000  # per queue
+_FACTOR: Final = 2
+_ATTEMPTS_MIN: Final = 5  # fewer attempts say more about the tasks than about the worker
+_DIFFERENCE_SECONDS_MIN: Final = 0.1
+_FAILURE_RATE_MARGIN: Final = 0.4
+_HIGH_RATE_MIN = 0.1
+_HIGH_RATE_MAX = 0.5
 
 
 class WorkerRow(Struct, frozen=True):
@@ -113,3 +119,52 @@ class WorkersPage(Handlers):
                     slow.setdefault(item.worker, []).append(item)
         uncompared = queues.omitted if queues.others and queues.others.totals.done else 0
         return slow, uncompared
+
+
+class SlowWorker(Struct, frozen=True):
+    """A worker that is unusually slow on one queue.
+
+    `seconds` is its median run time. `usual_seconds` is the typical run time of the other workers.
+    """
+
+    worker: str
+    queue: str
+    seconds: float
+    usual_seconds: float
+
+    @property
+    def factor(self) -> float:
+        """The ratio of this worker's median run time to that of the other workers."""
+        return self.seconds / self.usual_seconds
+
+
+def slow_workers(queue: str, workers: Sequence[Series]) -> Iterator[SlowWorker]:
+    """Yield each of a queue's workers whose median run time is at least twice that of the others.
+
+    Failed attempts are often quick, which would make a reliable worker look slow. Each worker is therefore
+    compared only with workers whose failure rate is similar or lower.
+    """
+    medians = {
+        series.name: series.totals.run_p50
+        for series in workers
+        if series.totals.run_p50 and series.totals.done + series.totals.failed >= _ATTEMPTS_MIN
+    }
+    rates = {series.name: series.totals.failure_rate or 0 for series in workers}
+    fastest = min(medians.values(), default=0)
+    for name, seconds in medians.items():
+        if seconds < _FACTOR * fastest:
+            continue
+        rate_max = rates[name] + _FAILURE_RATE_MARGIN
+        if others := [value for other, value in medians.items() if other != name and rates[other] < rate_max]:
+            usual = median(others)
+            if seconds >= max(_FACTOR * usual, usual + _DIFFERENCE_SECONDS_MIN):
+                yield SlowWorker(name, queue, seconds, usual)
+
+
+def high_failure_rate(workers: Sequence[Series]) -> float:
+    """Return the threshold at which a worker's failure rate is highlighted as high.
+
+    The threshold is twice the workers' median failure rate, clamped to between 10% and 50%.
+    """
+    rates = [series.totals.failure_rate for series in workers if series.totals.failure_rate is not None]
+    return min(max(_FACTOR * median(rates or [0]), _HIGH_RATE_MIN), _HIGH_RATE_MAX)

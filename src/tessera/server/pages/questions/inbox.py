@@ -10,24 +10,29 @@ from functools import partial
 from http import HTTPStatus
 from typing import Any
 
-from msgspec import Raw
+from msgspec import Raw, Struct, structs
 from msgspec.json import decode, encode
 
 from tessera import models
 from tessera.access.guard import Guarded
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound, ScopeDenied
+from tessera.core.times.timestamps import rfc3339
 from tessera.queue import dashboard_queries
+from tessera.queue.dashboard_queries import ParkedTasks
 from tessera.queue.models import Resume, TaskRef
 from tessera.queue.parking import input_schema
 from tessera.server.http.responses import Response
 from tessera.server.pages.handlers import Handlers
 from tessera.server.pages.monitoring.attention import LABELS, TITLES, read_questions
 from tessera.server.pages.page_request import PageRequest, check_query, redirect
-from tessera.server.pages.questions import form_answers, question_list, reviews, schema_form
-from tessera.server.pages.rendering import path_of, seconds_between
+from tessera.server.pages.questions import form_answers, reviews, schema_form
+from tessera.server.pages.rendering import path_of, seconds_between, yes_or_no
 
 _PARKED_TASK = Guarded(dashboard_queries.parked_task, None)
 _MODES = ("fields", "text", "json")
+WHOLE_CHARS_MAX = 500  # a longer question is cut short in the list, and can only be answered on its own page
+HEADING_CHARS_MAX = 240
+_BUDGET_SCHEMA = '{"enum":["allow"]}'
 
 
 class Work(Handlers):
@@ -38,9 +43,7 @@ class Work(Handlers):
         check_query(request.fields, "queue", "resumed", "answered", "question")
         queue = request.fields.get("queue") or None
         found, known, running = await read_questions(self._actions, request, queue)
-        rows = await self._actions.engine.compute(
-            partial(question_list._question_rows, found, running, known)
-        )
+        rows = await self._actions.engine.compute(partial(_question_rows, found, running, known))
         answered = request.fields.get("resumed") or request.fields.get("answered") or ""
         answered = answered if answered.isprintable() else ""
         return await self._attention.page(
@@ -50,7 +53,7 @@ class Work(Handlers):
             rows=rows,
             titles=await self._actions.read(request, TITLES, [answered, *(row.task_id for row in rows)]),
             labels=await self._actions.read(request, LABELS, [row.task_id for row in rows]),
-            split=question_list.heading_and_rest,
+            split=heading_and_rest,
             queue=queue,
             answered=answered,
             answer=await self._given_answer(request, answered),
@@ -100,7 +103,7 @@ class Work(Handlers):
         """Store the submitted answer to a question, where the task's worker can read it."""
         question = await self._load_question(request)
         try:
-            convert = partial(_answer_json, request, question_list.schema_of(question))
+            convert = partial(_answer_json, request, schema_of(question))
             answer = Raw(await self._actions.engine.compute(convert))
             params = models.AnswerQuestion(question_id=question.question_id, answer=answer)
             await self._actions.write(request, "answer", params)
@@ -124,7 +127,7 @@ class Work(Handlers):
                 params = models.convert({"question_id": question_id}, models.QuestionRef)
                 question: models.Question = await self._actions.read(request, "question", params)
                 if question.task_id == task_id and question.answered_at:
-                    return question_list.answer_text(question)
+                    return answer_text(question)
         return ""
 
     async def _question_of(self, request: PageRequest, task: models.TaskView) -> models.Question | None:
@@ -144,7 +147,7 @@ class Work(Handlers):
     ) -> Response:
         if path := reviews.path_for(question):
             return redirect(path)
-        asked = question.task_id, question.question, question_list.schema_of(question)
+        asked = question.task_id, question.question, schema_of(question)
         return await self._form(request, "question.html", *asked, mode, form_error, question=question)
 
     async def _parked_page(
@@ -186,7 +189,7 @@ class Work(Handlers):
             errors = (
                 await self._actions.engine.compute(partial(form_answers.Answer, fields, request.form))
             ).errors
-        heading, rest = question_list.heading_and_rest(text)
+        heading, rest = heading_and_rest(text)
         return await self._attention.page(
             request,
             template,
@@ -236,3 +239,111 @@ def _park(request: PageRequest) -> int:
     if not text.isascii() or not text.isdigit() or not 0 < len(text) < 16:
         raise InvalidRequest("the form does not say which question it answers; reload the page")
     return int(text)
+
+
+class QuestionRow(Struct, frozen=True):
+    """One open question in the web UI's list of questions.
+
+    Attributes:
+        park: How many times the task has stopped for input, including this time. None if the task keeps
+            running while the question is open.
+        buttons: Set if the user can answer with one click, directly in the list.
+        question: None if the task was parked by a release that stored no questions.
+        is_budget: True if a workflow has stopped to ask for more budget.
+    """
+
+    path: str
+    task_id: str
+    queue: str
+    text: str
+    is_whole: bool
+    asked_at: str
+    park: int | None
+    due: int | None
+    is_review: bool
+    buttons: schema_form.Field | None
+    question: models.Question | None = None
+    is_budget: bool = False
+
+
+def _question_rows(
+    parked: ParkedTasks, running: list[models.Question], known: list[models.Question]
+) -> list[QuestionRow]:
+    """Build a row for each open question, starting with those whose tasks have stopped to wait.
+
+    Args:
+        parked: The tasks that have stopped to wait for an answer. Each gets a row.
+        running: The questions of tasks that are still running. Each gets a row.
+        known: Used only to look up the question that each task in `parked` asked.
+    """
+    of_park = {(question.task_id, question.park): question for question in known}
+    rows = []
+    for task in parked.tasks:
+        path = path_of("work", "tasks", task.task_id)
+        question = of_park.get((task.task_id, task.parks))
+        text = (task.reason or "") if question is None else question.question
+        place = path, task.task_id, task.queue
+        row = QuestionRow(
+            *place, *_cut(text), rfc3339(task.parked_at), task.parks, task.due, *ways_to_answer(question)
+        )
+        rows.append(structs.replace(row, question=question))
+    for question in running:
+        place = path_of("work", "questions", question.question_id), question.task_id, question.queue
+        row = QuestionRow(
+            *place,
+            *_cut(question.question),
+            question.asked_at,
+            question.park,
+            None,
+            *ways_to_answer(question),
+        )
+        rows.append(structs.replace(row, question=question, is_budget=schema_of(question) == _BUDGET_SCHEMA))
+    return rows
+
+
+def schema_of(question: models.Question) -> str | None:
+    """Return the schema of a question's answer, or None if any answer is valid."""
+    schema = bytes(question.answer_schema)
+    return None if input_schema.is_absent(decode(schema)) else schema.decode()
+
+
+def heading_and_rest(text: str) -> tuple[str, str]:
+    """Split a question into a heading (its first line) and a body (the remaining lines).
+
+    If the first line is too long, the heading is truncated and the body is the whole question.
+    """
+    first, _, rest = text.strip().partition("\n")
+    if len(first) > HEADING_CHARS_MAX:
+        return first[: HEADING_CHARS_MAX // 2] + "…", text
+    return first or "This task needs input", rest.strip("\n")
+
+
+def answer_text(question: models.Question) -> str:
+    """Format a question's answer for display, such as `Yes` or `ship: No, note: later`."""
+    answer = decode(question.answer)
+    if isinstance(answer, dict) and answer:
+        return ", ".join(f"{name}: {_in_words(value)}" for name, value in answer.items())
+    return _in_words(answer)
+
+
+def _in_words(value: object) -> str:
+    return value if isinstance(value, str) else yes_or_no(encode(value).decode())
+
+
+def _cut(text: str) -> tuple[str, bool]:
+    is_whole = len(text) <= WHOLE_CHARS_MAX
+    return text if is_whole else text[: WHOLE_CHARS_MAX // 2] + "…", is_whole
+
+
+def ways_to_answer(question: models.Question | None) -> tuple[bool, schema_form.Field | None]:
+    """Return `(is_review, buttons)` for a question's row in the question list.
+
+    `is_review` is True for a code review. `buttons` is the form field to show as one-click answer buttons, or
+    None if the user must open the question's page.
+    """
+    if question is None or (schema := schema_of(question)) is None:
+        return False, None
+    if reviews.path_for(question):
+        return True, None
+    is_whole = len(question.question) <= WHOLE_CHARS_MAX
+    return False, schema_form.button_field(schema_form.fields_of(schema)) if is_whole else None

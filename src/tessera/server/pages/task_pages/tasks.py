@@ -26,8 +26,7 @@ from tessera.monitoring.triage.search import count_once, find_top_level
 from tessera.monitoring.triage.task_details import Details, list_details, word_pattern
 from tessera.monitoring.triage.ui_changes import Progress
 from tessera.server.http.responses import Response
-from tessera.server.pages.monitoring.attention import totals_by_state
-from tessera.server.pages.monitoring.joined_agents import read_agents
+from tessera.server.pages.monitoring.attention import read_agents, totals_by_state
 from tessera.server.pages.page_request import PageRequest, check_query, redirect
 from tessera.server.pages.rendering import path_of
 from tessera.server.pages.statistics import SPANS, start_of_range

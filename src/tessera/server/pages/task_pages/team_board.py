@@ -28,8 +28,7 @@ from tessera.queue.models import TaskRef
 from tessera.server.http.responses import Response
 from tessera.server.pages.handlers import Handlers
 from tessera.server.pages.monitoring.attention import DESTINATIONS
-from tessera.server.pages.page_request import PageActions, PageRequest, check_query, redirect
-from tessera.server.pages.page_store import with_store
+from tessera.server.pages.page_request import PageActions, PageRequest, check_query, redirect, with_store
 from tessera.server.pages.rendering import path_of
 from tessera.server.pages.task_pages.transcripts import RECENT, by_attempt
 

@@ -26,7 +26,7 @@ from tessera.server.http.responses import Response
 from tessera.server.pages.drawing import timeline
 from tessera.server.pages.drawing.workflow_graph import draw
 from tessera.server.pages.page_request import PageRequest, check_query, query_number, redirect
-from tessera.server.pages.questions import question_list
+from tessera.server.pages.questions import inbox
 from tessera.server.pages.rendering import path_of
 from tessera.server.pages.task_pages.retry_choice import RetryHandlers, chosen_start
 
@@ -93,8 +93,8 @@ class WorkflowPage(RetryHandlers):
             stage=stage,
             more=more,
             path=path_of("admin", "tasks", request.task_id(), "workflow"),
-            ways=question_list.ways_to_answer,
-            schema_of=question_list.schema_of,
+            ways=inbox.ways_to_answer,
+            schema_of=inbox.schema_of,
         )
 
     async def _overview(

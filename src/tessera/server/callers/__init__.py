@@ -1,1 +1,0 @@
-"""Authenticate callers, and limit the rate of their requests."""

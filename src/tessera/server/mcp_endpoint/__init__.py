@@ -1,1 +1,0 @@
-"""Serve MCP tools over HTTP, at `/mcp`."""
