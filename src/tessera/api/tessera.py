@@ -16,21 +16,21 @@ from tessera import models
 from tessera.api.applications import ApplicationMethods
 from tessera.api.blobs import BlobMethods
 from tessera.api.claims import LiteMethods
-from tessera.api.data_erasure import DataErasureMethods
+from tessera.api.durable_tasks import StepMethods
+from tessera.api.erasure import DataErasureMethods
 from tessera.api.export import ExportMethods
 from tessera.api.handover import HandoverMethods
 from tessera.api.json_to_python import with_values
 from tessera.api.keys import KeyMethods
 from tessera.api.limits import LimitMethods
 from tessera.api.maintenance import MaintenanceMethods
-from tessera.api.queue_results import QueueResults, results_of
 from tessera.api.recall import RecallMethods
 from tessera.api.receipts_and_leases import ReceiptsAndLeases
 from tessera.api.records import RecordMethods
+from tessera.api.results import QueueResults, results_of
 from tessera.api.retention import RetentionMethods
 from tessera.api.schedules import ScheduleMethods
 from tessera.api.statistics import StatisticsMethods
-from tessera.api.steps import StepMethods
 from tessera.api.task_arguments import CANCEL_REASON, task_fields, with_briefs, with_definition
 from tessera.api.task_erasure import TaskErasureMethods
 from tessera.api.transcripts import TranscriptMethods

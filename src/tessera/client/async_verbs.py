@@ -12,9 +12,9 @@ from tessera import models
 from tessera.api.blobs import _joined, _range
 from tessera.api.claims import _without_unset
 from tessera.api.json_to_python import with_values
-from tessera.api.queue_results import QueueResults, results_of
 from tessera.api.recall import _split_ref
 from tessera.api.receipts_and_leases import ReceiptsAndLeases
+from tessera.api.results import QueueResults, results_of
 from tessera.api.task_arguments import (
     CANCEL_REASON,
     brief_or_input,

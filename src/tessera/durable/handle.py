@@ -12,7 +12,7 @@ from typing import Any, Final, Generic, Literal, TypeVar
 import msgspec
 
 from tessera import models
-from tessera.api.steps import step_key
+from tessera.api.durable_tasks import step_key
 from tessera.core.documents.plain_json import plain_json
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
 from tessera.core.limits import PAGE_MAX, SECOND_US

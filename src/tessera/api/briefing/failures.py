@@ -23,7 +23,9 @@ IDS_MAX: Final = 3  # shown for one reason
 UNREADABLE: Final = (NotFound, Forbidden, ScopeDenied)
 _FAILED_STATES: Final = ("dead", "cancelled")
 _EXPIRED: Final = "The lease expired: its worker stopped or ran out of time, and may have left partial work."
-_INTRODUCTION: Final = f"These failures concern your task. Others wrote the reasons.\n{untrusted.WARNING}"
+_FAILURES_INTRODUCTION: Final = (
+    f"These failures concern your task. Others wrote the reasons.\n{untrusted.WARNING}"
+)
 
 
 class Failure(NamedTuple):
@@ -34,18 +36,20 @@ class Failure(NamedTuple):
     reason: str
 
 
-def of_attempts(store: Tessera, task: TaskView) -> Iterator[Failure]:
+def failed_attempts(store: Tessera, task: TaskView) -> Iterator[Failure]:
     """Yield the latest failure of a leased task, and that of the task that it retries."""
     if task.attempts > 1 and (task.failures or task.last_error):
-        yield Failure("an earlier attempt", [task.task_id], reason_of(store, task))
+        yield Failure("an earlier attempt", [task.task_id], failure_reason(store, task))
     if task.requeued_from:
         with suppress(*UNREADABLE):
             earlier = store.task(task.requeued_from)
             if earlier.state in _FAILED_STATES:
-                yield Failure("the task that yours retries", [earlier.task_id], reason_of(store, earlier))
+                yield Failure(
+                    "the task that yours retries", [earlier.task_id], failure_reason(store, earlier)
+                )
 
 
-def of_related(
+def failed_relatives(
     store: Tessera, children: Sequence[Outcome], dependencies: Sequence[Outcome]
 ) -> Iterator[Failure]:
     """Yield the failures among a task's children and dependencies, one for each reason."""
@@ -53,7 +57,7 @@ def of_related(
     yield from _grouped(store, "dependencies", dependencies)
 
 
-def reason_of(store: Tessera, task: TaskView) -> str:
+def failure_reason(store: Tessera, task: TaskView) -> str:
     """Return why a task last failed or was cancelled, redacted. It is empty if no reason was given."""
     if task.state == "cancelled":
         reason = f"Cancelled: {task.cancel_reason or 'no reason was given'}"
@@ -65,9 +69,9 @@ def reason_of(store: Tessera, task: TaskView) -> str:
     return redact(reason, json_text(task.brief))
 
 
-def quoted(failures: Iterable[Failure]) -> str:
+def quoted_failures(failures: Iterable[Failure]) -> str:
     """Return the text for an agent, which is empty without failures."""
-    return untrusted.block("failures", _INTRODUCTION, map(_entry, failures))
+    return untrusted.block("failures", _FAILURES_INTRODUCTION, map(_entry, failures))
 
 
 def _grouped(store: Tessera, what: str, outcomes: Sequence[Outcome]) -> Iterator[Failure]:
@@ -76,7 +80,7 @@ def _grouped(store: Tessera, what: str, outcomes: Sequence[Outcome]) -> Iterator
     by_reason: dict[str, list[str]] = {}
     for task_id in failed[:TASKS_READ_MAX]:
         with suppress(*UNREADABLE):
-            by_reason.setdefault(reason_of(store, store.task(task_id)), []).append(task_id)
+            by_reason.setdefault(failure_reason(store, store.task(task_id)), []).append(task_id)
     shown = [Failure(what, task_ids, reason) for reason, task_ids in by_reason.items()][:REASONS_MAX]
     yield from shown
     explained = {task_id for each in shown for task_id in each.task_ids}

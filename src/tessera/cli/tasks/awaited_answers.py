@@ -8,7 +8,7 @@ from typing import Any, Final
 import click
 from msgspec.structs import replace
 
-from tessera.api.queue_results import TaskResult, result_of
+from tessera.api.results import TaskResult, result_of
 from tessera.cli.common import answer_text, options, text_layout
 from tessera.cli.common.command_lines import command
 from tessera.cli.tasks.waiting_hints import blocking_question, describe_blockage, why_unfinished

@@ -12,7 +12,7 @@ from typing import Any, BinaryIO, Final, cast
 import click
 import msgspec
 
-from tessera.api.queue_results import TaskResult
+from tessera.api.results import TaskResult
 from tessera.cli.common import answer_text, json_output, text_layout
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact

@@ -22,7 +22,7 @@ from tessera.core.states import ENDED_STATES, STATES, state_word
 from tessera.monitoring import queue_advice
 
 if TYPE_CHECKING:
-    from tessera.api.queue_results import TaskResult
+    from tessera.api.results import TaskResult
     from tessera.library import Tessera
     from tessera.models import TaskView
 
@@ -197,7 +197,7 @@ def result_of_task(store: Tessera, task: TaskView) -> Iterator[TaskResult]:
     """Yield the task's result, if it has ended."""
     from msgspec.structs import replace
 
-    from tessera.api.queue_results import result_of
+    from tessera.api.results import result_of
 
     if task.state in ENDED_STATES:
         result = result_of(task, None, store.results(task.task_id))
@@ -208,7 +208,7 @@ def _results(
     store: Tessera, queue: str | None, states: Sequence[str], kind: str | None, *, once: bool
 ) -> Iterator[TaskResult]:
     """Yield each task's result, grouped by state and oldest first. With `once`, omit a task's other tries."""
-    from tessera.api.queue_results import results_of
+    from tessera.api.results import results_of
 
     listing = retries.Listing()
     for state in states:

@@ -12,8 +12,8 @@ from typing import IO, BinaryIO, Final
 
 import msgspec
 
-from tessera.api import queue_results
-from tessera.api.queue_results import TaskResult
+from tessera.api import results
+from tessera.api.results import TaskResult
 from tessera.cli.common import options
 from tessera.cli.maintenance.commands import progress
 from tessera.cli.tasks import result_formats, retries
@@ -91,7 +91,7 @@ class AnsweredSheet:
     def _read_queue(self, queue: str) -> Iterator[TaskView]:
         """Yield a queue's tasks, and spool the results of those that no retry can have replaced."""
         for page in all_pages(self._store.tasks, queue, limit=PAGE_MAX, results=True):
-            for result in queue_results.results_of(page):
+            for result in results.results_of(page):
                 if result.state not in retries.RETRYABLE:
                     self._offsets[result.task_id] = self._spool.tell()
                     self._spool.write(msgspec.json.encode(result) + b"\n")
@@ -103,7 +103,7 @@ class AnsweredSheet:
             self._spool.seek(self._offsets[task_id])
             return msgspec.json.decode(self._spool.readline(), type=TaskResult)
         task = retries.current(self._store, self._store.task(task_id))
-        return queue_results.result_of(task, None, self._store.results(task.task_id))
+        return results.result_of(task, None, self._store.results(task.task_id))
 
     def _has_tasks(self, worksheet: workbooks.Worksheet) -> bool:
         with suppress(ValueError):

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 import msgspec
 
-from tessera.api.steps import visible_doubts
+from tessera.api.durable_tasks import visible_doubts
 from tessera.cli.common import options, text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.credentials.redaction import MARGIN_CHARS, redact

@@ -35,7 +35,7 @@ def steps(store: Tessera, emit: Any, task_id: str, with_internal: bool, step: st
       tessera steps t_0198c2 --step summarize
       tessera steps t_0198c2 --json
     """
-    from tessera.api.steps import step_key
+    from tessera.api.durable_tasks import step_key
     from tessera.cli.tasks import step_views
 
     report = step_views.report(store, task_id, with_internal=with_internal)
@@ -114,7 +114,7 @@ def rerun(store: Tessera, emit: Any, task_id: str, from_step: str | None) -> Non
 
 def run_copy(store: Tessera, emit: Any, task_id: str, from_step: str | None) -> None:
     """Enqueue a copy of a task that reuses its results before `from_step`, and print the copy's id."""
-    from tessera.api.steps import step_key
+    from tessera.api.durable_tasks import step_key
     from tessera.queue.models import Enqueued
 
     key = None if from_step is None else step_key(store, task_id, from_step)

@@ -16,8 +16,8 @@ from typing import Any, BinaryIO, Final
 from msgspec import Struct, structs
 
 from tessera import models
+from tessera.api.durable_tasks import visible_doubts
 from tessera.api.operations import SURFACE
-from tessera.api.steps import visible_doubts
 from tessera.core.credentials.redaction import MARK
 from tessera.core.documents.plain_json import InvalidValue
 from tessera.core.errors import NotFound

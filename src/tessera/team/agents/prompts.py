@@ -258,10 +258,10 @@ def lessons_section(
 ) -> str:
     """Return the lessons for a task of `queue`, or an empty string if only the `known` failures match."""
     try:
-        entries = list(lessons.similar(store, queue, title, text, known))
+        entries = list(lessons.similar_lessons(store, queue, title, text, known))
     except TesseraError:
         return ""
-    return _headed("Lessons from similar work", lessons.quoted(entries, _ADVICE))
+    return _headed("Lessons from similar work", lessons.quoted_lessons(entries, _ADVICE))
 
 
 def _task_paragraphs(lease: Lease, handover: Handover, place: TaskBranch, spec: WorkerSpec) -> list[str]:
@@ -466,10 +466,10 @@ def related_work(store: Tessera, lease: Lease, title: str) -> list[str]:
     rivals: list[str] = []
     with suppress(TesseraError):
         rivals += rivals_of(store, lease)
-        failed += failures.of_related(store, lease.children, lease.dependencies)
+        failed += failures.failed_relatives(store, lease.children, lease.dependencies)
     omitted = [*failed, failures.Failure("a competing attempt", rivals, "")]
     return [
-        _headed("Why related tasks failed", failures.quoted(failed)),
+        _headed("Why related tasks failed", failures.quoted_failures(failed)),
         lessons_section(
             store, lease.queue, *lessons.subject_of(title, lease.kind, lease.brief), known=omitted
         ),

@@ -49,17 +49,17 @@ class Briefing:
     def collect(self, store: Tessera, claim: Lease | Claimed, *, shows_notes: bool) -> None:
         """Look everything up. This blocks. The task's notes, if the claim shows them, explain releases."""
         task = store.task(claim.task_id)
-        self._failures += failures.of_attempts(store, task)
+        self._failures += failures.failed_attempts(store, task)
         handover = (
             claim.handover if isinstance(claim, Lease) and claim.handover else store.handover(task.task_id)
         )
         if not shows_notes and (reason := declines.last_reason(handover.notes)):
             self._failures.append(failures.Failure("an earlier attempt", [task.task_id], reason))
-        self._failures += failures.of_related(store, claim.children, claim.dependencies)
+        self._failures += failures.failed_relatives(store, claim.children, claim.dependencies)
         earlier = [each.task_id for each in (*claim.dependencies, *claim.children)][:CHECKOUTS_MAX]
         self._places = self._checkouts.for_claim(store, task, earlier)
         title, text = lessons.subject_of(handover.title, task.kind, task.brief)
-        self._lessons += lessons.similar(store, task.queue, title, text, self._failures)
+        self._lessons += lessons.similar_lessons(store, task.queue, title, text, self._failures)
 
     def notes(self, bytes_max: int) -> list[str]:
         """Return notes that take at most `bytes_max` as JSON. Lessons go first, and failures last."""
@@ -74,7 +74,15 @@ class Briefing:
                 else _READ_ADVICE
             )
             notes = list(
-                filter(None, [failures.quoted(failed), more, *places, lessons.quoted(entries, advice)])
+                filter(
+                    None,
+                    [
+                        failures.quoted_failures(failed),
+                        more,
+                        *places,
+                        lessons.quoted_lessons(entries, advice),
+                    ],
+                )
             )
             if len(msgspec.json.encode(notes)) <= bytes_max or not (entries or places or failed):
                 return notes
