@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 import tessera
-from tessera.api.json_to_python import with_values
+from tessera.api.results import with_values
 from tessera.core.runtime import real_runtime
 from tessera.library import Tessera
 from tessera.testing import World

@@ -17,7 +17,7 @@ import msgspec
 import pytest
 
 import tessera
-from tessera.api.json_to_python import with_values
+from tessera.api.results import with_values
 from tessera.core.runtime import real_runtime
 from tessera.testing import World, die_at
 from tests.claims.crash_scenario import run_scenario

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tessera.api.receipts_and_leases import ReceiptsAndLeases
+from tessera.api.results import ReceiptsAndLeases
 from tessera.core.errors import TesseraError
 from tessera.library import Tessera
 from tessera.testing import World

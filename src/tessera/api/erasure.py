@@ -1,14 +1,62 @@
-"""`Tessera` methods that erase records, objects, blobs and queues."""
+"""`Tessera` methods that delete data: on request, or after a retention period."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from msgspec import structs
+from msgspec.structs import replace
 
 from tessera import models
 from tessera.core.progress import ProgressCallback, ignore_progress
+
+
+class TaskErasureMethods:
+    """The method of `Tessera` that erases tasks on request."""
+
+    _call: Callable[..., Any]
+
+    def erase_tasks(
+        self,
+        task_ids: Sequence[str] | None = None,
+        *,
+        labels: Mapping[str, str] | None = None,
+        dry_run: bool = False,
+        purge: bool = True,
+        progress: ProgressCallback = ignore_progress,
+    ) -> models.ErasedTasks:
+        """Permanently erase finished tasks, with their children, retries, reruns and clean-up tasks.
+
+        Their ids, receipts and costs remain. If the call is interrupted, repeat it. Requires admin permission
+        for all queues.
+
+        Args:
+            task_ids: The ids of up to 1,000 tasks.
+            labels: Instead of ids, erase the tasks that have all of these labels.
+            dry_run: Report what would be erased, and change nothing.
+            purge: Finish by rewriting a SQLite store's file. In a series of erasures, only the last needs to.
+            progress: Called with "tasks", the number erased so far and the total.
+
+        Returns:
+            The numbers of tasks found (`total`) and `erased`, and the `related` tasks and `schedules` that
+            stay. `warning` is set if bytes may remain in a SQLite file.
+
+        Raises:
+            NotFound: No task has ever had one of the ids.
+            InvalidState: A task is unfinished, or unfinished work needs it.
+        """
+        request = dict(task_ids=task_ids, labels=labels, dry_run=dry_run, purge=purge)
+        first = response = self._call("erase_tasks", **request)
+        erased = first.erased
+        progress("tasks", erased, first.total)
+        while response.more:
+            response = self._call("erase_tasks", after=response.next, **request)
+            erased += response.erased
+            progress("tasks", erased, max(erased, first.total))
+        return replace(
+            first, erased=erased, more=False, next=None, purged=response.purged, warning=response.warning
+        )
 
 
 class DataErasureMethods:
@@ -169,3 +217,97 @@ class DataErasureMethods:
             last = self._call(verb, **fields)
         progress("erasing", 1, 1)
         return structs.replace(first, more=False, purged=last.purged, warning=last.warning)
+
+
+class RetentionMethods:
+    """The methods of `Tessera` that control how long data is kept."""
+
+    _call: Callable[..., Any]
+
+    def set_retention(self, what: str, name: str, days: float | None) -> models.Term:
+        """Set how long one type of data is kept. Requires admin permission.
+
+        Older data is permanently removed from then on. To preview how much, call the `expired` method first.
+
+        Args:
+            what: The type of data. For a queue: "tasks", "outputs", "transcripts" or "events". For a feed:
+                "items". For a record store: "records". For a bucket: "objects". Only superseded
+                versions of records and objects are removed.
+            name: The name of the queue, feed, record store or bucket. "*" means all of them that have no
+                retention period of their own.
+            days: The retention period, or None to keep the data forever.
+
+        Returns:
+            The retention period as stored.
+
+        Raises:
+            NotFound: The queue, feed, store or bucket does not exist.
+            InvalidState: The queue belongs to a workspace (tenant), whose tasks are always kept.
+        """
+        return self._call("set_retention", what=what, name=name, days=days)
+
+    def retention(self) -> models.Retention:
+        """Get the retention settings. Requires admin permission.
+
+        Returns:
+            Two lists of retention periods: `transcript_terms` for transcripts and `terms` for all other data.
+            Each period shows how many items it has removed. The response also has a signed Merkle root hash,
+            which can prove a task's result after the task has been deleted.
+        """
+        return self._call("retention")
+
+    def expired(self, what: str, name: str, days: float) -> models.Expired:
+        """Preview what a retention period would remove now, without changing anything.
+
+        Requires admin permission.
+
+        Args:
+            what: The type of data. For a queue: "tasks", "outputs", "transcripts" or "events". For a feed:
+                "items". For a record store: "records". For a bucket: "objects". Only superseded
+                versions of records and objects are removed.
+            name: The name of the queue, feed, record store or bucket. "*" previews the default period, which
+                applies wherever no specific period is set.
+            days: The retention period to preview.
+
+        Returns:
+            The `number` of items that would be removed, and the timestamp of the oldest item.
+
+        Raises:
+            NotFound: The queue, feed, store or bucket does not exist.
+            InvalidState: The queue belongs to a workspace (tenant), whose tasks are always kept.
+        """
+        return self._call("expired", what=what, name=name, days=days)
+
+    def remove_expired(self) -> int:
+        """Immediately remove all data that is past its retention period.
+
+        Without this call, such data is removed gradually. Requires admin permission.
+
+        Returns:
+            The number of items removed.
+        """
+        removed = 0
+        while True:
+            response = self._call("remove_expired")
+            removed += response.removed
+            if not response.more:
+                return removed
+
+    def removed_task(self, task_id: str, size: int | None = None) -> models.RemovedTaskView:
+        """Get the receipts of a task that was deleted when its retention period ended.
+
+        The receipts of deleted tasks are kept in a Merkle tree with a signed root hash. Each receipt comes
+        with a proof that it is in that tree.
+
+        Args:
+            task_id: The removed task's id.
+            size: Build the proofs for the tree as it was when it held this many receipts. Defaults to the
+                current tree.
+
+        Returns:
+            The receipts with their inclusion proofs, the signed root and the public key.
+
+        Raises:
+            NotFound: No task with this id was removed.
+        """
+        return self._call("removed_task", task_id=task_id, size=size)

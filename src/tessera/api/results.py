@@ -1,13 +1,23 @@
-"""The final outcome of each task in a queue, as returned by `Tessera.queue_results`."""
+"""Convert the responses of operations to what `Tessera`'s methods return."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
+from functools import cache
+from inspect import get_annotations
+from typing import Any, Final
 
-from msgspec import Struct
+import msgspec
+from msgspec import Raw, Struct
+from msgspec.structs import replace
 
+from tessera import models
+from tessera.core.canonical_json import call_on_fresh_stack
+from tessera.core.errors import TesseraError
 from tessera.models import Listing, Result, TaskLine, Tasks, TaskView
+from tessera.queue.models import Lease, Receipt
+
+_FLAT: Final = frozenset(("str", "int", "float", "bool", "None", "UnsetType", "list[str]"))
 
 
 class TaskResult(Struct, frozen=True):
@@ -63,3 +73,47 @@ def result_of(task: TaskView, line: TaskLine | None, submits: Sequence[Result]) 
         error=None if error is None else error.rstrip(),
         brief=task.brief,
     )
+
+
+class ReceiptsAndLeases(Struct, frozen=True):
+    """The result of `submit_and_claim`: a receipt or error for each submit, and the new leases.
+
+    If `leases` is empty, wait `retry_after_seconds` and call `claim_batch`. If claiming failed, no error is
+    raised: `leases` is empty and `retry_after_seconds` is 0. If the problem persists, `claim_batch` raises
+    the error.
+    """
+
+    results: list[Receipt | TesseraError]
+    leases: list[Lease]
+    retry_after_seconds: int
+
+
+def with_values(response: Any) -> Any:
+    """Return a response with all of its raw JSON documents decoded."""
+    kind: type = type(response)
+    if kind is Raw:
+        try:
+            return msgspec.json.decode(response)
+        except RecursionError:
+            return call_on_fresh_stack(msgspec.json.decode, response)
+    if kind is list:
+        return list(map(with_values, response))
+    decoded = {}
+    for name in _nested(kind):
+        if value := getattr(response, name):
+            decoded[name] = with_values(value)
+    return replace(response, **decoded) if decoded else response
+
+
+@cache
+def _nested(model: type) -> tuple[str, ...]:
+    """Return the names of a response struct's fields that may contain JSON documents.
+
+    Type annotations are compared as strings, because evaluating them would noticeably slow down CLI commands.
+    """
+    if not issubclass(model, models.Model):
+        return ()
+    hints = {
+        name: str(hint) for base in reversed(model.__mro__) for name, hint in get_annotations(base).items()
+    }
+    return tuple(name for name in model.__struct_fields__ if not _FLAT.issuperset(hints[name].split(" | ")))

@@ -13,27 +13,19 @@ from typing import Any, BinaryIO, Literal, NoReturn, Protocol, Unpack
 from msgspec.structs import asdict
 
 from tessera import models
-from tessera.api.applications import ApplicationMethods
 from tessera.api.blobs import BlobMethods
 from tessera.api.claims import LiteMethods
-from tessera.api.durable_tasks import StepMethods
-from tessera.api.erasure import DataErasureMethods
-from tessera.api.export import ExportMethods
-from tessera.api.handover import HandoverMethods
-from tessera.api.json_to_python import with_values
+from tessera.api.durable_tasks import ApplicationMethods, StepMethods
+from tessera.api.erasure import DataErasureMethods, RetentionMethods, TaskErasureMethods
+from tessera.api.handover import HandoverMethods, TranscriptMethods
 from tessera.api.keys import KeyMethods
 from tessera.api.limits import LimitMethods
-from tessera.api.maintenance import MaintenanceMethods
-from tessera.api.recall import RecallMethods
-from tessera.api.receipts_and_leases import ReceiptsAndLeases
-from tessera.api.records import RecordMethods
-from tessera.api.results import QueueResults, results_of
-from tessera.api.retention import RetentionMethods
+from tessera.api.maintenance import ExportMethods, MaintenanceMethods
+from tessera.api.records import RecallMethods, RecordMethods
+from tessera.api.results import QueueResults, ReceiptsAndLeases, results_of, with_values
 from tessera.api.schedules import ScheduleMethods
 from tessera.api.statistics import StatisticsMethods
 from tessera.api.task_arguments import CANCEL_REASON, task_fields, with_briefs, with_definition
-from tessera.api.task_erasure import TaskErasureMethods
-from tessera.api.transcripts import TranscriptMethods
 from tessera.api.triage import TriageMethods
 from tessera.api.typed_arguments import QueueSettings, TaskFields
 from tessera.core import limits

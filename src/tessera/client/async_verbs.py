@@ -11,10 +11,8 @@ from msgspec.structs import asdict, replace
 from tessera import models
 from tessera.api.blobs import _joined, _range
 from tessera.api.claims import _without_unset
-from tessera.api.json_to_python import with_values
-from tessera.api.recall import _split_ref
-from tessera.api.receipts_and_leases import ReceiptsAndLeases
-from tessera.api.results import QueueResults, results_of
+from tessera.api.records import _split_ref
+from tessera.api.results import QueueResults, ReceiptsAndLeases, results_of, with_values
 from tessera.api.task_arguments import (
     CANCEL_REASON,
     brief_or_input,

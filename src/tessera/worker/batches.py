@@ -20,7 +20,7 @@ from typing import Any, Final
 
 import msgspec
 
-from tessera.api.json_to_python import with_values
+from tessera.api.results import with_values
 from tessera.client import AsyncTessera
 from tessera.client.error_responses import Intercepted
 from tessera.core import errors, trace_context

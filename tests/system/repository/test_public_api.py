@@ -31,7 +31,7 @@ ACCEPTED = {
     "tessera.client.synchronous.Client.__getattr__",
     "tessera.search.models.SearchHits.coverage",
     "tessera.maintenance.models.Exported.format_needed",
-    "tessera.api.export.ExportMethods.export_entries",
+    "tessera.api.maintenance.ExportMethods.export_entries",
     "tessera.api.tessera.Tessera.__getattr__",
 }
 IMPORT = re.compile(r"\b(?:from tessera[\w.]* import (?:\([^)]*\)|[\w, *]+)|import tessera(?:\.\w+)+)")

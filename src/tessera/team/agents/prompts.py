@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from tessera.api.briefing import failures, lessons
+from tessera.api.briefing import failures
 from tessera.api.briefing.sections import as_text, bullets, indented, section
 from tessera.changes.calls import Change, Snapshot, call_in
 from tessera.changes.competing_attempts import rivals_of
@@ -258,10 +258,10 @@ def lessons_section(
 ) -> str:
     """Return the lessons for a task of `queue`, or an empty string if only the `known` failures match."""
     try:
-        entries = list(lessons.similar_lessons(store, queue, title, text, known))
+        entries = list(failures.similar_lessons(store, queue, title, text, known))
     except TesseraError:
         return ""
-    return _headed("Lessons from similar work", lessons.quoted_lessons(entries, _ADVICE))
+    return _headed("Lessons from similar work", failures.quoted_lessons(entries, _ADVICE))
 
 
 def _task_paragraphs(lease: Lease, handover: Handover, place: TaskBranch, spec: WorkerSpec) -> list[str]:
@@ -471,7 +471,7 @@ def related_work(store: Tessera, lease: Lease, title: str) -> list[str]:
     return [
         _headed("Why related tasks failed", failures.quoted_failures(failed)),
         lessons_section(
-            store, lease.queue, *lessons.subject_of(title, lease.kind, lease.brief), known=omitted
+            store, lease.queue, *failures.subject_of(title, lease.kind, lease.brief), known=omitted
         ),
     ]
 

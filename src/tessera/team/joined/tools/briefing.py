@@ -13,7 +13,7 @@ from typing import Final
 
 import msgspec
 
-from tessera.api.briefing import failures, lessons
+from tessera.api.briefing import failures
 from tessera.api.briefing.failures import UNREADABLE
 from tessera.api.briefing.untrusted import Entry
 from tessera.core.canonical_json import json_text
@@ -58,8 +58,8 @@ class Briefing:
         self._failures += failures.failed_relatives(store, claim.children, claim.dependencies)
         earlier = [each.task_id for each in (*claim.dependencies, *claim.children)][:CHECKOUTS_MAX]
         self._places = self._checkouts.for_claim(store, task, earlier)
-        title, text = lessons.subject_of(handover.title, task.kind, task.brief)
-        self._lessons += lessons.similar_lessons(store, task.queue, title, text, self._failures)
+        title, text = failures.subject_of(handover.title, task.kind, task.brief)
+        self._lessons += failures.similar_lessons(store, task.queue, title, text, self._failures)
 
     def notes(self, bytes_max: int) -> list[str]:
         """Return notes that take at most `bytes_max` as JSON. Lessons go first, and failures last."""
@@ -80,7 +80,7 @@ class Briefing:
                         failures.quoted_failures(failed),
                         more,
                         *places,
-                        lessons.quoted_lessons(entries, advice),
+                        failures.quoted_lessons(entries, advice),
                     ],
                 )
             )
