@@ -204,7 +204,7 @@ def test_a_silent_server_causes_a_read_timeout(server: Server, connect, monkeypa
     """The outcome of a request that timed out is unknown, and its connection is closed."""
     enqueue = connect(server.url)
     enqueue()
-    monkeypatch.setattr("tessera.client.timeouts.SILENCE_SECONDS", 0.01)
+    monkeypatch.setattr("tessera.client.connections.SILENCE_SECONDS", 0.01)
     server.behaviour = "hold"
     assert not _error_of(enqueue, r"\(ReadTimeout\)").definite
     server.closed.get(timeout=WAIT_SECONDS)

@@ -12,8 +12,7 @@ import pytest
 
 import tessera
 from tessera.client.curl_http import AsyncCurlHttp, CurlHttp
-from tessera.client.endpoint import Endpoint
-from tessera.client.http_messages import Key, Received, Wire
+from tessera.client.http_messages import Endpoint, Key, Received, Wire
 from tessera.client.httpx_http import HttpxHttp
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import Unavailable
@@ -98,7 +97,7 @@ def test_responses_are_parsed_as_in_httpx(fake_server, world: World, response: b
 
 def test_timeouts_and_connect_errors(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     """A silent server causes a read timeout, and a closed port a connect error."""
-    monkeypatch.setattr("tessera.client.timeouts.SILENCE_SECONDS", 0.05)
+    monkeypatch.setattr("tessera.client.connections.SILENCE_SECONDS", 0.05)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         url = f"http://127.0.0.1:{silent.getsockname()[1]}"
         with tessera.Client(url, retries=0) as client, pytest.raises(Unavailable, match=r"\(ReadTimeout\)"):

@@ -10,9 +10,9 @@ from itertools import count
 import pytest
 
 import tessera
+from tessera.client.connections import Timeouts
 from tessera.client.curl_http import AsyncCurlHttp
 from tessera.client.http_messages import Received
-from tessera.client.timeouts import Timeouts
 from tessera.core.limits import SECOND_US
 from tessera.errors import Unavailable
 from tests.support.slow_link import slow_link
@@ -41,14 +41,14 @@ def call(request, key):
 @pytest.mark.costly
 @pytest.mark.parametrize("call", ["sync"], indirect=True)
 def test_an_upload_may_outlast_the_timeout(call, service, monkeypatch):
-    monkeypatch.setattr("tessera.client.timeouts.SILENCE_SECONDS", 5)
+    monkeypatch.setattr("tessera.client.connections.SILENCE_SECONDS", 5)
     with slow_link(service.url, 2 << 20) as url:
         assert call(url, "put_blob", BLOB) == sha256(BLOB).hexdigest()
 
 
 def test_a_body_in_buffers_is_not_silence(call, service, monkeypatch):
-    monkeypatch.setattr("tessera.client.timeouts.SILENCE_SECONDS", 0.1)
-    monkeypatch.setattr("tessera.client.timeouts.DRAIN_BYTES_PER_SECOND", 1)
+    monkeypatch.setattr("tessera.client.connections.SILENCE_SECONDS", 0.1)
+    monkeypatch.setattr("tessera.client.connections.DRAIN_BYTES_PER_SECOND", 1)
     with slow_link(service.url, 30_000) as url:
         assert call(url, "put_blob", BLOB[:8_000]) == sha256(BLOB[:8_000]).hexdigest()
 
@@ -69,8 +69,8 @@ def test_an_erasure_may_work_for_minutes_before_it_responds(monkeypatch, world):
 
 
 def test_a_stalled_upload_times_out(call, monkeypatch):
-    monkeypatch.setattr("tessera.client.timeouts.SILENCE_SECONDS", 0.05)
-    monkeypatch.setattr("tessera.client.timeouts.DRAIN_SECONDS_MAX", 0)
+    monkeypatch.setattr("tessera.client.connections.SILENCE_SECONDS", 0.05)
+    monkeypatch.setattr("tessera.client.connections.DRAIN_SECONDS_MAX", 0)
     with socket.create_server(("127.0.0.1", 0)) as deaf, pytest.raises(Unavailable, match="WriteTimeout"):
         call(f"http://127.0.0.1:{deaf.getsockname()[1]}", "put_blob", BLOB)
 

@@ -8,12 +8,17 @@ from ssl import SSLContext
 from typing import Any, BinaryIO, Final, Protocol, Self
 
 from tessera.client.async_verbs import AsyncVerbs
-from tessera.client.connections import Connections, Pool
-from tessera.client.endpoint import Endpoint
-from tessera.client.error_responses import LARGE_BODY_BYTES
-from tessera.client.http_messages import Received, Sent, Wire, closed_error, connect_error, key_or_none
-from tessera.client.retries import RETRIES, RetryPolicy
-from tessera.client.timeouts import SILENCE_SECONDS
+from tessera.client.connections import SILENCE_SECONDS, Connections, Pool
+from tessera.client.http_messages import (
+    Endpoint,
+    Received,
+    Sent,
+    Wire,
+    closed_error,
+    connect_error,
+    key_or_none,
+)
+from tessera.client.retries import LARGE_BODY_BYTES, RETRIES, RetryPolicy
 from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.names import LEASE_KEEPERS, OMIT_BRIEF
 from tessera.core.proxies import proxy_for

@@ -14,10 +14,15 @@ from urllib.parse import quote, urlsplit
 
 import pycurl
 
-from tessera.client.connections import IDLE_SECONDS, IdleConnections, trusted_authorities
-from tessera.client.endpoint import Endpoint
-from tessera.client.http_messages import Received, Sent, connect_error, no_response_error
-from tessera.client.timeouts import CHUNK_BYTES, CONNECT_SECONDS, Timeouts
+from tessera.client.connections import (
+    CHUNK_BYTES,
+    CONNECT_SECONDS,
+    IDLE_SECONDS,
+    IdleConnections,
+    Timeouts,
+    trusted_authorities,
+)
+from tessera.client.http_messages import Endpoint, Received, Sent, connect_error, no_response_error
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.runtime import Runtime
 

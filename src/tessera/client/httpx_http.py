@@ -14,10 +14,8 @@ from typing import Any, Final, Generic, TypeVar
 
 import httpx
 
-from tessera.client.connections import IdleConnections
-from tessera.client.endpoint import Endpoint
-from tessera.client.http_messages import Received, Sent, connect_error, no_response_error
-from tessera.client.timeouts import CHUNK_BYTES, CONNECT_SECONDS, Timeouts
+from tessera.client.connections import CHUNK_BYTES, CONNECT_SECONDS, IdleConnections, Timeouts
+from tessera.client.http_messages import Endpoint, Received, Sent, connect_error, no_response_error
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.runtime import Runtime
 

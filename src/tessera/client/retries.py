@@ -1,19 +1,33 @@
-"""The client's retry policy: which requests are safe to retry, and the backoff between attempts."""
+"""Classify the errors of HTTP requests, and decide which to retry and when.
+
+Why: docs/decisions/clients-and-workers.md#only-the-store-can-reject-a-result
+"""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 from msgspec import Raw, Struct
 
 from tessera.api.operations import Row
-from tessera.client.error_responses import ServiceTooOld, UploadRefused
-from tessera.core.errors import RateLimited, TesseraError, Unavailable
+from tessera.core.documents import lenient
+from tessera.core.errors import REGISTRY, InvalidRequest, RateLimited, TesseraError, Unavailable, from_problem
 from tessera.core.limits import RETRY_AFTER_SECONDS_MAX
+from tessera.core.names import API_VERSION, VERSION
 
 RETRIES: Final = 6
+LARGE_BODY_BYTES: Final = 32 << 10  # the size of a smaller request does not explain its failure
+# Statuses of a proxy that could not reach the service. 520 to 530 are Cloudflare's; 530 means that a tunnel
+# is down.
+_GATEWAY_STATUSES: Final = frozenset({502, 503, 504, *range(520, 531)})
+# Services before API version 2 refuse a request with `api_version` before they run it, in these words.
+_FROM_OLD_SERVICE: Final = re.compile(
+    "this operation does not accept a query string|this path takes no query string|Unknown field .api_version"
+    "|this path does not exist;|there is nothing at this path"
+)
 
 
 class RetryPolicy(Struct, frozen=True):
@@ -57,3 +71,74 @@ def _each_has(fields: Mapping[str, Raw], items: str, name: str) -> bool:
     except (KeyError, msgspec.MsgspecError):
         return False  # malformed; the service will report it
     return all(name in item for item in found)
+
+
+class ServiceTooOld(Unavailable):
+    """The service lacks the version of the API that this client needs, so it has refused the request."""
+
+    def __init__(self) -> None:
+        super().__init__(
+            "the service is too old: it has API version 1 (Tessera 0.8 or earlier), and this client "
+            f"(Tessera {VERSION}) needs API version {API_VERSION}. Upgrade the service first",
+            definite=True,
+            permanent=True,
+        )
+
+
+class Intercepted(Unavailable):
+    """Something between the client and the store responded in the store's place."""
+
+
+class UploadRefused(InvalidRequest, Intercepted):
+    """A request was too large to reach the store.
+
+    This is an outage. It is also an `InvalidRequest`, which programs catch in order to send less.
+
+    Attributes:
+        is_large: True if a smaller request might get through.
+    """
+
+    def __init__(self, detail: str, body_bytes: int = 0) -> None:
+        super().__init__(detail, definite=True)
+        self.is_large = body_bytes >= LARGE_BODY_BYTES
+
+
+def service_error(status: int, content: bytes) -> TesseraError | None:
+    """Return the error in one of Tessera's problem documents, or None if `content` is anything else."""
+    problem = lenient.decode(content, dict[str, Any]) or {}
+    # A code is not enough, because other servers also use `not_found` or `unauthorized`.
+    if str(problem.get("code")) not in REGISTRY or not isinstance(problem.get("definite"), bool):
+        return None
+    error = from_problem(problem | {"status": status})
+    return ServiceTooOld() if status in (400, 404) and _FROM_OLD_SERVICE.match(error.detail) else error
+
+
+def foreign_error(
+    status: int, headers: Mapping[str, str], body_bytes: int, *, has_contact: bool
+) -> TesseraError:
+    """Return the error for an unsuccessful response that is not Tessera's."""
+    detail = f"received status {status} without a problem document; the response is not from Tessera"
+    if status == RateLimited.status:
+        return RateLimited(detail)
+    if status in _GATEWAY_STATUSES:
+        return Unavailable(detail)
+    if status == 408:  # the request did not arrive completely
+        return Unavailable(detail, definite=True)
+    if status == 413:
+        detail = (
+            "a proxy rejected the request as too large (status 413): raise its limit to 16 MiB, for nginx"
+            " with `client_max_body_size 16m`"
+        )
+        return UploadRefused(detail, body_bytes) if has_contact else InvalidRequest(detail)
+    if target := headers.get("location", "").partition("?")[0]:  # a query may hold a sign-in token
+        detail += f". It redirects to {target[:200]!a}, and redirects are not followed"
+    return unexpected_response(detail, has_contact=has_contact)
+
+
+def unexpected_response(detail: str, *, has_contact: bool) -> TesseraError:
+    """Return an outage if the service has responded at this URL before. Otherwise blame the URL."""
+    if has_contact:
+        return Intercepted(
+            f"{detail}. The service responded earlier: if this lasts, check any proxy before it"
+        )
+    return TesseraError(f"{detail}; check that the URL is a compatible Tessera service")

@@ -6,8 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, BinaryIO, Protocol
 
 from tessera.client.connections import Connections, Pool
-from tessera.client.endpoint import Endpoint
-from tessera.client.http_messages import Received, Sent, Wire, closed_error, key_or_none
+from tessera.client.http_messages import Endpoint, Received, Sent, Wire, closed_error, key_or_none
 from tessera.client.retries import RETRIES, RetryPolicy
 from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.proxies import proxy_for

@@ -22,7 +22,7 @@ import msgspec
 
 from tessera.api.results import with_values
 from tessera.client import AsyncTessera
-from tessera.client.error_responses import Intercepted
+from tessera.client.retries import Intercepted
 from tessera.core import errors, trace_context
 from tessera.core.canonical_json import encode_with_models
 from tessera.core.limits import SUBMITS_PER_BATCH_MAX

@@ -25,7 +25,7 @@ from typing import Any, Final, TypeVar, cast
 from msgspec import Struct
 
 from tessera.client import AsyncTessera
-from tessera.client.error_responses import ServiceTooOld
+from tessera.client.retries import ServiceTooOld
 from tessera.core.errors import TesseraError
 from tessera.core.limits import (
     ANNOUNCE_SECONDS,

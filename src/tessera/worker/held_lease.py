@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any, Final, TypeVar, TypeVarTuple
 
 from tessera import models
-from tessera.client.error_responses import Intercepted, UploadRefused
+from tessera.client.retries import Intercepted, UploadRefused
 from tessera.core import errors
 from tessera.core.limits import SECOND_US
 from tessera.library import Tessera

@@ -8,8 +8,7 @@ from typing import Any, BinaryIO, Final, TypeVar
 import msgspec
 
 from tessera.api.operations import SURFACE
-from tessera.client.error_responses import UploadRefused
-from tessera.client.retries import repeatable
+from tessera.client.retries import UploadRefused, repeatable
 from tessera.core.runtime import Runtime
 from tessera.library import Door, Tessera
 from tessera.worker.batches import TRANSIENT_ERRORS

@@ -18,8 +18,7 @@ from typing import Any
 from unittest.mock import patch
 
 import tessera
-from tessera.client.endpoint import Endpoint
-from tessera.client.http_messages import Received, Wire
+from tessera.client.http_messages import Endpoint, Received, Wire
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime

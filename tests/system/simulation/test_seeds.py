@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tessera.client.error_responses import Intercepted
+from tessera.client.retries import Intercepted
 from tessera.core.errors import StaleLease
 from tessera.core.states import LEASED
 from tessera.durable.history import entries
