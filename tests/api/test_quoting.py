@@ -1,6 +1,6 @@
 """The formats in which an agent's text is quoted. Stored tasks and notes contain them."""
 
-from tessera.api.briefing.untrusted import attributed, quote, quote_note
+from tessera.api.untrusted import attributed, quote, quote_note
 
 
 def test_every_kind_of_line_is_quoted() -> None:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tessera.api.briefing.untrusted import attributed
+from tessera.api.untrusted import attributed
 from tessera.changes.calls import CALL
 from tessera.changes.names import RETURNED
 from tessera.core.text_tasks import own_words

@@ -18,10 +18,10 @@ from tessera.claims.local_log import LOCAL
 from tessera.core.runtime import real_runtime
 from tessera.core.settings import Settings
 from tessera.queue.models import ClaimBatch, Submit, SubmitAndClaim
-from tessera.server.claims.notifier import Notifier
 from tessera.server.http.request import ClientDisconnected
 from tessera.server.http.routes import Routes
 from tessera.server.long_polling import LongPolling
+from tessera.server.notifier import Notifier
 from tessera.server.telemetry.metrics import Metrics
 from tessera.server.throttling import CONCURRENT_CLAIMS
 from tessera.storage.sqlite.loop_engine import LoopEngine

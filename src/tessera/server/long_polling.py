@@ -56,9 +56,9 @@ from tessera.models import (
 from tessera.queue import long_polling
 from tessera.queue.claiming import candidates
 from tessera.server.admission import AdmissionQueue, ChainedClaims
-from tessera.server.claims.notifier import FEEDS, Notifier, task_channel, until_changed
 from tessera.server.http.request import ClientDisconnected, WaitForDisconnect
 from tessera.server.http.routes import RoutedOperation
+from tessera.server.notifier import FEEDS, Notifier, task_channel, until_changed
 from tessera.server.telemetry.metrics import Metrics
 from tessera.storage.jobs import resolve
 from tessera.storage.operations_async import run_steps_async

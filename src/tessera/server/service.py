@@ -24,7 +24,6 @@ from tessera.models import Claim, ClaimNext, ClaimTask, Model, SubmitAndClaim
 from tessera.queue import long_polling
 from tessera.queue.task_traces import of_tasks
 from tessera.server.authentication import ANONYMOUS, Edge, KeyCache, bearer_token
-from tessera.server.claims.notifier import LOG, Notifier
 from tessera.server.endpoints.blob_routes import BlobRoutes
 from tessera.server.endpoints.event_streams import EventStreams, Followed
 from tessera.server.endpoints.mcp import ALLOW, PATHS, Mcp, ToolCalls
@@ -49,6 +48,7 @@ from tessera.server.http.request_parsing import (
 from tessera.server.http.responses import Cors, as_preferred
 from tessera.server.http.routes import BATCHES, METRICS, OPEN_PATHS, READYZ, RoutedOperation, Routes
 from tessera.server.long_polling import LongPolling
+from tessera.server.notifier import LOG, Notifier
 from tessera.server.pages.local_user import MailReader
 from tessera.server.pages.monitoring.attention import StallReader
 from tessera.server.pages.routes import Pages

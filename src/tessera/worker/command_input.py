@@ -10,7 +10,7 @@ from pathlib import PurePath
 from typing import Final
 
 from tessera.agent_programs import program_of
-from tessera.api.briefing.sections import indented, section
+from tessera.api.prompt_sections import indented, section
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX, QUESTIONS_WITH_LEASE_MAX
 from tessera.core.paging import all_items

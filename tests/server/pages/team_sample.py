@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import tessera
-from tessera.api.briefing.untrusted import attributed
+from tessera.api.untrusted import attributed
 from tessera.messages import Mail
 from tessera.team.joined import user_address
 from tests.server.running import RunningService, serving

@@ -6,7 +6,7 @@ from contextvars import copy_context
 
 import pytest
 
-from tessera.api.briefing.untrusted import attributed
+from tessera.api.untrusted import attributed
 from tessera.core.task_addresses import without_warning
 from tessera.server.pages.rendering import cost
 from tessera.server.pages.user_text import MARKS_MAX, PAGE_MARKS_MAX, markdown, start_page

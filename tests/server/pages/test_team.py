@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 import tessera
 from tessera.access import sign_in
-from tessera.api.briefing.untrusted import attributed
+from tessera.api.untrusted import attributed
 from tessera.cli.message.mail import reply
 from tessera.core.errors import InvalidRequest
 from tessera.core.system.user_name import user_name

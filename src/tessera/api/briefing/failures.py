@@ -10,9 +10,9 @@ from contextlib import suppress
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
-from tessera.api.briefing import untrusted
-from tessera.api.briefing.untrusted import LABEL_CHARS_MAX, Entry, excerpt
+from tessera.api import untrusted
 from tessera.api.tessera import Tessera
+from tessera.api.untrusted import LABEL_CHARS_MAX, Entry, excerpt
 from tessera.core.account_errors import is_outage
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact

@@ -12,7 +12,7 @@ from typing import Final
 
 from msgspec import structs
 
-from tessera.api.briefing.sections import bullets
+from tessera.api.prompt_sections import bullets
 from tessera.changes.calls import call_in
 from tessera.changes.problems import Kind
 from tessera.changes.rounds import UNKNOWN_COMMIT

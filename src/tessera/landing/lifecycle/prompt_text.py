@@ -8,7 +8,7 @@ from __future__ import annotations
 import textwrap
 from typing import Any, Final
 
-from tessera.api.briefing.sections import as_text
+from tessera.api.prompt_sections import as_text
 from tessera.changes.acceptance import REPORT
 from tessera.changes.calls import CALL, call_in
 from tessera.landing.lifecycle.origin import ORIGIN

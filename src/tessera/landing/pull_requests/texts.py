@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from tessera.api.briefing.untrusted import quote
+from tessera.api.untrusted import quote
 from tessera.core.credentials.redaction import MARK
 from tessera.repository.forges.model import Comment, Forge, ForgeError, ForgeUnavailable
 from tessera.repository.transcript import recording

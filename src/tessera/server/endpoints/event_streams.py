@@ -17,12 +17,12 @@ from tessera.core.loggers import get_logger
 from tessera.models import Event, Events, ListEvents, ReadStream, StreamPage
 from tessera.queue.transcripts import stream_format
 from tessera.queue.transcripts.stream_format import is_exhausted
-from tessera.server.claims.notifier import LOG, Notifier, until_changed
 from tessera.server.http.request import ClientDisconnected, Pairs, Request
 from tessera.server.http.request_parsing import Headers
 from tessera.server.http.responses import NO_STORE, Response
 from tessera.server.http.routes import RoutedOperation
 from tessera.server.long_polling import until_disconnect
+from tessera.server.notifier import LOG, Notifier, until_changed
 from tessera.storage.port import AsyncEngine
 
 STREAMS_MAX: Final = 256  # concurrent event stream subscribers

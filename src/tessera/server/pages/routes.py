@@ -34,7 +34,6 @@ from tessera.server.http.request_bodies import BodyReader
 from tessera.server.http.request_parsing import check_no_key_in_query, query_fields
 from tessera.server.http.responses import NOSNIFF, Response, no_content
 from tessera.server.http.routes import matched
-from tessera.server.pages.access.sign_in import SignIn
 from tessera.server.pages.api_docs import Docs
 from tessera.server.pages.drawing.chart_data import Palette
 from tessera.server.pages.live import LiveUpdates
@@ -57,6 +56,7 @@ from tessera.server.pages.questions.inbox import Work
 from tessera.server.pages.questions.reviews import ReviewPage
 from tessera.server.pages.rendering import static, static_names
 from tessera.server.pages.sessions import Cookies, form_token, split_prefix
+from tessera.server.pages.sign_in import SignIn
 from tessera.server.pages.task_pages.adding import AddTask
 from tessera.server.pages.task_pages.bulk_changes import Changes
 from tessera.server.pages.task_pages.task_page import StepPages, TaskPage

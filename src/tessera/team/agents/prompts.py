@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from tessera.api.briefing import failures
-from tessera.api.briefing.sections import as_text, bullets, indented, section
+from tessera.api.prompt_sections import as_text, bullets, indented, section
 from tessera.changes.calls import Change, Snapshot, call_in
 from tessera.changes.competing_attempts import rivals_of
 from tessera.changes.lookups import output_of

@@ -15,7 +15,7 @@ from typing import Final
 
 import psutil
 
-from tessera.api.briefing.sections import bullets
+from tessera.api.prompt_sections import bullets
 from tessera.changes.calls import call_in
 from tessera.core.purposes import FOR_PERSON
 from tessera.core.system.processes import PROCESS_ERRORS

@@ -13,7 +13,7 @@ from typing import Final, Literal
 
 import msgspec
 
-from tessera.api.briefing import untrusted
+from tessera.api import untrusted
 from tessera.api.briefing.failures import UNREADABLE
 from tessera.core.documents import lenient
 from tessera.core.locations.repository_store import repository_of

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import msgspec
 
-from tessera.api.briefing.untrusted import attributed
+from tessera.api.untrusted import attributed
 from tessera.changes import acceptance, calls, chains, steering, stored
 from tessera.changes.cancelling import Canceller
 from tessera.changes.git_history import landed

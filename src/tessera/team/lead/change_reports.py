@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Final
 
-from tessera.api.briefing.untrusted import quote
+from tessera.api.untrusted import quote
 from tessera.changes.calls import call_in
 from tessera.changes.chains import Chain, LandedRound
 from tessera.changes.git_history import reflog

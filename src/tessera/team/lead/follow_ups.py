@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from tessera.api.briefing.untrusted import attributed
+from tessera.api.untrusted import attributed
 from tessera.changes import steering
 from tessera.changes.calls import CALL, Call, Change, call_in
 from tessera.changes.git_history.branches import Branches

@@ -11,7 +11,7 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
-from tessera.api.briefing.untrusted import attributed, quote
+from tessera.api.untrusted import attributed, quote
 from tessera.changes import acceptance
 from tessera.changes.calls import CALL, Call, Change, call_in
 from tessera.changes.git_history.branches import Branches

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from tessera.api.briefing.untrusted import quote
+from tessera.api.untrusted import quote
 from tessera.changes.calls import call_in
 from tessera.changes.chains import Chain, Status
 from tessera.changes.git_history.branches import Branches

@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from tessera.api.briefing.untrusted import attributed, quote_note
+from tessera.api.untrusted import attributed, quote_note
 from tessera.changes import steering
 from tessera.changes.calls import Call
 from tessera.changes.cancelling import Canceller

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
-from tessera.api.briefing.untrusted import quote
+from tessera.api.untrusted import quote
 from tessera.changes.calls import Change
 from tessera.changes.git_history import reflog
 from tessera.changes.git_history.reader import Reader

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from tessera.api.briefing.untrusted import quote
+from tessera.api.untrusted import quote
 from tessera.core.credentials.redaction import redact
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import SECOND_US

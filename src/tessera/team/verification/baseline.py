@@ -7,7 +7,7 @@ import hashlib
 import msgspec
 from msgspec.structs import replace
 
-from tessera.api.briefing.untrusted import quote
+from tessera.api.untrusted import quote
 from tessera.core.credentials.redaction import redact
 from tessera.repository.checks import known_failures
 from tessera.repository.checks.results import listed

@@ -15,7 +15,7 @@ import msgspec
 
 from tessera.api.briefing import failures
 from tessera.api.briefing.failures import UNREADABLE
-from tessera.api.briefing.untrusted import Entry
+from tessera.api.untrusted import Entry
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX

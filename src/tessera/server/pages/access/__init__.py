@@ -1,1 +1,0 @@
-"""Sign-in and sessions of the web UI."""
