@@ -29,7 +29,7 @@ from typing import Any
 import apsw
 
 import tessera
-from tessera.api.briefing import failures
+from tessera.api import briefing
 from tessera.core.limits import QUERY_CHARS_MAX, WRITES_PER_BATCH_MAX
 from tessera.testing.postgres import Server, database
 
@@ -140,7 +140,7 @@ def report_dead_ends(data: DataSet, name: str, store: tessera.Tessera) -> None:
         return [warning.task_id for warning in store.match_reflex(query, limit=3).warnings]
 
     def claimed(task: DataSet) -> list[str]:
-        entries = failures.similar_lessons(store, "work", task["title"], task["prompt"], known=())
+        entries = briefing.similar_lessons(store, "work", task["title"], task["prompt"], known=())
         return [entry["ref"].partition("/")[2] for entry in entries]
 
     clear = [task for task in data["duplicates"] if is_clear(task, data["dead"][task["of"]])]

@@ -11,7 +11,7 @@ from unittest.mock import Mock
 import pytest
 
 import tessera
-from tessera.api.briefing.failures import CLOSE_SCORE_MIN
+from tessera.api.briefing import CLOSE_SCORE_MIN
 from tessera.core.errors import Forbidden
 from tessera.core.names import REFLEXES
 from tessera.core.text_tasks import own_words

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from tessera.api.briefing import failures
+from tessera.api import briefing
 from tessera.api.prompt_sections import as_text, bullets, indented, section
 from tessera.changes.calls import Change, Snapshot, call_in
 from tessera.changes.competing_attempts import rivals_of
@@ -254,14 +254,14 @@ def answered(question: Question) -> str:
 
 
 def lessons_section(
-    store: Tessera, queue: str, title: str, text: str, *, known: Sequence[failures.Failure] = ()
+    store: Tessera, queue: str, title: str, text: str, *, known: Sequence[briefing.Failure] = ()
 ) -> str:
     """Return the lessons for a task of `queue`, or an empty string if only the `known` failures match."""
     try:
-        entries = list(failures.similar_lessons(store, queue, title, text, known))
+        entries = list(briefing.similar_lessons(store, queue, title, text, known))
     except TesseraError:
         return ""
-    return _headed("Lessons from similar work", failures.quoted_lessons(entries, _ADVICE))
+    return _headed("Lessons from similar work", briefing.quoted_lessons(entries, _ADVICE))
 
 
 def _task_paragraphs(lease: Lease, handover: Handover, place: TaskBranch, spec: WorkerSpec) -> list[str]:
@@ -462,16 +462,16 @@ def related_work(store: Tessera, lease: Lease, title: str) -> list[str]:
 
     They are optional, so an error of the store, such as a key without the `store` scope, only omits them.
     """
-    failed: list[failures.Failure] = []
+    failed: list[briefing.Failure] = []
     rivals: list[str] = []
     with suppress(TesseraError):
         rivals += rivals_of(store, lease)
-        failed += failures.failed_relatives(store, lease.children, lease.dependencies)
-    omitted = [*failed, failures.Failure("a competing attempt", rivals, "")]
+        failed += briefing.failed_relatives(store, lease.children, lease.dependencies)
+    omitted = [*failed, briefing.Failure("a competing attempt", rivals, "")]
     return [
-        _headed("Why related tasks failed", failures.quoted_failures(failed)),
+        _headed("Why related tasks failed", briefing.quoted_failures(failed)),
         lessons_section(
-            store, lease.queue, *failures.subject_of(title, lease.kind, lease.brief), known=omitted
+            store, lease.queue, *briefing.subject_of(title, lease.kind, lease.brief), known=omitted
         ),
     ]
 

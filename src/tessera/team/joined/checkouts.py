@@ -14,7 +14,7 @@ from typing import Final, Literal
 import msgspec
 
 from tessera.api import untrusted
-from tessera.api.briefing.failures import UNREADABLE
+from tessera.api.briefing import UNREADABLE
 from tessera.core.documents import lenient
 from tessera.core.locations.repository_store import repository_of
 from tessera.core.task_addresses import origin_of, sender_of

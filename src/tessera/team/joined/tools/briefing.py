@@ -13,8 +13,8 @@ from typing import Final
 
 import msgspec
 
-from tessera.api.briefing import failures
-from tessera.api.briefing.failures import UNREADABLE
+from tessera.api import briefing
+from tessera.api.briefing import UNREADABLE
 from tessera.api.untrusted import Entry
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import TesseraError
@@ -43,23 +43,23 @@ class Briefing:
     def __init__(self, checkouts: Checkouts) -> None:
         self._checkouts = checkouts
         self._places = ""
-        self._failures: list[failures.Failure] = []
+        self._failures: list[briefing.Failure] = []
         self._lessons: list[Entry] = []
 
     def collect(self, store: Tessera, claim: Lease | Claimed, *, shows_notes: bool) -> None:
         """Look everything up. This blocks. The task's notes, if the claim shows them, explain releases."""
         task = store.task(claim.task_id)
-        self._failures += failures.failed_attempts(store, task)
+        self._failures += briefing.failed_attempts(store, task)
         handover = (
             claim.handover if isinstance(claim, Lease) and claim.handover else store.handover(task.task_id)
         )
         if not shows_notes and (reason := declines.last_reason(handover.notes)):
-            self._failures.append(failures.Failure("an earlier attempt", [task.task_id], reason))
-        self._failures += failures.failed_relatives(store, claim.children, claim.dependencies)
+            self._failures.append(briefing.Failure("an earlier attempt", [task.task_id], reason))
+        self._failures += briefing.failed_relatives(store, claim.children, claim.dependencies)
         earlier = [each.task_id for each in (*claim.dependencies, *claim.children)][:CHECKOUTS_MAX]
         self._places = self._checkouts.for_claim(store, task, earlier)
-        title, text = failures.subject_of(handover.title, task.kind, task.brief)
-        self._lessons += failures.similar_lessons(store, task.queue, title, text, self._failures)
+        title, text = briefing.subject_of(handover.title, task.kind, task.brief)
+        self._lessons += briefing.similar_lessons(store, task.queue, title, text, self._failures)
 
     def notes(self, bytes_max: int) -> list[str]:
         """Return notes that take at most `bytes_max` as JSON. Lessons go first, and failures last."""
@@ -77,10 +77,10 @@ class Briefing:
                 filter(
                     None,
                     [
-                        failures.quoted_failures(failed),
+                        briefing.quoted_failures(failed),
                         more,
                         *places,
-                        failures.quoted_lessons(entries, advice),
+                        briefing.quoted_lessons(entries, advice),
                     ],
                 )
             )
