@@ -15,7 +15,6 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.times.timestamps import rfc3339
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
-from tessera.repository import blockers
 from tessera.repository.config import Agents
 from tessera.repository.transcript import recording
 from tessera.worker import Context, Failed
