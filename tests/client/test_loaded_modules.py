@@ -103,7 +103,14 @@ def test_status_imports_the_team_only_if_there_is_one(tmp_path) -> None:
         store.define_queue("loads")
         store.enqueue(queue="loads", kind="k", brief={})
         modules = status_modules(tmp_path)
-        unwanted = {"tessera.repository.git", "tessera.messages", "tessera.core.failures", "psutil", *SLOW}
+        unwanted = {
+            "tessera.repository.git",
+            "tessera.messages",
+            "tessera.core.error_causes",
+            "tessera.core.account_errors",
+            "psutil",
+            *SLOW,
+        }
         assert modules & unwanted == set()
         assert sum(name.startswith("tessera") for name in modules) < 330
         store.define_queue("loads.landing")

@@ -57,7 +57,7 @@ assert names_wsl(lambda: tessera.serve(started=print))
 # Clients load these only when an operation needs them.
 for name in ("monitoring.triage.bulk_requeue", "queue.parking.review_authors"):
     import_module(f"tessera.{name}")
-for name in ("errors", "canonical", "core.failures.causes"):
+for name in ("errors", "canonical", "core.error_causes"):
     import_module(f"tessera.{name}")
 for name in tessera.models.__all__:
     getattr(tessera.models, name)

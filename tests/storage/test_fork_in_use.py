@@ -45,7 +45,7 @@ def test_a_child_forked_in_a_query_cannot_reopen_the_store(
     path: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """After a fork inside a query, the child cannot reopen that file, but can open another."""
-    monkeypatch.setattr("tessera.storage.sqlite.readers.LOOK_SECONDS_MAX", 0.01)
+    monkeypatch.setattr("tessera.storage.sqlite.readers.QUERY_WAIT_SECONDS_MAX", 0.01)
     other = f"{path}-other"
 
     def opens(name: str) -> str:

@@ -83,7 +83,7 @@ def engine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[DirectEn
     engine.submit(define_queue, OWNER, DefineQueue(name="q")).result()
     yield engine
     # An interrupt can lose a reader's slot, for which closing waits. No query is running any more.
-    monkeypatch.setattr(readers, "LOOK_SECONDS_MAX", 0.1)
+    monkeypatch.setattr(readers, "QUERY_WAIT_SECONDS_MAX", 0.1)
     engine.close()
 
 

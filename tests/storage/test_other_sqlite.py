@@ -24,8 +24,8 @@ OPENS_AND_CLOSES = (
 )
 ENQUEUES = """
 import sys, tessera
-from tessera.storage.sqlite import checkpoints
-checkpoints.CHECKPOINT_COMMITS = 1
+from tessera.storage.sqlite import wal
+wal.CHECKPOINT_COMMITS = 1
 print("begins", flush=True)
 with tessera.open(sys.argv[1]) as store:
     for _ in range(int(sys.argv[2])):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from typing import Any, Final
+from typing import Final
 
 # The grammar is ECMA-48's. No repetition can consume an ESC, so matching takes linear time.
 _CONTROL_SEQUENCE: Final = r"\x1b\[[0-?]*+[ -/]*+(?:[@-~]|\Z)"  # colors and cursor movement
@@ -12,8 +12,6 @@ _SHORT_SEQUENCE: Final = r"\x1b[ -/]*+[0-~]"  # such as a character set selectio
 _ESCAPES: Final = re.compile(f"{_CONTROL_SEQUENCE}|{_CONTROL_STRING}|{_SHORT_SEQUENCE}")
 _STYLES: Final = re.compile(r"\x1b\[[0-9;:]*+[mK]|\x1b\(B")
 _CONTROLS: Final = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
-
-
 
 
 def visible(text: str) -> str:

@@ -5,14 +5,12 @@ Why: docs/decisions/postgres.md#pooled-connections-keep-no-session-state
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
-from functools import cached_property
 from typing import Any, Final, cast
 
 import msgspec
 import psycopg
-from msgspec.structs import replace
 from psycopg import errors, pq
 from psycopg.conninfo import make_conninfo
 from psycopg.types.numeric import Int8Dumper
@@ -25,7 +23,6 @@ from tessera.core.limits import (
     STATEMENT_SECONDS_MAX,
 )
 from tessera.core.loggers import get_logger
-from tessera.core.rows import Row, Scalar
 from tessera.storage import catalogue, dialects
 from tessera.storage.port import LostRace
 from tessera.storage.postgres.dsn import Dsn

@@ -41,7 +41,8 @@ class _Endpoint(BaseEndpoint):
             raise
 
     def rows(self, table: Table, start: Row | None = None) -> Iterator[Row]:
-        sql = f"select {', '.join(table.columns)} from {table.name} {rows_after_clause(table, start, lambda n: f'?{n}')}"
+        clause = rows_after_clause(table, start, lambda n: f"?{n}")
+        sql = f"select {', '.join(table.columns)} from {table.name} {clause}"
         try:
             for row in self.connection.execute(sql, start or ()):
                 if table.name != "meta" or row[0] != MARK:
