@@ -2846,6 +2846,102 @@ class AsyncVerbs:
         """
         return await self._call("poll_feed", feed=feed, after=after, limit=limit, wait=wait_seconds)
 
+    async def search(self, query: str, *, limit: int = 10, after: str | None = None) -> models.SearchHits:
+        """Search results, records, files, reflexes, dead ends, notes and feed items together.
+
+        An API key without the `store` scope finds only the results and notes of its queues.
+
+        Args:
+            query: Words, a question or an error. Search operators are not supported.
+            limit: The maximum number of hits, up to 100.
+            after: Has no effect, because a search covers everything.
+
+        Returns:
+            The best `hits`.
+        """
+        return await self._call("search", query=query, limit=limit, after=after)
+
+    async def search_nouns(
+        self, query: str, store: str | None = None, bucket: str | None = None, *, limit: int = 10
+    ) -> list[models.NounScent]:
+        """Run a full-text search over stored JSON records and files. The API calls both "nouns".
+
+        Args:
+            query: The words to search for. Search operators are not supported.
+            store: Search only this record store.
+            bucket: Search only this bucket. With both `store` and `bucket`, both are searched.
+            limit: The maximum number of matches, up to 100.
+
+        Returns:
+            The matches, best first. Each has a summary of at most 150 tokens, and a `ref` for `read_noun`.
+
+        Raises:
+            NotFound: The bucket does not exist.
+        """
+        found: models.Nouns = await self._call(
+            "search_nouns", query=query, store=store, bucket=bucket, limit=limit
+        )
+        return found.nouns
+
+    async def noun(self, ref: str, *, home: str | None = None) -> models.Noun:
+        """Get the metadata of a stored JSON record or file that `search_nouns` found.
+
+        Args:
+            ref: The `ref` of a search result: "RECORD_STORE/KEY" for a record, or "BUCKET/KEY" for a file.
+            home: Where to look if `ref` is ambiguous: "store" (record stores) or "bucket" (files).
+
+        Returns:
+            The title, size, content type and latest versions, without the text.
+
+        Raises:
+            NotFound: The record or file does not exist.
+        """
+        return await self._call("noun", home=home, **_split_ref(ref))
+
+    async def read_noun(
+        self,
+        ref: str,
+        first: int = 0,
+        length: int = 4096,
+        *,
+        version: int | None = None,
+        home: str | None = None,
+    ) -> models.NounText:
+        """Read a byte range of the text of a stored JSON record or file.
+
+        Args:
+            ref: The `ref` of a search result: "STORE/KEY" or "BUCKET/KEY".
+            first: The byte offset to start at.
+            length: The maximum number of bytes, up to 65,536.
+            version: The version to read. Defaults to the latest.
+            home: Where to look if `ref` is ambiguous: "store" (record stores) or "bucket" (files).
+
+        Returns:
+            The `text`, and the `next` offset to pass as `first`, which is None at the end.
+
+        Raises:
+            NotFound: The record, file or version does not exist.
+            InvalidRequest: The file is not text. Use `get_object` to read its bytes.
+        """
+        return await self._call(
+            "read_noun", first=first, length=length, version=version, home=home, **_split_ref(ref)
+        )
+
+    async def match_reflex(self, query: str, *, limit: int = 10) -> models.Recalled:
+        """Search for saved procedures ("reflexes") and past failures that are relevant to a task.
+
+        The procedures are the records in the record store `tessera.reflexes`.
+
+        Args:
+            query: A description of the work.
+            limit: The maximum number of results, up to 100.
+
+        Returns:
+            The relevant saved procedures in `matches`, and similar dead tasks in `warnings`, most
+            similar first.
+        """
+        return await self._call("match_reflex", query=query, limit=limit)
+
     async def put_blob(self, data: bytes | BinaryIO, *, for_object: bool = False) -> str:
         """Store up to 16 MiB as a blob, identified by its SHA-256.
 
@@ -3105,160 +3201,6 @@ class AsyncVerbs:
         if not isinstance(data, bytes) and (not hasattr(data, "read")):
             raise InvalidRequest("body: expected bytes or a file opened in binary mode")
         return await self._transport.call(operation, strict_json(fields), data)
-
-    async def erase_records(
-        self,
-        store: str,
-        key: str | None = None,
-        *,
-        prefix: str | None = None,
-        all_keys: bool = False,
-        dry_run: bool = False,
-        purge: bool = True,
-        progress: ProgressCallback = ignore_progress,
-    ) -> models.ErasedKeys:
-        """Permanently erase records, with all their versions and search index entries.
-
-        Requires admin permission. If the call is interrupted, repeat it. Version numbers are never reused.
-
-        Args:
-            store: The record store's name.
-            key: Erase the record with this key, if it exists.
-            prefix: Erase every record whose key starts with this text.
-            all_keys: Erase every record in the record store.
-            dry_run: Report what would be erased, and change nothing.
-            purge: Finish by rewriting a SQLite store's file. In a series of calls, only the last needs to.
-            progress: Called after each request, as `progress(step, done, total)`.
-
-        Returns:
-            The number of records and versions.
-            `warning` is set if a SQLite file could not be purged.
-
-        Raises:
-            InvalidRequest: Not exactly one of `key`, `prefix` and `all_keys` is given.
-            InvalidState: A record is the dead end of a task that still exists.
-        """
-        fields = dict(store=store, key=key, prefix=prefix, all_keys=all_keys, purge=purge)
-        return await self._erase_keys("erase_records", fields, dry_run, progress)
-
-    async def erase_objects(
-        self,
-        bucket: str,
-        key: str | None = None,
-        *,
-        prefix: str | None = None,
-        all_keys: bool = False,
-        dry_run: bool = False,
-        purge: bool = True,
-        progress: ProgressCallback = ignore_progress,
-    ) -> models.ErasedKeys:
-        """Permanently erase objects, with all their versions, content and search index entries.
-
-        Requires admin permission. If the call is interrupted, repeat it. Version numbers are never reused.
-
-        Args:
-            bucket: The bucket's name.
-            key: Erase the object with this key, if it exists.
-            prefix: Erase every object whose key starts with this text.
-            all_keys: Erase every object in the bucket.
-            dry_run: Report what would be erased, and change nothing.
-            purge: Finish by rewriting a SQLite store's file. In a series of calls, only the last needs to.
-            progress: Called after each request, as `progress(step, done, total)`.
-
-        Returns:
-            The number of objects and versions. `shared` lists content that other objects or blobs keep.
-            `warning` is set if a SQLite file could not be purged.
-
-        Raises:
-            InvalidRequest: Not exactly one of `key`, `prefix` and `all_keys` is given.
-            NotFound: The bucket does not exist.
-        """
-        fields = dict(bucket=bucket, key=key, prefix=prefix, all_keys=all_keys, purge=purge)
-        return await self._erase_keys("erase_objects", fields, dry_run, progress)
-
-    async def erase_blob(
-        self,
-        sha256: str,
-        *,
-        dry_run: bool = False,
-        purge: bool = True,
-        progress: ProgressCallback = ignore_progress,
-    ) -> models.ErasedBlob:
-        """Permanently erase a blob. Requires admin permission.
-
-        Args:
-            sha256: The blob's hash.
-            dry_run: Report what would be erased, and change nothing.
-            purge: Finish by rewriting a SQLite store's file. In a series of calls, only the last needs to.
-            progress: Called after each request, as `progress(step, done, total)`.
-
-        Returns:
-            Whether the blob existed, and the `objects` and `tasks` that keep the same content.
-            `warning` is set if a SQLite file could not be purged.
-
-        Raises:
-            InvalidState: A step of an unfinished task needs the content.
-        """
-        return await self._erase_one("erase_blob", progress, sha256=sha256, dry_run=dry_run, purge=purge)
-
-    async def remove_queue(
-        self,
-        name: str,
-        *,
-        dry_run: bool = False,
-        purge: bool = True,
-        progress: ProgressCallback = ignore_progress,
-    ) -> models.RemovedQueue:
-        """Permanently remove an empty queue, with its notes, settings and dead ends.
-
-        Requires admin permission. The ids and receipts of its former tasks stay.
-
-        Args:
-            name: The queue's name, which a new queue can then use.
-            dry_run: Report what would be erased, and change nothing.
-            purge: Finish by rewriting a SQLite store's file. In a series of calls, only the last needs to.
-            progress: Called after each request, as `progress(step, done, total)`.
-
-        Returns:
-            Whether the queue existed, and what it had. `warning` is set if a SQLite file could not be purged.
-
-        Raises:
-            InvalidState: The queue has tasks, schedules or an unfinished import, or belongs to a workspace.
-        """
-        return await self._erase_one("remove_queue", progress, name=name, dry_run=dry_run, purge=purge)
-
-    async def purge(self) -> models.Erasure:
-        """Remove what remains of deleted data from a SQLite store's file and log. Requires admin permission.
-
-        Call this if an erasure returned a `warning`. Other writers wait while the file is rewritten.
-
-        Returns:
-            A response whose `purged` is False on PostgreSQL and D1, which manage their own files.
-
-        Raises:
-            Unavailable: A long read is using the log, or the disk has no room for the rewrite.
-        """
-        return await self._erase_one("purge", ignore_progress)
-
-    async def _erase_keys(
-        self, verb: str, fields: dict[str, Any], dry_run: bool, progress: ProgressCallback
-    ) -> models.ErasedKeys:
-        preview: models.ErasedKeys = await self._call(verb, dry_run=True, **fields)
-        if dry_run:
-            return preview
-        total = models.ErasedKeys(more=True)
-        while total.more:
-            total = total.plus(await self._call(verb, after=total.next, **fields))
-            progress("erasing", total.versions, max(preview.versions, total.versions))
-        return total
-
-    async def _erase_one(self, verb: str, progress: ProgressCallback, **fields: Any) -> Any:
-        first = last = await self._call(verb, **fields)
-        while last.more:
-            progress("erasing", 0, 1)
-            last = await self._call(verb, **fields)
-        progress("erasing", 1, 1)
-        return structs.replace(first, more=False, purged=last.purged, warning=last.warning)
 
     async def define_workspace(self, workspace_id: str, name: str) -> models.Workspace:
         """Create a workspace (a tenant), or rename an existing one. Requires admin permission.
@@ -3588,102 +3530,6 @@ class AsyncVerbs:
             were abandoned (`void`), and how many stored claims passed the check (`verified`).
         """
         return await self._call("recover_claims")
-
-    async def search(self, query: str, *, limit: int = 10, after: str | None = None) -> models.SearchHits:
-        """Search results, records, files, reflexes, dead ends, notes and feed items together.
-
-        An API key without the `store` scope finds only the results and notes of its queues.
-
-        Args:
-            query: Words, a question or an error. Search operators are not supported.
-            limit: The maximum number of hits, up to 100.
-            after: Has no effect, because a search covers everything.
-
-        Returns:
-            The best `hits`.
-        """
-        return await self._call("search", query=query, limit=limit, after=after)
-
-    async def search_nouns(
-        self, query: str, store: str | None = None, bucket: str | None = None, *, limit: int = 10
-    ) -> list[models.NounScent]:
-        """Run a full-text search over stored JSON records and files. The API calls both "nouns".
-
-        Args:
-            query: The words to search for. Search operators are not supported.
-            store: Search only this record store.
-            bucket: Search only this bucket. With both `store` and `bucket`, both are searched.
-            limit: The maximum number of matches, up to 100.
-
-        Returns:
-            The matches, best first. Each has a summary of at most 150 tokens, and a `ref` for `read_noun`.
-
-        Raises:
-            NotFound: The bucket does not exist.
-        """
-        found: models.Nouns = await self._call(
-            "search_nouns", query=query, store=store, bucket=bucket, limit=limit
-        )
-        return found.nouns
-
-    async def noun(self, ref: str, *, home: str | None = None) -> models.Noun:
-        """Get the metadata of a stored JSON record or file that `search_nouns` found.
-
-        Args:
-            ref: The `ref` of a search result: "RECORD_STORE/KEY" for a record, or "BUCKET/KEY" for a file.
-            home: Where to look if `ref` is ambiguous: "store" (record stores) or "bucket" (files).
-
-        Returns:
-            The title, size, content type and latest versions, without the text.
-
-        Raises:
-            NotFound: The record or file does not exist.
-        """
-        return await self._call("noun", home=home, **_split_ref(ref))
-
-    async def read_noun(
-        self,
-        ref: str,
-        first: int = 0,
-        length: int = 4096,
-        *,
-        version: int | None = None,
-        home: str | None = None,
-    ) -> models.NounText:
-        """Read a byte range of the text of a stored JSON record or file.
-
-        Args:
-            ref: The `ref` of a search result: "STORE/KEY" or "BUCKET/KEY".
-            first: The byte offset to start at.
-            length: The maximum number of bytes, up to 65,536.
-            version: The version to read. Defaults to the latest.
-            home: Where to look if `ref` is ambiguous: "store" (record stores) or "bucket" (files).
-
-        Returns:
-            The `text`, and the `next` offset to pass as `first`, which is None at the end.
-
-        Raises:
-            NotFound: The record, file or version does not exist.
-            InvalidRequest: The file is not text. Use `get_object` to read its bytes.
-        """
-        return await self._call(
-            "read_noun", first=first, length=length, version=version, home=home, **_split_ref(ref)
-        )
-
-    async def match_reflex(self, query: str, *, limit: int = 10) -> models.Recalled:
-        """Search for saved procedures ("reflexes") and past failures that are relevant to a task.
-
-        The procedures are the records in the record store `tessera.reflexes`.
-
-        Args:
-            query: A description of the work.
-            limit: The maximum number of results, up to 100.
-
-        Returns:
-            The relevant saved procedures in `matches`, and similar dead tasks in `warnings`, most
-            similar first.
-        """
-        return await self._call("match_reflex", query=query, limit=limit)
 
     async def find_tasks(
         self,
@@ -4158,6 +4004,201 @@ class AsyncVerbs:
             "costs", queue=queue, since=since, until=until, by_label=by_label, labels=labels
         )
 
+    async def erase_tasks(
+        self,
+        task_ids: Sequence[str] | None = None,
+        *,
+        labels: Mapping[str, str] | None = None,
+        dry_run: bool = False,
+        purge: bool = True,
+        progress: ProgressCallback = ignore_progress,
+    ) -> models.ErasedTasks:
+        """Permanently erase finished tasks, with their children, retries, reruns and clean-up tasks.
+
+        Their ids, receipts and costs remain. If the call is interrupted, repeat it. Requires admin permission
+        for all queues.
+
+        Args:
+            task_ids: The ids of up to 1,000 tasks.
+            labels: Instead of ids, erase the tasks that have all of these labels.
+            dry_run: Report what would be erased, and change nothing.
+            purge: Finish by rewriting a SQLite store's file. In a series of erasures, only the last needs to.
+            progress: Called with "tasks", the number erased so far and the total.
+
+        Returns:
+            The numbers of tasks found (`total`) and `erased`, and the `related` tasks and `schedules` that
+            stay. `warning` is set if bytes may remain in a SQLite file.
+
+        Raises:
+            NotFound: No task has ever had one of the ids.
+            InvalidState: A task is unfinished, or unfinished work needs it.
+        """
+        request = dict(task_ids=task_ids, labels=labels, dry_run=dry_run, purge=purge)
+        first = response = await self._call("erase_tasks", **request)
+        erased = first.erased
+        progress("tasks", erased, first.total)
+        while response.more:
+            response = await self._call("erase_tasks", after=response.next, **request)
+            erased += response.erased
+            progress("tasks", erased, max(erased, first.total))
+        return replace(
+            first, erased=erased, more=False, next=None, purged=response.purged, warning=response.warning
+        )
+
+    async def erase_records(
+        self,
+        store: str,
+        key: str | None = None,
+        *,
+        prefix: str | None = None,
+        all_keys: bool = False,
+        dry_run: bool = False,
+        purge: bool = True,
+        progress: ProgressCallback = ignore_progress,
+    ) -> models.ErasedKeys:
+        """Permanently erase records, with all their versions and search index entries.
+
+        Requires admin permission. If the call is interrupted, repeat it. Version numbers are never reused.
+
+        Args:
+            store: The record store's name.
+            key: Erase the record with this key, if it exists.
+            prefix: Erase every record whose key starts with this text.
+            all_keys: Erase every record in the record store.
+            dry_run: Report what would be erased, and change nothing.
+            purge: Finish by rewriting a SQLite store's file. In a series of calls, only the last needs to.
+            progress: Called after each request, as `progress(step, done, total)`.
+
+        Returns:
+            The number of records and versions.
+            `warning` is set if a SQLite file could not be purged.
+
+        Raises:
+            InvalidRequest: Not exactly one of `key`, `prefix` and `all_keys` is given.
+            InvalidState: A record is the dead end of a task that still exists.
+        """
+        fields = dict(store=store, key=key, prefix=prefix, all_keys=all_keys, purge=purge)
+        return await self._erase_keys("erase_records", fields, dry_run, progress)
+
+    async def erase_objects(
+        self,
+        bucket: str,
+        key: str | None = None,
+        *,
+        prefix: str | None = None,
+        all_keys: bool = False,
+        dry_run: bool = False,
+        purge: bool = True,
+        progress: ProgressCallback = ignore_progress,
+    ) -> models.ErasedKeys:
+        """Permanently erase objects, with all their versions, content and search index entries.
+
+        Requires admin permission. If the call is interrupted, repeat it. Version numbers are never reused.
+
+        Args:
+            bucket: The bucket's name.
+            key: Erase the object with this key, if it exists.
+            prefix: Erase every object whose key starts with this text.
+            all_keys: Erase every object in the bucket.
+            dry_run: Report what would be erased, and change nothing.
+            purge: Finish by rewriting a SQLite store's file. In a series of calls, only the last needs to.
+            progress: Called after each request, as `progress(step, done, total)`.
+
+        Returns:
+            The number of objects and versions. `shared` lists content that other objects or blobs keep.
+            `warning` is set if a SQLite file could not be purged.
+
+        Raises:
+            InvalidRequest: Not exactly one of `key`, `prefix` and `all_keys` is given.
+            NotFound: The bucket does not exist.
+        """
+        fields = dict(bucket=bucket, key=key, prefix=prefix, all_keys=all_keys, purge=purge)
+        return await self._erase_keys("erase_objects", fields, dry_run, progress)
+
+    async def erase_blob(
+        self,
+        sha256: str,
+        *,
+        dry_run: bool = False,
+        purge: bool = True,
+        progress: ProgressCallback = ignore_progress,
+    ) -> models.ErasedBlob:
+        """Permanently erase a blob. Requires admin permission.
+
+        Args:
+            sha256: The blob's hash.
+            dry_run: Report what would be erased, and change nothing.
+            purge: Finish by rewriting a SQLite store's file. In a series of calls, only the last needs to.
+            progress: Called after each request, as `progress(step, done, total)`.
+
+        Returns:
+            Whether the blob existed, and the `objects` and `tasks` that keep the same content.
+            `warning` is set if a SQLite file could not be purged.
+
+        Raises:
+            InvalidState: A step of an unfinished task needs the content.
+        """
+        return await self._erase_one("erase_blob", progress, sha256=sha256, dry_run=dry_run, purge=purge)
+
+    async def remove_queue(
+        self,
+        name: str,
+        *,
+        dry_run: bool = False,
+        purge: bool = True,
+        progress: ProgressCallback = ignore_progress,
+    ) -> models.RemovedQueue:
+        """Permanently remove an empty queue, with its notes, settings and dead ends.
+
+        Requires admin permission. The ids and receipts of its former tasks stay.
+
+        Args:
+            name: The queue's name, which a new queue can then use.
+            dry_run: Report what would be erased, and change nothing.
+            purge: Finish by rewriting a SQLite store's file. In a series of calls, only the last needs to.
+            progress: Called after each request, as `progress(step, done, total)`.
+
+        Returns:
+            Whether the queue existed, and what it had. `warning` is set if a SQLite file could not be purged.
+
+        Raises:
+            InvalidState: The queue has tasks, schedules or an unfinished import, or belongs to a workspace.
+        """
+        return await self._erase_one("remove_queue", progress, name=name, dry_run=dry_run, purge=purge)
+
+    async def purge(self) -> models.Erasure:
+        """Remove what remains of deleted data from a SQLite store's file and log. Requires admin permission.
+
+        Call this if an erasure returned a `warning`. Other writers wait while the file is rewritten.
+
+        Returns:
+            A response whose `purged` is False on PostgreSQL and D1, which manage their own files.
+
+        Raises:
+            Unavailable: A long read is using the log, or the disk has no room for the rewrite.
+        """
+        return await self._erase_one("purge", ignore_progress)
+
+    async def _erase_keys(
+        self, verb: str, fields: dict[str, Any], dry_run: bool, progress: ProgressCallback
+    ) -> models.ErasedKeys:
+        preview: models.ErasedKeys = await self._call(verb, dry_run=True, **fields)
+        if dry_run:
+            return preview
+        total = models.ErasedKeys(more=True)
+        while total.more:
+            total = total.plus(await self._call(verb, after=total.next, **fields))
+            progress("erasing", total.versions, max(preview.versions, total.versions))
+        return total
+
+    async def _erase_one(self, verb: str, progress: ProgressCallback, **fields: Any) -> Any:
+        first = last = await self._call(verb, **fields)
+        while last.more:
+            progress("erasing", 0, 1)
+            last = await self._call(verb, **fields)
+        progress("erasing", 1, 1)
+        return structs.replace(first, more=False, purged=last.purged, warning=last.warning)
+
     async def set_retention(self, what: str, name: str, days: float | None) -> models.Term:
         """Set how long one type of data is kept. Requires admin permission.
 
@@ -4245,47 +4286,6 @@ class AsyncVerbs:
             NotFound: No task with this id was removed.
         """
         return await self._call("removed_task", task_id=task_id, size=size)
-
-    async def erase_tasks(
-        self,
-        task_ids: Sequence[str] | None = None,
-        *,
-        labels: Mapping[str, str] | None = None,
-        dry_run: bool = False,
-        purge: bool = True,
-        progress: ProgressCallback = ignore_progress,
-    ) -> models.ErasedTasks:
-        """Permanently erase finished tasks, with their children, retries, reruns and clean-up tasks.
-
-        Their ids, receipts and costs remain. If the call is interrupted, repeat it. Requires admin permission
-        for all queues.
-
-        Args:
-            task_ids: The ids of up to 1,000 tasks.
-            labels: Instead of ids, erase the tasks that have all of these labels.
-            dry_run: Report what would be erased, and change nothing.
-            purge: Finish by rewriting a SQLite store's file. In a series of erasures, only the last needs to.
-            progress: Called with "tasks", the number erased so far and the total.
-
-        Returns:
-            The numbers of tasks found (`total`) and `erased`, and the `related` tasks and `schedules` that
-            stay. `warning` is set if bytes may remain in a SQLite file.
-
-        Raises:
-            NotFound: No task has ever had one of the ids.
-            InvalidState: A task is unfinished, or unfinished work needs it.
-        """
-        request = dict(task_ids=task_ids, labels=labels, dry_run=dry_run, purge=purge)
-        first = response = await self._call("erase_tasks", **request)
-        erased = first.erased
-        progress("tasks", erased, first.total)
-        while response.more:
-            response = await self._call("erase_tasks", after=response.next, **request)
-            erased += response.erased
-            progress("tasks", erased, max(erased, first.total))
-        return replace(
-            first, erased=erased, more=False, next=None, purged=response.purged, warning=response.warning
-        )
 
     async def export_entries(
         self,

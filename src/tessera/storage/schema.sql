@@ -552,7 +552,7 @@ create table questions (
   expires_at integer,
   is_withdrawn integer not null default 0,
   -- What a question is for, and what it is about, as JSON (see core/purposes.py). `closed_as` is 'answered' or 'withdrawn'
-  -- once a question that has a purpose is closed. Earlier releases leave these columns null (see storage/old_markers.py).
+  -- once a question that has a purpose is closed. Earlier releases leave these columns null (see core/old_markers.py).
   purpose text,
   subject text,
   closed_as text
