@@ -47,7 +47,7 @@ ROLL_UP_ON_SIGNAL = """
 import asyncio, signal
 from tessera.access.grants import OWNER
 from tessera.core.models import Nothing
-from tessera.server import rollup_timer
+from tessera.server import running
 from tessera.api.operations import SURFACE
 async def roll_up(engine, is_billed):
     update, asked = SURFACE["update_statistics"].run(), asyncio.Event()
@@ -56,7 +56,7 @@ async def roll_up(engine, is_billed):
         asked.clear()
         await engine.submit(update, OWNER, Nothing())
 signal.signal(signal.SIGUSR1, signal.SIG_IGN)
-rollup_timer.run_rollup_timer = roll_up
+running.run_rollup_timer = roll_up
 """
 
 

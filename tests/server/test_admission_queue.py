@@ -132,16 +132,17 @@ def test_thousands_of_abandoned_claims_do_not_block_the_next() -> None:
         inside = await fill_permits(gate)
         left = []
 
-        def leave(turn: Any) -> None:
-            left.append(turn)
-            gate.release(turn, leased=False)
+        async def leave() -> None:
+            permit = await gate.acquire("k", 1, parked=True)
+            left.append(permit)
+            gate.release(permit, leased=False)
 
-        for _ in range(3_000):
-            gate.request_permit(leave, "k", 1, parked=True)
+        abandoned = asyncio.gather(*(leave() for _ in range(3_000)))
         last = await queue_claim(gate, "k")
         gate.release(inside[0], leased=False)
         await last
         assert len(left) == 3_000
+        await abandoned
 
     run_scenario(scenario, pending=10_000)
 

@@ -1,6 +1,10 @@
 """What an agent should know before it starts a task: earlier failures, and lessons from similar tasks.
 
-A task that cannot be read is skipped: retention may have removed it, or the key may not cover its queue.
+Failures are those of the task's earlier attempts, its children and its dependencies. Lessons are reflexes
+(saved procedures) and dead ends (failed tasks) that resemble it. A task that cannot be read is skipped:
+retention may have removed it, or the key may not cover its queue.
+
+Why: docs/decisions/files-and-search.md#lessons-in-prompts
 """
 
 from __future__ import annotations
@@ -35,6 +39,7 @@ _EXPIRED: Final = "The lease expired: its worker stopped or ran out of time, and
 _FAILURES_INTRODUCTION: Final = (
     f"These failures concern your task. Others wrote the reasons.\n{untrusted.WARNING}"
 )
+
 ENTRIES_MAX: Final = 3  # of reflexes, and of dead ends
 CANDIDATES_MAX: Final = 50  # of each; many dead ends may have one error
 # Below this, tasks mostly share only a topic. Why: docs/decisions/files-and-search.md#lessons-in-prompts
@@ -56,13 +61,13 @@ class Failure(NamedTuple):
 def failed_attempts(store: Tessera, task: TaskView) -> Iterator[Failure]:
     """Yield the latest failure of a leased task, and that of the task that it retries."""
     if task.attempts > 1 and (task.failures or task.last_error):
-        yield Failure("an earlier attempt", [task.task_id], failure_reason(store, task))
+        yield Failure("an earlier attempt", [task.task_id], _failure_reason(store, task))
     if task.requeued_from:
         with suppress(*UNREADABLE):
             earlier = store.task(task.requeued_from)
             if earlier.state in _FAILED_STATES:
                 yield Failure(
-                    "the task that yours retries", [earlier.task_id], failure_reason(store, earlier)
+                    "the task that yours retries", [earlier.task_id], _failure_reason(store, earlier)
                 )
 
 
@@ -74,7 +79,7 @@ def failed_relatives(
     yield from _grouped(store, "dependencies", dependencies)
 
 
-def failure_reason(store: Tessera, task: TaskView) -> str:
+def _failure_reason(store: Tessera, task: TaskView) -> str:
     """Return why a task last failed or was cancelled, redacted. It is empty if no reason was given."""
     if task.state == "cancelled":
         reason = f"Cancelled: {task.cancel_reason or 'no reason was given'}"
@@ -88,7 +93,7 @@ def failure_reason(store: Tessera, task: TaskView) -> str:
 
 def quoted_failures(failures: Iterable[Failure]) -> str:
     """Return the text for an agent, which is empty without failures."""
-    return untrusted.block("failures", _FAILURES_INTRODUCTION, map(_entry, failures))
+    return untrusted.block("failures", _FAILURES_INTRODUCTION, map(_failure_entry, failures))
 
 
 def _grouped(store: Tessera, what: str, outcomes: Sequence[Outcome]) -> Iterator[Failure]:
@@ -97,7 +102,7 @@ def _grouped(store: Tessera, what: str, outcomes: Sequence[Outcome]) -> Iterator
     by_reason: dict[str, list[str]] = {}
     for task_id in failed[:TASKS_READ_MAX]:
         with suppress(*UNREADABLE):
-            by_reason.setdefault(failure_reason(store, store.task(task_id)), []).append(task_id)
+            by_reason.setdefault(_failure_reason(store, store.task(task_id)), []).append(task_id)
     shown = [Failure(what, task_ids, reason) for reason, task_ids in by_reason.items()][:REASONS_MAX]
     yield from shown
     explained = {task_id for each in shown for task_id in each.task_ids}
@@ -111,7 +116,7 @@ def _submitted_reason(store: Tessera, task: TaskView) -> str:
     return untrusted.as_text(failed[-1].error or failed[-1].output or "") if failed else ""
 
 
-def _entry(failure: Failure) -> untrusted.Entry:
+def _failure_entry(failure: Failure) -> untrusted.Entry:
     tasks = ", ".join(failure.task_ids[:IDS_MAX])
     if more := len(failure.task_ids[IDS_MAX:]):
         tasks += f" and {more:,} more"
@@ -181,7 +186,7 @@ def _dead_ends(
         error = record.value["last_error"]
         if record.value.get("queue") == queue:
             with suppress(*UNREADABLE):
-                error = failure_reason(store, store.task(task_id))
+                error = _failure_reason(store, store.task(task_id))
                 title = store.handover(task_id).title
         if error and error not in seen:
             seen.add(error)

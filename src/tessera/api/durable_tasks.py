@@ -13,8 +13,8 @@ from tessera.core.limits import PAGE_DEFAULT, PAGE_MAX
 from tessera.core.names import DEFAULT_MAILBOX
 
 
-class StepMethods:
-    """The methods of `Tessera` that record the results of a task's steps and read them back."""
+class DurableTaskMethods:
+    """The methods of `Tessera` that record a task's steps, and those behind the methods of `Handle`."""
 
     _transport: Any
     _call: Callable[..., Any]
@@ -300,35 +300,6 @@ class StepMethods:
         """
         return self._call("group_results", task_id=task_id, groups=list(groups), after=after, limit=limit)
 
-
-def step_key(store: StepMethods, task_id: str, name: str) -> str:
-    """Return the key of a task's last step with this name or key. Raise `NotFound` if it has none."""
-    keys = []
-    cursor = 0
-    more = True
-    while more:
-        page = store.steps(task_id, after=cursor, limit=PAGE_MAX)
-        keys += [step.key for step in page.steps if step.kind != "internal" and name in (step.name, step.key)]
-        cursor = page.cursor
-        more = page.more
-    if not keys:
-        raise NotFound(f"task {task_id} has no step {name!r}: see `tessera steps {task_id}`")
-    return keys[-1]
-
-
-def visible_doubts(store: StepMethods, task_id: str) -> models.Doubts:
-    """Return a task's doubts, or none if the task is gone or the key may not see its steps."""
-    try:
-        return store.doubts(task_id)
-    except (NotFound, Forbidden):
-        return models.Doubts([], more=False)
-
-
-class ApplicationMethods:
-    """The methods of `Tessera` behind `Handle.stream`, `Handle.send`, `Handle.cost` and `Handle.rerun`."""
-
-    _call: Callable[..., Any]
-
     # Streams, messages and budgets
 
     def stream(
@@ -576,3 +547,26 @@ class ApplicationMethods:
             InvalidState: The task's steps were not recorded by a durable task of this version.
         """
         return self._call("rerun", task_id=task_id, from_step=from_step, new_task_id=new_task_id).task_id
+
+
+def step_key(store: DurableTaskMethods, task_id: str, name: str) -> str:
+    """Return the key of a task's last step with this name or key. Raise `NotFound` if it has none."""
+    keys = []
+    cursor = 0
+    more = True
+    while more:
+        page = store.steps(task_id, after=cursor, limit=PAGE_MAX)
+        keys += [step.key for step in page.steps if step.kind != "internal" and name in (step.name, step.key)]
+        cursor = page.cursor
+        more = page.more
+    if not keys:
+        raise NotFound(f"task {task_id} has no step {name!r}: see `tessera steps {task_id}`")
+    return keys[-1]
+
+
+def visible_doubts(store: DurableTaskMethods, task_id: str) -> models.Doubts:
+    """Return a task's doubts, or none if the task is gone or the key may not see its steps."""
+    try:
+        return store.doubts(task_id)
+    except (NotFound, Forbidden):
+        return models.Doubts([], more=False)

@@ -12,8 +12,8 @@ from tessera import models
 from tessera.core.progress import ProgressCallback, ignore_progress
 
 
-class TaskErasureMethods:
-    """The method of `Tessera` that erases tasks on request."""
+class ErasureMethods:
+    """The methods of `Tessera` that erase tasks and stored data, and control how long they are kept."""
 
     _call: Callable[..., Any]
 
@@ -57,12 +57,6 @@ class TaskErasureMethods:
         return replace(
             first, erased=erased, more=False, next=None, purged=response.purged, warning=response.warning
         )
-
-
-class DataErasureMethods:
-    """The methods of `Tessera` that erase stored data on request."""
-
-    _call: Callable[..., Any]
 
     def erase_records(
         self,
@@ -217,12 +211,6 @@ class DataErasureMethods:
             last = self._call(verb, **fields)
         progress("erasing", 1, 1)
         return structs.replace(first, more=False, purged=last.purged, warning=last.warning)
-
-
-class RetentionMethods:
-    """The methods of `Tessera` that control how long data is kept."""
-
-    _call: Callable[..., Any]
 
     def set_retention(self, what: str, name: str, days: float | None) -> models.Term:
         """Set how long one type of data is kept. Requires admin permission.

@@ -1,4 +1,4 @@
-"""`Tessera` methods for what people and workers tell each other: notes, questions and transcripts."""
+"""`Tessera` methods for notes, questions, worker instructions, task summaries and transcripts."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tessera.core.purposes import NoteKind, Purpose, Subject
 
 
 class HandoverMethods:
-    """The methods of `Tessera` for notes, questions, instructions and task summaries."""
+    """The methods of `Tessera` for notes, questions, instructions, task summaries and transcripts."""
 
     _call: Callable[..., Any]
 
@@ -292,12 +292,6 @@ class HandoverMethods:
         """
         found: models.QueueInstructions = self._call("instructions", queue=queue)
         return found.instructions
-
-
-class TranscriptMethods:
-    """The methods of `Tessera` that record and read what happened during a task's attempts."""
-
-    _call: Callable[..., Any]
 
     # Transcripts
 

@@ -7,6 +7,7 @@ from typing import Any, Unpack
 
 from tessera import models
 from tessera.api.typed_arguments import GrantFields, KeyFields
+from tessera.core.errors import Forbidden, ScopeDenied
 
 
 class KeyMethods:
@@ -124,3 +125,12 @@ class KeyMethods:
             The `keys`, each with its `seconds_left` and a `warning` for people, and `caller_key_id`.
         """
         return self._call("expiring_keys", own=own)
+
+
+def is_admin(store: KeyMethods) -> bool:
+    """Return True if `store` was opened with admin permission, which is tested by listing API keys."""
+    try:
+        store.keys_page(limit=1)
+    except (Forbidden, ScopeDenied):
+        return False
+    return True

@@ -10,7 +10,7 @@ from tessera.core.errors import InvalidRequest
 
 
 class RecordMethods:
-    """The methods of `Tessera` for versioned JSON documents (records) and append-only streams (feeds)."""
+    """The methods of `Tessera` for records and feeds, and for searching what is stored."""
 
     _call: Callable[..., Any]
     _all_pages: Callable[[str], list[Any]]
@@ -175,12 +175,6 @@ class RecordMethods:
             The `items`, and the `next` cursor to pass as `after`.
         """
         return self._call("poll_feed", feed=feed, after=after, limit=limit, wait=wait_seconds)
-
-
-class RecallMethods:
-    """The methods of `Tessera` that search stored records, files and saved procedures."""
-
-    _call: Callable[..., Any]
 
     # Recall
 

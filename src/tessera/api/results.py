@@ -17,6 +17,7 @@ from tessera.core.errors import TesseraError
 from tessera.models import Listing, Result, TaskLine, Tasks, TaskView
 from tessera.queue.models import Lease, Receipt
 
+# The field types that cannot contain a JSON document.
 _FLAT: Final = frozenset(("str", "int", "float", "bool", "None", "UnsetType", "list[str]"))
 
 
@@ -43,6 +44,19 @@ class QueueResults(Listing, frozen=True):
 
     results: list[TaskResult]
     next: str | None
+
+
+class ReceiptsAndLeases(Struct, frozen=True):
+    """The result of `submit_and_claim`: a receipt or error for each submit, and the new leases.
+
+    If `leases` is empty, wait `retry_after_seconds` and call `claim_batch`. If claiming failed, no error is
+    raised: `leases` is empty and `retry_after_seconds` is 0. If the problem persists, `claim_batch` raises
+    the error.
+    """
+
+    results: list[Receipt | TesseraError]
+    leases: list[Lease]
+    retry_after_seconds: int
 
 
 def results_of(page: Tasks, lines: Sequence[TaskLine] = ()) -> list[TaskResult]:
@@ -73,19 +87,6 @@ def result_of(task: TaskView, line: TaskLine | None, submits: Sequence[Result]) 
         error=None if error is None else error.rstrip(),
         brief=task.brief,
     )
-
-
-class ReceiptsAndLeases(Struct, frozen=True):
-    """The result of `submit_and_claim`: a receipt or error for each submit, and the new leases.
-
-    If `leases` is empty, wait `retry_after_seconds` and call `claim_batch`. If claiming failed, no error is
-    raised: `leases` is empty and `retry_after_seconds` is 0. If the problem persists, `claim_batch` raises
-    the error.
-    """
-
-    results: list[Receipt | TesseraError]
-    leases: list[Lease]
-    retry_after_seconds: int
 
 
 def with_values(response: Any) -> Any:

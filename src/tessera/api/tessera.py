@@ -15,13 +15,13 @@ from msgspec.structs import asdict
 from tessera import models
 from tessera.api.blobs import BlobMethods
 from tessera.api.claims import LiteMethods
-from tessera.api.durable_tasks import ApplicationMethods, StepMethods
-from tessera.api.erasure import DataErasureMethods, RetentionMethods, TaskErasureMethods
-from tessera.api.handover import HandoverMethods, TranscriptMethods
+from tessera.api.durable_tasks import DurableTaskMethods
+from tessera.api.erasure import ErasureMethods
+from tessera.api.handover import HandoverMethods
 from tessera.api.keys import KeyMethods
 from tessera.api.limits import LimitMethods
 from tessera.api.maintenance import ExportMethods, MaintenanceMethods
-from tessera.api.records import RecallMethods, RecordMethods
+from tessera.api.records import RecordMethods
 from tessera.api.results import QueueResults, ReceiptsAndLeases, results_of, with_values
 from tessera.api.schedules import ScheduleMethods
 from tessera.api.statistics import StatisticsMethods
@@ -74,19 +74,14 @@ class Tessera(
     ScheduleMethods,
     LimitMethods,
     HandoverMethods,
-    TranscriptMethods,
-    StepMethods,
-    ApplicationMethods,
+    DurableTaskMethods,
     StatisticsMethods,
     KeyMethods,
     RecordMethods,
     BlobMethods,
-    DataErasureMethods,
     LiteMethods,
-    RecallMethods,
     TriageMethods,
-    RetentionMethods,
-    TaskErasureMethods,
+    ErasureMethods,
     ExportMethods,
     MaintenanceMethods,
 ):

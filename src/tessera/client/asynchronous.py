@@ -244,9 +244,8 @@ class AsyncClient(AsyncTessera):
     @property
     def url(self) -> str:
         """The service's URL."""
-        door = self._transport
-        assert isinstance(door, AsyncHttpTransport)
-        return door.wire.endpoint.url
+        assert isinstance(self._transport, AsyncHttpTransport)
+        return self._transport.wire.endpoint.url
 
 
 def async_transport(wire: Wire, retry_policy: RetryPolicy, runtime: Runtime) -> AsyncHttpTransport:

@@ -1,5 +1,7 @@
 """The clients' HTTP connections: their reuse, their timeouts, and their safety after a fork.
 
+Each process keeps its own connections. A request times out on silence, within a generous overall limit.
+
 Why: docs/decisions/clients-and-workers.md#transfers-time-out-on-silence
 """
 

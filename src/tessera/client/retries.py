@@ -1,5 +1,8 @@
 """Classify the errors of HTTP requests, and decide which to retry and when.
 
+A response may come from a proxy, a gateway or a sign-in page instead of the service. It then counts as an
+outage, and never as the store's rejection of the request.
+
 Why: docs/decisions/clients-and-workers.md#only-the-store-can-reject-a-result
 """
 

@@ -123,9 +123,8 @@ class Client(Tessera):
     @property
     def url(self) -> str:
         """The service's URL."""
-        door = self._transport
-        assert isinstance(door, HttpTransport)
-        return door.wire.endpoint.url
+        assert isinstance(self._transport, HttpTransport)
+        return self._transport.wire.endpoint.url
 
 
 def is_tessera(url: str, runtime: Runtime) -> bool:

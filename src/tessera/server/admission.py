@@ -4,32 +4,21 @@
 is bounded in length and time, and fair across API keys. Heartbeats, submits, cancellations and key lookups
 bypass this queue, so they never wait behind claims.
 
-Such a request submits results and then claims more tasks (a chained claim). The submits always run. The claim
-runs only if the limit has room immediately. Otherwise the claim is skipped, and the client sends an ordinary
-claim, which waits its turn.
-
 Why: docs/decisions/service.md#adaptive-admission-control
-
-Why: docs/decisions/service.md#chained-claims-never-overtake
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections import Counter, deque
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from functools import partial
-from typing import Any, Final
 
-from msgspec import Struct, structs
+from msgspec import Struct
 
-from tessera.access.grants import Caller
 from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.queue.models import SubmitAndClaim, SubmittedAndClaimed
-from tessera.queue.submit_and_claim import BehindWaitingClaims, without_claim
 from tessera.server.throttling import AdmissionLimit, Buckets, FairQueue
 from tessera.storage.metrics import EngineMetrics
 
@@ -38,8 +27,6 @@ _MINUTE = 60
 QUOTA = "quota"
 FULL = "full"
 LATE = "late"
-# Further requests run a few at a time, so that they cannot stall the event loop.
-CONCURRENT_SUBMITS_MAX: Final = 256
 
 
 class Permit(Struct):
@@ -49,13 +36,10 @@ class Permit(Struct):
     since_us: int  # time of admission
 
 
-Callback = Callable[[Permit | TesseraError], None]
-
-
 class QueueEntry(Struct, eq=False):
     """A claim or batch of claims that is waiting for its turn to run."""
 
-    callback: Callback
+    future: asyncio.Future[Permit]
     claims: int
     until_us: int  # deadline for admission
     removed: bool = False  # no longer in the queue
@@ -84,7 +68,6 @@ class AdmissionQueue:
         self._queue: FairQueue[QueueEntry] = FairQueue()
         self._by_deadline: deque[QueueEntry] = deque()
         self._timer: asyncio.TimerHandle | None = None
-        self._admitting = False
         self._stopping = False
         self.running = 0  # claims running in the engine
         self.queued = 0  # claims and batches waiting for admission
@@ -100,7 +83,7 @@ class AdmissionQueue:
         """Reject all queued and future claims."""
         self._stopping = True
         while (entry := self._queue.next()) is not None:
-            self._reject(entry, _stopping())
+            self._reject(entry, stopping_error())
 
     def check_rate_limit(self, key_id: str | None) -> None:
         """Count a claim against the API key's rate limit, if a limit is set.
@@ -135,7 +118,7 @@ class AdmissionQueue:
         Pass the permit to `release` afterwards.
 
         Args:
-            claims: The number of tasks requested.
+            claims: The number of tasks requested. This may exceed the concurrency limit.
             parked: True if this is a long poll that is trying again. It is exempt from the cap on the number
                 of waiting requests.
 
@@ -143,43 +126,25 @@ class AdmissionQueue:
             RateLimited: The wait timed out, or too many requests are waiting.
             Unavailable: The service is stopping.
         """
+        now_us = self._now_us()
+        if self._stopping:
+            raise stopping_error()
+        if not self.queued and self.running < self._limit.limit(now_us):
+            return self._begin(claims, now_us)
+        if not parked and self._is_full:
+            raise self._too_many()
+
         future: asyncio.Future[Permit] = asyncio.get_running_loop().create_future()
-        entry = self.request_permit(partial(self._resolve, future), key_id, claims, parked=parked)
+        entry = QueueEntry(future, claims, now_us + self._wait_us)
+        self._enqueue(entry, key_id or "", now_us)
         try:
             return await future
         except asyncio.CancelledError:
             if future.done() and not future.cancelled() and future.exception() is None:
                 self.release(future.result(), leased=False)  # admitted just before the cancellation
-            elif entry is not None and not entry.removed:
+            elif not entry.removed:
                 self._dequeue(entry)
             raise
-
-    def request_permit(
-        self, callback: Callback, key_id: str | None, claims: int, *, parked: bool = False
-    ) -> QueueEntry | None:
-        """Ask for a permit to run a claim request, and pass it to `callback` when there is capacity.
-
-        Returns the request's entry in the waiting line, or None if `callback` was called immediately.
-
-        Args:
-            callback: Receives the permit, which must be passed to `release` afterwards. Receives
-                `RateLimited` instead if the wait times out or the line is full, and `Unavailable` if the
-                service is stopping.
-            key_id: The API key that makes the request.
-            claims: The number of tasks requested. This may exceed the concurrency limit.
-            parked: True if the request is already long polling. It may then join the line even if the line is
-                full.
-        """
-        now_us = self._now_us()
-        if self._stopping:
-            callback(_stopping())
-        elif not self.queued and self.running < self._limit.limit(now_us):
-            callback(self._begin(claims, now_us))
-        elif not parked and self._is_full:
-            callback(self._too_many())
-        else:
-            return self._enqueue(callback, key_id or "", claims, now_us)
-        return None
 
     def release(self, permit: Permit, *, leased: bool) -> int:
         """Free the capacity that a finished claim request used, and let waiting requests run.
@@ -199,7 +164,7 @@ class AdmissionQueue:
     async def waiting(self) -> AsyncIterator[None]:
         """Reserve a long-polling slot for the `async with` block. Raise `RateLimited` if none is free."""
         if self._stopping:
-            raise _stopping()
+            raise stopping_error()
         if self._is_full:
             raise self._too_many()
         self.parked += 1
@@ -209,22 +174,11 @@ class AdmissionQueue:
             self.parked -= 1
 
     def _begin(self, claims: int, now_us: int) -> Permit:
-        permit = Permit(claims, now_us)
         self.running += claims
-        return permit
+        return Permit(claims, now_us)
 
-    def _resolve(self, future: asyncio.Future[Permit], outcome: Permit | TesseraError) -> None:
-        if isinstance(outcome, TesseraError):
-            if not future.done():
-                future.set_exception(outcome)
-        elif future.done():  # cancelled, but not yet removed from the queue
-            self.release(outcome, leased=False)
-        else:
-            future.set_result(outcome)
-
-    def _enqueue(self, callback: Callback, key_id: str, claims: int, now_us: int) -> QueueEntry:
-        entry = QueueEntry(callback, claims, now_us + self._wait_us)
-        self._queue.add(key_id, entry, claims)
+    def _enqueue(self, entry: QueueEntry, key_id: str, now_us: int) -> None:
+        self._queue.add(key_id, entry, entry.claims)
         self.queued += 1
         while self._by_deadline and self._by_deadline[0].removed:
             self._by_deadline.popleft()
@@ -232,28 +186,21 @@ class AdmissionQueue:
         if self._timer is None:
             self._timer = asyncio.get_running_loop().call_later(self._wait_us / SECOND_US, self._expire)
         self._admit_queued(now_us)  # all earlier entries may have been cancelled
-        return entry
 
     def _dequeue(self, entry: QueueEntry) -> None:
         entry.removed = True
         self.queued -= 1
 
     def _admit_queued(self, now_us: int) -> None:
-        """Give permits to waiting claim requests until the concurrency limit is reached.
-
-        A nested call, made from a request's callback, does nothing.
-        """
-        if self._admitting or not self.queued:
+        """Give permits to waiting claim requests until the concurrency limit is reached."""
+        if not self.queued:
             return
-        self._admitting = True
-        try:
-            limit = self._limit.limit(now_us)
-            while self.running < limit and (entry := self._queue.next()) is not None:
-                if not entry.removed:
-                    self._dequeue(entry)
-                    entry.callback(self._begin(entry.claims, now_us))
-        finally:
-            self._admitting = False
+        limit = self._limit.limit(now_us)
+        while self.running < limit and (entry := self._queue.next()) is not None:
+            if not entry.removed:
+                self._dequeue(entry)
+                if not entry.future.cancelled():
+                    entry.future.set_result(self._begin(entry.claims, now_us))
 
     def _expire(self) -> None:
         """Reject queued claims whose deadline has passed."""
@@ -276,7 +223,8 @@ class AdmissionQueue:
     def _reject(self, entry: QueueEntry, error: TesseraError) -> None:
         if not entry.removed:
             self._dequeue(entry)
-            entry.callback(error)
+            if not entry.future.cancelled():
+                entry.future.set_exception(error)
 
     @property
     def _is_full(self) -> bool:
@@ -288,61 +236,6 @@ class AdmissionQueue:
         return RateLimited("too many claims are waiting", retry_after_seconds=seconds)
 
 
-def _stopping() -> TesseraError:
+def stopping_error() -> TesseraError:
+    """Return the error for a request that a stopping service rejects."""
     return Unavailable("the service is stopping", definite=True)
-
-
-class Chained(Struct, frozen=True):
-    """A `submit_and_claim` request that is ready to run.
-
-    `permit` is its slot under the service's limit on concurrent claims. If no slot was free, `permit` is None
-    and the request only submits results, without claiming new tasks.
-    """
-
-    params: SubmitAndClaim
-    permit: Permit | None
-
-
-class ChainedClaims:
-    """Lets a `submit_and_claim` request claim new tasks only while the service has spare capacity."""
-
-    def __init__(self, admission: AdmissionQueue, has_waiters: Callable[[str], bool]) -> None:
-        """Create the gate that decides whether a `submit_and_claim` request may claim tasks.
-
-        `admission` limits how many claims run concurrently. `has_waiters(name)` returns True if another claim
-        is already long polling on that queue. The waiting claim then has priority.
-        """
-        self._admission = admission
-        self._has_waiters = has_waiters
-        self._submits = 0  # in the requests that are running
-
-    @property
-    def is_busy(self) -> bool:
-        """True if so many results are being submitted that more could stall the event loop."""
-        return self._submits >= CONCURRENT_SUBMITS_MAX
-
-    def begin(self, caller: Caller, params: SubmitAndClaim, *, disconnected: bool) -> Chained:
-        """Decide whether a `submit_and_claim` request may claim new tasks, or only submit.
-
-        The claim is dropped if the client has disconnected, the service is at capacity, or the API key is
-        over its rate limit.
-
-        Run the request with the returned object's `params`, and then pass that object to `end`.
-        """
-        self._submits += len(params.submits)
-        permit = None if disconnected else self._admission.try_acquire(caller.key_id, params.limit)
-        if permit is None:
-            return Chained(without_claim(params), None)
-        if any(self._has_waiters(name) for name in params.queues or [params.queue or ""]):
-            params = BehindWaitingClaims(**structs.asdict(params))
-        return Chained(params, permit)
-
-    def end(self, chained: Chained, outcome: Any) -> None:
-        """Finish a `submit_and_claim` request, freeing its slot under the limit on concurrent claims.
-
-        `outcome` is the request's result. If the request failed, pass its error or None.
-        """
-        self._submits -= len(chained.params.submits)
-        if chained.permit is not None:
-            leased = isinstance(outcome, SubmittedAndClaimed) and bool(outcome.leases)
-            self._admission.release(chained.permit, leased=leased)

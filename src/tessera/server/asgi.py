@@ -18,8 +18,8 @@ from tessera.core.names import API_KEY_PATTERN
 from tessera.core.system.asgi_shutdown import EXIT_POLL_SECONDS, is_server_exiting
 from tessera.server.http import responses
 from tessera.server.http.request import Exchange, Receive, Request, Scope, Send
-from tessera.server.running import ServiceParts, in_background, open_store, running_service
-from tessera.server.service import Service
+from tessera.server.running import in_background, open_store, running_service
+from tessera.server.service import Service, ServiceParts
 from tessera.server.telemetry.tracing import create_spans
 
 log = get_logger("tessera.service")

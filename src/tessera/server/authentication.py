@@ -1,7 +1,7 @@
 """Authenticate a request: its API key, and the reverse proxy that it came through.
 
-Every transaction checks again that its key is valid, so revocation and expiry take effect immediately despite
-the cache.
+Valid keys are cached by their hash. Every transaction checks again that its key is valid, so revocation and
+expiry take effect immediately despite the cache.
 
 Why: docs/decisions/keys.md#revocation-is-immediate
 """
@@ -82,19 +82,16 @@ def bearer_token(headers: Headers) -> str:
 
 
 class Edge:
-    """Checks that a request came through the edge proxy, and finds the client's real address.
+    """Checks that a request came through the edge proxy (a reverse proxy), and finds the client's address.
 
-    The proxy identifies itself with a shared secret. If no secret is configured, no proxy is trusted.
+    The proxy adds a shared secret to each request. If no secret is configured, no proxy is trusted.
     """
 
     def __init__(self, secret: str | None) -> None:
         self._secret = secret.encode() if secret else None
 
     def check(self, request: Request) -> None:
-        """Raise `Forbidden` if a request bypassed the reverse proxy in front of the service.
-
-        The proxy adds a shared secret to each request. If no secret is configured, every request passes.
-        """
+        """Raise `Forbidden` if a secret is configured and the request does not carry it."""
         if self._secret is None:
             return
         given = request.headers.single(b"x-edge-auth") or b""

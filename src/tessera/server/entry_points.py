@@ -16,7 +16,7 @@ from tessera.core.settings import Settings, from_environ
 from tessera.opening import loop_engine_factory
 from tessera.server.asgi import AsgiApp
 from tessera.server.endpoints.prometheus import GaugeSource
-from tessera.server.running import ServiceParts
+from tessera.server.service import ServiceParts
 
 
 def serve(

@@ -1,11 +1,4 @@
-"""Run the service in its own process: its sockets, certificate, signals, startup and shutdown.
-
-The usual soft limit is 1,024 on Linux and 256 on macOS. At that limit, the event loop closes new connections
-without reporting an error. So the service raises the limit, and checks for itself whether it was reached.
-
-The low default protects programs that call `select`, which fails on descriptors above 1,023. The service does
-not call it, and starts no program that would inherit the limit.
-"""
+"""Run the service in its own process: its sockets, certificate, signals, startup and shutdown."""
 
 from __future__ import annotations
 
@@ -37,10 +30,10 @@ from tessera.core.locations.git_layout import is_agents_process
 from tessera.core.loggers import get_logger
 from tessera.core.proxies import is_loopback
 from tessera.core.runtime import Runtime
-from tessera.core.settings import Settings
 from tessera.server.endpoints.prometheus import LocalMetricsApp
-from tessera.server.running import ServiceParts, every, in_background, open_store, running_service
+from tessera.server.running import every, in_background, open_store, running_service
 from tessera.server.server import BACKLOG, configure, serving
+from tessera.server.service import ServiceParts
 from tessera.server.telemetry.request_log import set_up_logging
 from tessera.server.telemetry.tracing import create_spans
 from tessera.storage.port import AsyncEngine
@@ -55,17 +48,17 @@ ACCEPTS_PER_TURN: Final = 16
 # The garbage collector's threshold for young objects. The CLI sets a higher one, at which a collection would
 # pause all requests for 15 ms.
 YOUNG_OBJECTS_MAX: Final = 2_000
-WANTED_FILES: Final = 65_536
-WARNING_INTERVAL_SECONDS: Final = 60
+WANTED_FILES: Final = 65_536  # the limit on open files that the service asks for
+WARNING_INTERVAL_SECONDS: Final = 60  # between warnings about that limit
 
 
 def serve(
     parts: ServiceParts,
     started: Callable[[str], None],
-    tls: tuple[str, str] | None = None,
-    insecure: bool = False,
-    show_link: Callable[[str], None] | None = None,
-    port_fallback: bool = False,
+    tls: tuple[str, str] | None,
+    insecure: bool,
+    show_link: Callable[[str], None] | None,
+    port_fallback: bool,
 ) -> None:
     """Run the service until SIGTERM or SIGINT. Call `started` with the URL once requests are being accepted.
 
@@ -77,29 +70,22 @@ def serve(
     opened.
     """
     settings = parts.settings
-    _check_protection(settings, tls, insecure)
-    _check_metrics_port(settings)
-    certificate = None if tls is None else Certificate(*tls)
-    set_up_logging(sys.stderr, parts.runtime, settings.log == "json")
-    raise_open_files_limit()
-    runner = _ServiceRunner(parts, create_spans(settings), started, certificate, show_link, port_fallback)
-    uvloop.run(runner.run())
-
-
-def _check_protection(settings: Settings, tls: tuple[str, str] | None, insecure: bool) -> None:
     if not (is_loopback(settings.host) or tls is not None or settings.edge_secret or insecure):
         raise InvalidRequest(
             f"refusing to serve without TLS, because {settings.host} is reachable from other machines; "
             "either pass --tls-cert and --tls-key, or set TESSERA_EDGE_SECRET if a reverse proxy "
             "provides TLS, or pass --insecure"
         )
-
-
-def _check_metrics_port(settings: Settings) -> None:
     if settings.metrics_port and settings.metrics_port == settings.port:
         raise InvalidRequest(
             f"TESSERA_METRICS_PORT: {settings.port} is the service's own port; choose a different one"
         )
+
+    certificate = None if tls is None else Certificate(*tls)
+    set_up_logging(sys.stderr, parts.runtime, settings.log == "json")
+    raise_open_files_limit()
+    runner = _ServiceRunner(parts, create_spans(settings), started, certificate, show_link, port_fallback)
+    uvloop.run(runner.run())
 
 
 class _ServiceRunner(Struct, frozen=True):
@@ -291,7 +277,15 @@ class Certificate:
 
 
 def raise_open_files_limit() -> None:
-    """Raise the soft limit on open files towards `WANTED_FILES`, as far as the system allows."""
+    """Raise the soft limit on open files towards `WANTED_FILES`, as far as the system allows.
+
+    Each connection uses one file. The usual soft limit is 1,024 on Linux and 256 on macOS. At that limit, the
+    event loop closes new connections without reporting an error. So the service raises the limit, and checks
+    for itself whether it was reached.
+
+    The low default protects programs that call `select`, which fails on descriptors above 1,023. The service
+    does not call it, and starts no program that would inherit the limit.
+    """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft == resource.RLIM_INFINITY:
         return

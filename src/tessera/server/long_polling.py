@@ -3,17 +3,6 @@
 A waiting request holds no thread and no transaction. If a client disconnects before it receives its lease,
 the lease is released. A lease claimed with an idempotency key is kept instead, because the client can retry
 to get it.
-
-A waiting request uses no thread or transaction. Requests that accept the same tasks form a group. When a task
-becomes ready, the first request of each matching group is retried. If that request gets a task, the group's
-next request is retried too.
-
-Closing the connection is not enough. The service may lease a task before it notices the disconnect, and that
-task would be stuck until its lease expired.
-
-The worker therefore sends a second claim, with the same idempotency key and `kinds=[]`. The service treats
-this as a withdrawal and stops the first claim. If the first claim has already leased tasks, the response
-lists those leases, so that the worker can release them.
 """
 
 from __future__ import annotations
@@ -26,7 +15,7 @@ from itertools import islice
 from typing import Any, Final
 from weakref import WeakValueDictionary
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from tessera.access.grants import Caller, may_claim
 from tessera.api.operations import SURFACE
@@ -55,7 +44,8 @@ from tessera.models import (
 )
 from tessera.queue import long_polling
 from tessera.queue.claiming import candidates
-from tessera.server.admission import AdmissionQueue, ChainedClaims
+from tessera.queue.submit_and_claim import BehindWaitingClaims, without_claim
+from tessera.server.admission import AdmissionQueue, stopping_error
 from tessera.server.http.request import ClientDisconnected, WaitForDisconnect
 from tessera.server.http.routes import RoutedOperation
 from tessera.server.notifier import FEEDS, Notifier, task_channel, until_changed
@@ -65,9 +55,11 @@ from tessera.storage.operations_async import run_steps_async
 from tessera.storage.port import AsyncEngine, CommitSummary
 
 CONCURRENT_LITE_CLAIMS: Final = 64  # per service; a public log takes seconds to confirm each claim
-log = get_logger("tessera.service")
+CONCURRENT_SUBMITS_MAX: Final = 256  # beyond this, requests run a few at a time, to spare the event loop
 ATTEMPTS_PER_WAITER_GROUP_MAX: Final = 24  # concurrent attempts within one group of identical waiting claims
 WAITER_GROUPS_PER_TICK: Final = 64  # groups of identical waiting claims that are retried per tick
+
+log = get_logger("tessera.service")
 AttemptClaim = Callable[[], Awaitable[Any]]
 # Queues, kinds, effect classes, addresses and runner.
 Group = tuple[
@@ -102,7 +94,7 @@ class LongPolling:
             settings.claim_deadline_seconds,
             settings.claims_per_minute,
         )
-        self.chained = ChainedClaims(self.admission, self.has_waiters)
+        self._submits = 0  # the results in the `submit_and_claim` requests that are running
         self._lite = asyncio.Semaphore(CONCURRENT_LITE_CLAIMS)
         self._seconds_max = settings.claim_deadline_seconds
         # On D1 every poll is a billed request.
@@ -113,15 +105,20 @@ class LongPolling:
         self._releases: set[asyncio.Future[Any]] = set()
         self._stopping = False
 
+    @property
+    def has_many_submits(self) -> bool:
+        """True if so many results are being submitted that more could stall the event loop."""
+        return self._submits >= CONCURRENT_SUBMITS_MAX
+
     def stop(self) -> None:
         """Start shutting down: fail all waiting and future claim requests with `Unavailable`."""
         self._stopping = True
         self.admission.stop()
         self._waiters.stop()
 
-    def on_commit(self, news: CommitSummary) -> None:
+    def on_commit(self, commit: CommitSummary) -> None:
         """After a database commit, retry the waiting claim requests that it may affect."""
-        self._waiters.on_commit(news)
+        self._waiters.on_commit(commit)
 
     async def claim(
         self,
@@ -162,13 +159,30 @@ class LongPolling:
         params: SubmitAndClaim,
         is_disconnected: Callable[[], bool],
     ) -> Any:
-        """Submit a worker's results, then claim its next tasks unless the service is too busy."""
-        chained = self.chained.begin(caller, params, disconnected=is_disconnected())
+        """Submit a worker's results, then claim its next tasks unless the service is too busy.
+
+        The submits always run. The claim runs only if the client is still connected, and the concurrency
+        limit and the key's rate limit have room now. Otherwise the client sends an ordinary claim, which
+        waits its turn. Claims that are already long polling on the queue have priority.
+
+        Why: docs/decisions/service.md#chained-claims-never-overtake
+        """
+        permit = None if is_disconnected() else self.admission.try_acquire(caller.key_id, params.limit)
+        admitted = params
+        if permit is None:
+            admitted = without_claim(params)
+        elif any(self.has_waiters(name) for name in params.queues or [params.queue or ""]):
+            admitted = BehindWaitingClaims(**structs.asdict(params))
+
         result = None
+        self._submits += len(params.submits)
         try:
-            result = await self._engine.submit(target.run, caller, chained.params)
+            result = await self._engine.submit(target.run, caller, admitted)
         finally:
-            self.chained.end(chained, result)
+            self._submits -= len(params.submits)
+            if permit is not None:
+                leased = isinstance(result, SubmittedAndClaimed) and bool(result.leases)
+                self.admission.release(permit, leased=leased)
         if is_disconnected():
             self.release_unseen(caller, params, result)
             raise ClientDisconnected
@@ -312,7 +326,11 @@ class Waiter(Struct, eq=False):
 
 
 class WaitingClaims:
-    """The long-polling requests of workers that are waiting for a task."""
+    """The long-polling requests of workers that are waiting for a task.
+
+    Requests that accept the same tasks form a group. When a task becomes ready, the first request of each
+    matching group is retried. If that request gets a task, the group's next request is retried too.
+    """
 
     def __init__(
         self,
@@ -367,13 +385,13 @@ class WaitingClaims:
             deadline.cancel()
             self._leave(group, waiter)
 
-    def on_commit(self, news: CommitSummary) -> None:
+    def on_commit(self, commit: CommitSummary) -> None:
         """After a database commit, retry the waiting claim requests that may now find a task."""
-        if news.may_revoke_keys:
+        if commit.may_revoke_keys:
             self._broadcasts += 1
             self._offer_all(len(self._groups))
             return
-        for queue in news.ready:
+        for queue in commit.ready:
             self._notifications[queue] += 1
             for group in tuple(self._by_queue.get(queue, ())):
                 self._offer(group)
@@ -384,7 +402,7 @@ class WaitingClaims:
             self._ticking.cancel()
         for group in self._groups.values():
             for waiter in group:
-                resolve(waiter.future, Unavailable("the service is stopping", definite=True))
+                resolve(waiter.future, stopping_error())
 
     def _join(self, group: Group, waiter: Waiter) -> None:
         if group not in self._groups:
@@ -520,7 +538,16 @@ class OpenClaim:
 
 
 class OpenClaims:
-    """The pending claim requests, indexed by API key and idempotency key."""
+    """The pending claim requests, indexed by API key and idempotency key.
+
+    A stopping worker must withdraw a claim whose response it will no longer read. Closing the connection is
+    not enough: the service may lease a task before it notices the disconnect, and that task would be stuck
+    until its lease expired.
+
+    The worker therefore sends a second claim, with the same idempotency key and `kinds=[]`. The service
+    treats this as a withdrawal and stops the first claim. If the first claim has already leased tasks, the
+    response lists those leases, so that the worker can release them.
+    """
 
     def __init__(self) -> None:
         # Weak, because an attempt can outlive the request that started it.

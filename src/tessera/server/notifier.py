@@ -48,18 +48,18 @@ class Notifier:
             if not listeners:
                 del self._waiting[name]
 
-    def on_commit(self, news: CommitSummary) -> None:
+    def on_commit(self, commit: CommitSummary) -> None:
         """After a commit, wake the requests that wait for new events, feed items or finished tasks."""
         if not self._waiting:
             return
-        if news.foreign:
+        if commit.foreign:
             self.notify_all()
             return
-        if news.events:
+        if commit.events:
             self._notify(LOG)
         if self._waiting.keys() == {LOG}:  # the usual case, in which the events need no inspection
             return
-        for type_, task_id in news.events:
+        for type_, task_id in commit.events:
             if type_ in ENDING_EVENTS and task_id is not None:
                 self._notify(task_channel(task_id))
             elif type_ == "feed_published":

@@ -1,73 +1,47 @@
-"""The life of the service under any server: opening the store, the background timers, and closing.
-
-Without the timer, the periodic `reap` operation would still enqueue them, but seconds late.
-"""
+"""The life of the service under any server: opening the store, the background timers, and closing."""
 
 from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator
-from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager
-from typing import TYPE_CHECKING, Any, Final
-
-from msgspec import Struct
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from typing import Any, Final
 
 from tessera.access.grants import OWNER
 from tessera.api.operations import SURFACE
-from tessera.claims.ordered_log import OrderedLog
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.core.locations.store_urls import is_d1
 from tessera.core.loggers import get_logger
 from tessera.core.models import Nothing
 from tessera.core.runtime import Runtime
-from tessera.core.settings import Settings
 from tessera.core.system.asyncio_waits import cancel_all, wait_until_set
 from tessera.queue.schedules import slot_clock
 from tessera.queue.schedules.rows import SlotClock
 from tessera.search import indexing
-from tessera.server.endpoints.prometheus import GaugeSource
-from tessera.server.pages.local_user import MailReader
-from tessera.server.pages.monitoring.attention import StallReader
-from tessera.server.service import Service
+from tessera.server.service import Service, ServiceParts
 from tessera.server.telemetry.request_log import RequestLog
 from tessera.storage.operations_async import run_steps_async
 from tessera.storage.port import AsyncEngine, StoreStarting
 
-if TYPE_CHECKING:
-    from tessera.monitoring.alerts.notifier import Notifier
-
 START_SECONDS_MAX: Final = 60  # how long a starting service waits for its database to come up
+START_RETRY_SECONDS: Final = 1  # the interval between those connection attempts
 INDEX_CHECK_SECONDS: Final = 10
 INDEX_PAUSE_SECONDS: Final = 0.25  # between pages, so that indexing takes a few percent of the writer's time
-START_RETRY_SECONDS: Final = 1  # the interval between those connection attempts
 SAMPLE_SECONDS: Final = 10  # the dashboard's sampling interval
+SCHEDULE_POLL_SECONDS: Final = 1.0  # between reads of the schedules
+CLOCK_SECONDS: Final = 0.5  # between checks of the wall clock, which may jump
+ROLLUP_SECONDS: Final = 2  # between updates of the statistics
+
+# D1 bills every request and written row, so the timers run less often there.
+BILLED_SCHEDULE_POLL_SECONDS: Final = 30.0  # new events shorten the wait
+BILLED_ROLLUP_SECONDS: Final = 60  # reports include what is not counted yet, so they stay current
+BILLED_IDLE_SECONDS: Final = 300  # after an update that found nothing to count
+
 log = get_logger("tessera.service")
-Timer = Coroutine[Any, Any, None]
 schedule_log = get_logger("tessera.schedules")
-Listening = Callable[[], AbstractContextManager[asyncio.Event]]
-SCHEDULE_POLL_SECONDS: Final = 1.0  # interval between polls of the store
-BILLED_SCHEDULE_POLL_SECONDS: Final = 30.0  # on D1, where reads are billed; new events shorten the wait
-CLOCK_SECONDS: Final = 0.5  # interval between checks of the wall clock, which may jump
-ROLLUP_SECONDS: Final = 2
-# D1 bills every request and written row. Reports include what is not counted yet, so they stay current.
-BILLED_ROLLUP_SECONDS: Final = 60
-BILLED_IDLE_SECONDS: Final = 300
-
-
-class ServiceParts(Struct, frozen=True):
-    """What one run of the service is made from."""
-
-    settings: Settings
-    runtime: Runtime
-    open_engine: Callable[[asyncio.AbstractEventLoop], AsyncEngine]
-    ordered_log: OrderedLog
-    alerts: Notifier | None
-    gauge_sources: Iterable[GaugeSource] = ()  # for `/metrics`
-    public_status: bool = True  # whether `/board` and `/v1/health` are served without an API key
-    user_mail: MailReader | None = None
-    team_stalls: StallReader | None = None
+Timer = Coroutine[Any, Any, None]
 
 
 async def open_store(parts: ServiceParts, stop: asyncio.Event) -> AsyncEngine | None:
@@ -101,19 +75,7 @@ async def running_service(parts: ServiceParts, engine: AsyncEngine, spans: Any) 
         cleanup.callback(engine.close)
         if spans is not None:
             cleanup.push_async_callback(asyncio.to_thread, spans.close)
-        service = Service(
-            engine,
-            settings,
-            parts.runtime,
-            requests,
-            parts.gauge_sources,
-            spans,
-            parts.ordered_log,
-            parts.alerts,
-            public_status=parts.public_status,
-            user_mail=parts.user_mail,
-            team_stalls=parts.team_stalls,
-        )
+        service = Service(parts, engine, requests, spans)
         async with in_background(*_timers(parts, engine, service)):
             yield service
 
@@ -131,11 +93,11 @@ def _timers(parts: ServiceParts, engine: AsyncEngine, service: Service) -> Itera
     def index_for_search() -> Awaitable[None]:
         return run_steps_async(indexing.catch_up_if_due(INDEX_PAUSE_SECONDS), engine, OWNER)
 
-    yield run_slot_timer(engine, parts.runtime, service.listening, rest_seconds)
+    yield _run_schedule_timer(engine, parts.runtime, service, rest_seconds)
     yield every(parts.settings.reap_seconds, lambda: engine.submit(reap, OWNER, Nothing()))
     yield every(parts.settings.reap_seconds, finish_interrupted_lite_claims)
     yield run_rollup_timer(engine, is_billed=is_billed)
-    if not is_billed:  # there, only searches update the index
+    if not is_billed:  # on D1, only searches update the index
         yield every(INDEX_CHECK_SECONDS, index_for_search)
     yield every(SAMPLE_SECONDS, service.sample, immediately=True)
     if parts.alerts is not None:
@@ -165,16 +127,17 @@ async def every(seconds: float, action: Callable[[], Awaitable[Any]], *, immedia
         await asyncio.sleep(seconds)
 
 
-async def run_slot_timer(
-    engine: AsyncEngine, runtime: Runtime, listening: Listening, rest_seconds: float = SCHEDULE_POLL_SECONDS
+async def _run_schedule_timer(
+    engine: AsyncEngine, runtime: Runtime, service: Service, rest_seconds: float
 ) -> None:
     """Enqueue each schedule's task whenever the schedule is due, until this coroutine is cancelled.
 
-    `listening` provides an `asyncio.Event` that is set whenever the event log grows. The timer then rereads
-    the schedules, in case they were changed.
+    The timer rereads the schedules whenever the event log grows, in case they were changed.
+
+    Without this timer, the periodic `reap` operation would still enqueue them, but seconds late.
     """
     reap = SURFACE["reap"].run()
-    with listening() as changed:
+    with service.listening() as changed:
         while True:
             changed.clear()
             clock = SlotClock(None, None)

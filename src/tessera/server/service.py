@@ -13,9 +13,10 @@ from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING, Any, Final
 
+from msgspec import Struct
+
 from tessera.access.grants import Caller, require_admin
 from tessera.api.operations import SURFACE
-from tessera.claims.local_log import LOCAL
 from tessera.claims.ordered_log import OrderedLog
 from tessera.core.errors import MethodNotAllowed, NotFound
 from tessera.core.runtime import Runtime
@@ -24,9 +25,9 @@ from tessera.models import Claim, ClaimNext, ClaimTask, Model, SubmitAndClaim
 from tessera.queue import long_polling
 from tessera.queue.task_traces import of_tasks
 from tessera.server.authentication import ANONYMOUS, Edge, KeyCache, bearer_token
+from tessera.server.endpoints import mcp
 from tessera.server.endpoints.blob_routes import BlobRoutes
 from tessera.server.endpoints.event_streams import EventStreams, Followed
-from tessera.server.endpoints.mcp import ALLOW, PATHS, Mcp, ToolCalls
 from tessera.server.endpoints.prometheus import GaugeSource, PrometheusExporter
 from tessera.server.endpoints.public_documents import (
     DOCUMENT_PATHS,
@@ -64,27 +65,29 @@ if TYPE_CHECKING:
 CONCURRENT_BATCHES: Final = 2  # concurrent batch operations, limited to keep the event loop responsive
 
 
+class ServiceParts(Struct, frozen=True):
+    """What one run of the service is made from."""
+
+    settings: Settings
+    runtime: Runtime
+    open_engine: Callable[[asyncio.AbstractEventLoop], AsyncEngine]
+    ordered_log: OrderedLog
+    alerts: AlertNotifier | None
+    gauge_sources: Iterable[GaugeSource] = ()  # for `/metrics`
+    public_status: bool = True  # whether `/board` and `/v1/health` are served without an API key
+    user_mail: MailReader | None = None
+    team_stalls: StallReader | None = None
+
+
 class Service:
     """The HTTP application that serves one store. Use it only from the event loop's thread."""
 
-    def __init__(
-        self,
-        engine: AsyncEngine,
-        settings: Settings,
-        runtime: Runtime,
-        requests: RequestLog,
-        gauge_sources: Iterable[GaugeSource] = (),
-        spans: Any = None,
-        ordered_log: OrderedLog = LOCAL,
-        alerts: AlertNotifier | None = None,
-        *,
-        public_status: bool = True,
-        user_mail: MailReader | None = None,
-        team_stalls: StallReader | None = None,
-    ) -> None:
-        self._public_status = public_status
+    def __init__(self, parts: ServiceParts, engine: AsyncEngine, requests: RequestLog, spans: Any) -> None:
+        settings = parts.settings
+        runtime = parts.runtime
+        self._public_status = parts.public_status
         self._spans = spans
-        self._ordered_log = ordered_log
+        self._ordered_log = parts.ordered_log
         self._engine = engine
         self._runtime = runtime
         self._edge = Edge(settings.edge_secret)
@@ -101,21 +104,23 @@ class Service:
             self._bodies,
             settings,
             runtime,
-            alerts,
-            public_status=public_status,
-            user_mail=user_mail,
-            team_stalls=team_stalls,
+            parts.alerts,
+            public_status=parts.public_status,
+            user_mail=parts.user_mail,
+            team_stalls=parts.team_stalls,
         )
         self._notifier = Notifier()
-        self._followers = EventStreams(engine, self._notifier)
+        self._streams = EventStreams(engine, self._notifier)
         self._metrics = Metrics()
         self._tracker = RequestTracker(runtime, self._cors, self._metrics, requests, spans)
-        self._polling = LongPolling(engine, settings, runtime, self._notifier, self._metrics, ordered_log)
-        self.exporter = PrometheusExporter(
-            engine, self._metrics, self._polling.admission, lambda: self._followers.count, gauge_sources
+        self._polling = LongPolling(
+            engine, settings, runtime, self._notifier, self._metrics, parts.ordered_log
         )
-        calls = ToolCalls(self._routes, self._run_operation, self._metrics.record_outcome, spans)
-        self._mcp = Mcp(calls, settings, self._authenticate, self._body)
+        self.exporter = PrometheusExporter(
+            engine, self._metrics, self._polling.admission, lambda: self._streams.count, parts.gauge_sources
+        )
+        calls = mcp.ToolCalls(self._routes, self._run_operation, self._metrics.record_outcome, spans)
+        self._mcp = mcp.Mcp(calls, settings, self._authenticate, self._body)
         self._batches = asyncio.Semaphore(CONCURRENT_BATCHES)
         self.reject_malformed = self._tracker.reject_malformed
         self.sample = self._pages.sample  # samples queue activity for the status board
@@ -124,7 +129,7 @@ class Service:
     def stop(self) -> None:
         """Reject new claims and end all long polls and streams. Other requests are still served."""
         self._polling.stop()
-        self._followers.stop()
+        self._streams.stop()
         self._pages.live.stop()
         self._notifier.notify_all()
 
@@ -171,10 +176,10 @@ class Service:
         if path == METRICS:
             request.route = METRICS
             return await self._serve_metrics(request)
-        if path in PATHS:
-            request.route = PATHS[path]
+        if path in mcp.PATHS:
+            request.route = mcp.PATHS[path]
             if request.method == "OPTIONS":
-                return self._cors.preflight(ALLOW)
+                return self._cors.preflight(mcp.ALLOW)
             return await self._mcp.post(request)
         request.query = without_api_version(request.query)
         found = self._routes.find(path)
@@ -205,7 +210,11 @@ class Service:
             return await self._blobs.put(target, caller, params, request)
         if target.row.response_body == "bytes":
             return await self._blobs.get(route, target, caller, (path_params, fields), request)
-        params = await self._parse_params(request, target, path_params, fields)
+        if target.row.method == "GET":
+            params = params_from_url(target.row, path_params, fields, request.headers)
+        else:
+            body = await self._body(request)
+            params = params_from_body(target.row, path_params, fields, request.headers, body)
         return await self._run(request, target, caller, params)
 
     async def _serve_metrics(self, request: Request) -> responses.Response:
@@ -222,15 +231,6 @@ class Service:
         secret = bearer_token(request.headers)
         return await self._keys.caller(secret, self._edge.address(request))
 
-    async def _parse_params(
-        self, request: Request, target: RoutedOperation, path_params: dict[str, str], fields: dict[str, str]
-    ) -> Model:
-        row = target.row
-        if row.method == "GET":
-            return params_from_url(row, path_params, fields, request.headers)
-        body = await self._body(request)
-        return params_from_body(row, path_params, fields, request.headers, body)
-
     async def _body(self, request: Request) -> bytes:
         body = await self._bodies.read(request.headers, request.exchange)
         check_no_key_in_body(request.headers, body)
@@ -241,11 +241,8 @@ class Service:
         self, request: Request, target: RoutedOperation, caller: Caller, params: Model
     ) -> responses.Response | None:
         if isinstance(params, Followed) and params.follow and request.method == "GET":
-            return await self._followers.follow(
-                request, target, caller, params, self._tracker.headers(request)
-            )
-        headers = request.headers
-        trace = tracing.traceparent_of(headers) if self._spans is None else self._spans.here()
+            return await self._streams.follow(request, target, caller, params, self._tracker.headers(request))
+        trace = tracing.traceparent_of(request.headers) if self._spans is None else self._spans.here()
         params = of_tasks(params, trace)
         result = await self._run_operation(
             target, caller, params, request.exchange.wait_for_disconnect, request.exchange.is_closing
@@ -286,7 +283,7 @@ class Service:
             if target.row.reads:
                 return await self._polling.read(target, caller, params, wait_for_disconnect)
             if isinstance(params, SubmitAndClaim):
-                async with self._batches if self._polling.chained.is_busy else nullcontext():
+                async with self._batches if self._polling.has_many_submits else nullcontext():
                     return await self._polling.submit_and_claim(target, caller, params, is_disconnected)
             if isinstance(params, BATCHES):
                 async with self._batches:
@@ -296,9 +293,9 @@ class Service:
             if not long_polling.seconds(params):  # a long poll's duration is not engine latency
                 self._metrics.record_latency(target.row.name, self._runtime.elapsed_us() - since_us)
 
-    def _on_commit(self, news: CommitSummary) -> None:
-        if news.may_revoke_keys:
+    def _on_commit(self, commit: CommitSummary) -> None:
+        if commit.may_revoke_keys:
             self._keys.forget()
-        self._polling.on_commit(news)
-        self._notifier.on_commit(news)
+        self._polling.on_commit(commit)
+        self._notifier.on_commit(commit)
         self._pages.live.on_commit()

@@ -1,20 +1,6 @@
 """The algorithms that limit load: an adaptive concurrency limit, a fair queue and token buckets.
 
-The limit should keep the storage engine busy without delaying other operations, such as heartbeats. It is
-adjusted by comparing claim latency with disk sync (fsync) time. A claim normally takes two syncs: the sync
-already in progress, and the sync of its own commit.
-
-- If claims take about two syncs, they are only waiting for the disk. The limit rises, so that more claims
-  share each sync.
-- If claims take longer, they are delaying each other and other operations. The limit falls.
-
-The longer a sync takes, the more claims can be processed during it, so a slow disk gets a higher limit. The
-limit never falls while claims take less than 20 ms. Without this floor, a very fast disk would get a limit
-too low for commits to be batched.
-
-This module does no I/O: callers pass in times and latencies.
-
-A key that queues more items does not get more turns. Items with the same key leave in arrival order.
+They do no I/O: callers pass in times and latencies. `admission.py` applies them to claims.
 
 Why: docs/decisions/service.md#adaptive-admission-control
 """
@@ -31,6 +17,8 @@ from tessera.core.limits import RETRY_AFTER_SECONDS_MAX, SECOND_US
 CONCURRENT_CLAIMS: Final = 24  # initial limit on concurrent claims in the engine; further claims queue up
 CONCURRENT_CLAIMS_MIN: Final = 4  # lower bound of that adaptive limit
 CONCURRENT_CLAIMS_MAX: Final = 512  # upper bound of that adaptive limit
+
+# How `AdmissionLimit` adjusts the limit.
 SYNCS: Final = 2.8  # target latency in syncs: the one in progress, the claim's own, and some CPU time
 SLACK_US: Final = 1_500  # added to the target latency
 TARGET_MIN_US: Final = 20_000  # minimum target latency
@@ -40,12 +28,26 @@ SHRINK_MAX: Final = 0.5  # smallest factor per adjustment
 SAMPLES_MIN: Final = 8  # minimum number of claims per adjustment
 ROUNDS_MIN: Final = 3  # minimum length of a sampling window, in average claim latencies
 RESET_US: Final = SECOND_US  # the limit resets after this long without a successful claim
-T = TypeVar("T")
+
 BUCKETS_MAX: Final = 10_000
+T = TypeVar("T")
 
 
 class AdmissionLimit:
-    """A limit on concurrent claim requests that adapts to their measured latency."""
+    """A limit on concurrent claim requests that adapts to their measured latency.
+
+    The limit should keep the storage engine busy without delaying other operations, such as heartbeats. It is
+    adjusted by comparing claim latency with disk sync (fsync) time. A claim normally takes two syncs: the
+    sync already in progress, and the sync of its own commit.
+
+    - If claims take about two syncs, they are only waiting for the disk. The limit rises, so that more claims
+      share each sync.
+    - If claims take longer, they are delaying each other and other operations. The limit falls.
+
+    The longer a sync takes, the more claims can be processed during it, so a slow disk gets a higher limit.
+    The limit never falls while claims take less than 20 ms. Without this floor, a very fast disk would get a
+    limit too low for commits to be batched.
+    """
 
     def __init__(self) -> None:
         self._last_us = 0  # time of the latest sample
@@ -118,6 +120,8 @@ class FairQueue(Generic[T]):
     Each item has a cost, and a `key` that names its group. The next item comes from the group with the lowest
     total cost served so far. A group cannot save up a larger share by staying idle. This is start-time fair
     queuing.
+
+    A key that queues more items does not get more turns. Items with the same key leave in arrival order.
     """
 
     def __init__(self) -> None:

@@ -49,7 +49,7 @@ def test_every_operation_is_shown(parts: dict[str, str], name: str) -> None:
         assert f"<code>{parameter['name']}</code>" in shown
     for status in operation["responses"]:
         assert f'<th scope="row">{status}</th>' in shown
-    assert curl(path, method, operation) in shown
+    assert curl(path, operation) in shown
     if "application/json" in operation.get("requestBody", {}).get("content", {}):
         assert "-d '" in shown
 
@@ -94,7 +94,8 @@ def test_curl_examples_are_valid(service: RunningService) -> None:
     """Every curl example is a well-formed, authenticated request to a real route."""
     service.queue("review")
     lines = [
-        f"{curl(*OPERATIONS[name])} -m 20 -o /dev/null -w '{name} %{{http_code}}\\n'" for name in OPERATIONS
+        f"{curl(path, operation)} -m 20 -o /dev/null -w '{name} %{{http_code}}\\n'"
+        for name, (path, _, operation) in OPERATIONS.items()
     ]
     script = "\n".join(lines).replace('"wait_seconds": 20', '"wait_seconds": 0')
     env = {**os.environ, "TESSERA_STORE": f"http://{HOST}:{service.port}", "TESSERA_KEY": service.admin}

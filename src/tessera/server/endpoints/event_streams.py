@@ -1,4 +1,7 @@
-"""Stream the event log and the output of tasks to clients as server-sent events."""
+"""Stream the event log and the output of tasks to clients as server-sent events.
+
+Each event is sent once, and only after it is durable.
+"""
 
 from __future__ import annotations
 
@@ -26,12 +29,13 @@ from tessera.server.notifier import LOG, Notifier, until_changed
 from tessera.storage.port import AsyncEngine
 
 STREAMS_MAX: Final = 256  # concurrent event stream subscribers
-log = get_logger("tessera.service")
 STREAM_PAGE: Final = 500  # events read per poll of a stream
 STREAM_POLL_SECONDS: Final = 0.05  # between polls, so that bursts of events are sent in batches
 _HEADERS: Final = [(name.encode(), value.encode()) for name, value in stream_format.HEADERS.items()]
 _SEQ: Final = re.compile(rb"[0-9]{1,16}")
 _IDLE_POLL_SECONDS: Final = 0.25  # of a task's stream, whose chunks cause no notification
+
+log = get_logger("tessera.service")
 Followed = ListEvents | ReadStream
 ReadPage = Callable[[Followed], Awaitable[Events | StreamPage]]
 
@@ -62,8 +66,8 @@ class EventStreams:
         async def read_page(page: Followed) -> Any:
             return await self._engine.read(target.run, caller, page)
 
-        params = apply_last_event_id(params, request.headers)
-        stream = Stream(request, read_page, params, lambda: self._stopping)
+        params = _apply_last_event_id(params, request.headers)
+        stream = _Stream(request, read_page, params, lambda: self._stopping)
         self.count += 1
         try:
             with self._notifier.listening(LOG) as changed:
@@ -81,7 +85,7 @@ class EventStreams:
         return None
 
 
-def apply_last_event_id(params: Followed, headers: Headers) -> Followed:
+def _apply_last_event_id(params: Followed, headers: Headers) -> Followed:
     """Apply the `Last-Event-ID` header, which overrides the `after` parameter."""
     last = headers.get(b"last-event-id")
     if last is None:
@@ -93,7 +97,7 @@ def apply_last_event_id(params: Followed, headers: Headers) -> Followed:
     return structs.replace(params, after=int(last))
 
 
-class Stream:
+class _Stream:
     """One client's stream of server-sent events."""
 
     def __init__(
@@ -127,7 +131,7 @@ class Stream:
             before = self._params.after
             page = await self._read_page(self._params)
             await self._send_page(page)
-            if self._params.after != before:  # also behind entries that are not events for this reader
+            if self._params.after != before:  # the cursor also passes entries that this reader does not get
                 idle_seconds = 0.0 if page.events else idle_seconds + STREAM_POLL_SECONDS
                 await asyncio.sleep(STREAM_POLL_SECONDS)
             elif isinstance(self._params, ReadStream):

@@ -35,7 +35,7 @@ from tessera.core.trace_context import well_formed
 from tessera.mcp import declarations, tool_server
 from tessera.models import Claim, Empty, Model
 from tessera.queue.task_traces import of_tasks
-from tessera.server.http.request import ClientDisconnected, WaitForDisconnect
+from tessera.server.http.request import ClientDisconnected, Exchange, Request, WaitForDisconnect
 from tessera.server.http.request_parsing import Headers, check_content_type, check_no_key_in_query
 from tessera.server.http.responses import JSON, PLAIN, Response
 from tessera.server.http.routes import MCP, MCP_SHORT, RoutedOperation, Routes
@@ -76,39 +76,6 @@ class _Message(msgspec.Struct, frozen=True):
     params: _Params = _Params()
 
 
-class HostPolicy:
-    """The `Host` and `Origin` checks that protect the MCP endpoint against DNS rebinding.
-
-    In that attack, a web page makes its own domain resolve to this machine. The browser still sends the
-    page's domain in both headers, so the request can be recognised and rejected.
-    """
-
-    def __init__(self, settings: Settings) -> None:
-        self._bound = settings.host
-        self._is_local = is_loopback(settings.host)
-        self._names = frozenset({*_LOOPBACK, settings.host, *settings.mcp_hosts})
-        self._origins = frozenset(settings.cors_origins)
-        self._has_edge = settings.edge_secret is not None
-
-    def check(self, headers: Headers) -> None:
-        """Raise `Forbidden` if the request's host or origin is not allowed."""
-        host = _host((headers.single(b"host") or b"").decode("latin-1"))
-        if not (self._has_edge or self._allows_host(host)):
-            raise Forbidden("this host name is not allowed; add it to TESSERA_MCP_HOSTS")
-        origin = headers.get(b"origin")
-        if origin is not None and not self._allows_origin(origin.decode("latin-1")):
-            raise Forbidden("this origin is not allowed; add it to TESSERA_CORS_ORIGINS")
-
-    def _allows_host(self, host: str) -> bool:
-        return host in self._names or (self._bound in _WILDCARD_ADDRESSES and _is_address(host))
-
-    def _allows_origin(self, origin: str) -> bool:
-        scheme, _, host = origin.partition("://")
-        return origin in self._origins or (
-            self._is_local and scheme in ("http", "https") and _host(host) in _LOOPBACK
-        )
-
-
 class Mcp:
     """The HTTP handler for the MCP endpoints."""
 
@@ -116,8 +83,8 @@ class Mcp:
         self,
         calls: ToolCalls,
         settings: Settings,
-        authenticate: Callable[[Any], Awaitable[Caller]],
-        body: Callable[[Any], Awaitable[bytes]],
+        authenticate: Callable[[Request], Awaitable[Caller]],
+        body: Callable[[Request], Awaitable[bytes]],
     ) -> None:
         self._calls = calls
         self._authenticate = authenticate
@@ -127,13 +94,13 @@ class Mcp:
         self._host_policy = HostPolicy(settings)
         self._server_class: type[ToolServer] | None = None
 
-    async def post(self, request: Any) -> Response:
+    async def post(self, request: Request) -> Response:
         """Handle one POST. Raise `ClientDisconnected` if the client disconnects."""
         if request.method != "POST":
             raise MethodNotAllowed(allow=ALLOW)
         check_no_key_in_query(request.query)
-        headers: Headers = request.headers
-        request.caller = await self._authenticate(request)
+        headers = request.headers
+        caller = request.caller = await self._authenticate(request)
         self._host_policy.check(headers)
         check_content_type(headers.get(b"content-type"))
         body = (await self._body(request)).removeprefix(BOM_UTF8)
@@ -144,10 +111,10 @@ class Mcp:
             document = {"jsonrpc": "2.0", "id": None, "error": {"code": code, "message": text}}
             return Response(HTTPStatus.BAD_REQUEST, PLAIN, msgspec.json.encode(document), InvalidRequest.code)
         if message.method == "notifications/cancelled" and isinstance(message.params.request_id, int | str):
-            self._calls.cancel(request.caller, message.params.request_id)
+            self._calls.cancel(caller, message.params.request_id)
         return await self._respond(request, message.id, body)
 
-    async def _respond(self, request: Any, request_id: object, body: bytes) -> Response:
+    async def _respond(self, request: Request, request_id: object, body: bytes) -> Response:
         """Have the SDK handle a message, and run any tool for the request's caller."""
         form = self._forms[request.route]
         errors: list[TesseraError | ClientDisconnected] = []
@@ -181,20 +148,6 @@ class Mcp:
         return Response(status, PLAIN, document, code)
 
 
-def _host(value: str) -> str:
-    """Return the host name from a `Host` header or an origin, without the port."""
-    name = value[1:].partition("]")[0] if value.startswith("[") else value.partition(":")[0]
-    return name.lower().removesuffix(".")
-
-
-def _is_address(host: str) -> bool:
-    try:
-        ipaddress.ip_address(host)
-    except ValueError:
-        return False
-    return True
-
-
 class ToolCalls:
     """Runs MCP tool calls. It tracks the claims in progress, so that clients can cancel them."""
 
@@ -203,7 +156,7 @@ class ToolCalls:
         routes: Routes,
         run_operation: RunOperation,
         record_outcome: Callable[[str, str], None],
-        spans: Any = None,
+        spans: Any,
     ) -> None:
         self._targets = routes.by_verb()
         self._run_operation = run_operation
@@ -221,7 +174,7 @@ class ToolCalls:
             cancelled.set()
 
     async def run_tool(
-        self, request: Any, request_id: object, trace: str | None, tool: Tool, arguments: dict[str, Any]
+        self, request: Request, request_id: object, trace: str | None, tool: Tool, arguments: dict[str, Any]
     ) -> Any:
         """Run a tool's operation for the request's caller and return the result."""
         trace = well_formed(trace)
@@ -232,22 +185,20 @@ class ToolCalls:
             return await self._run_and_record(tool, arguments, request_id, request, self._spans.here())
 
     async def _run_and_record(
-        self, tool: Tool, arguments: dict[str, Any], request_id: object, request: Any, trace: str | None
+        self, tool: Tool, arguments: dict[str, Any], request_id: object, request: Request, trace: str | None
     ) -> Any:
+        assert request.caller is not None
+        exchange = request.exchange
         verb = tool.row.name
         outcome = TesseraError.code
         try:
             params = of_tasks(tool.ask(arguments)[0], trace)
+            target = self._targets[verb]
             if isinstance(params, Claim):
-                result = await self._claim(self._targets[verb], params, request_id, request)
+                result = await self._claim(target, request.caller, params, request_id, exchange)
             else:
-                target = self._targets[verb]
                 result = await self._run_operation(
-                    target,
-                    request.caller,
-                    params,
-                    request.exchange.wait_for_disconnect,
-                    request.exchange.is_closing,
+                    target, request.caller, params, exchange.wait_for_disconnect, exchange.is_closing
                 )
             outcome = outcome_of(result)
             return result
@@ -265,32 +216,79 @@ class ToolCalls:
             if self._spans is not None:
                 self._spans.record_outcome(verb, outcome)
 
-    async def _claim(self, target: RoutedOperation, params: Claim, request_id: object, request: Any) -> Any:
+    async def _claim(
+        self, target: RoutedOperation, caller: Caller, params: Claim, request_id: object, exchange: Exchange
+    ) -> Any:
         """Run a claim that the client can cancel.
 
         Cancellation acts like a disconnect: the claim stops waiting, and any lease that it just acquired is
         released.
         """
         cancelled = asyncio.Event()
-        in_progress = self._claims[request.caller.key_id, request_id]
+        in_progress = self._claims[caller.key_id, request_id]
         in_progress.append(cancelled)
 
         async def wait_for_disconnect() -> None:
             with suppress(ClientDisconnected):
-                await until_disconnect(cancelled.wait(), request.exchange.wait_for_disconnect)
+                await until_disconnect(cancelled.wait(), exchange.wait_for_disconnect)
 
         def is_disconnected() -> bool:
-            return request.exchange.is_closing() or cancelled.is_set()
+            return exchange.is_closing() or cancelled.is_set()
 
         try:
-            return await self._run_operation(
-                target, request.caller, params, wait_for_disconnect, is_disconnected
-            )
+            return await self._run_operation(target, caller, params, wait_for_disconnect, is_disconnected)
         except ClientDisconnected:
-            if request.exchange.is_closing() or not cancelled.is_set():
+            if exchange.is_closing() or not cancelled.is_set():
                 raise
             return Empty(retry_after_seconds=1)
         finally:
             in_progress.remove(cancelled)
             if not in_progress:
-                self._claims.pop((request.caller.key_id, request_id), None)
+                self._claims.pop((caller.key_id, request_id), None)
+
+
+class HostPolicy:
+    """The `Host` and `Origin` checks that protect the MCP endpoint against DNS rebinding.
+
+    In that attack, a web page makes its own domain resolve to this machine. The browser still sends the
+    page's domain in both headers, so the request can be recognised and rejected.
+    """
+
+    def __init__(self, settings: Settings) -> None:
+        self._bound = settings.host
+        self._is_local = is_loopback(settings.host)
+        self._names = frozenset({*_LOOPBACK, settings.host, *settings.mcp_hosts})
+        self._origins = frozenset(settings.cors_origins)
+        self._has_edge = settings.edge_secret is not None
+
+    def check(self, headers: Headers) -> None:
+        """Raise `Forbidden` if the request's host or origin is not allowed."""
+        host = _host((headers.single(b"host") or b"").decode("latin-1"))
+        if not (self._has_edge or self._allows_host(host)):
+            raise Forbidden("this host name is not allowed; add it to TESSERA_MCP_HOSTS")
+        origin = headers.get(b"origin")
+        if origin is not None and not self._allows_origin(origin.decode("latin-1")):
+            raise Forbidden("this origin is not allowed; add it to TESSERA_CORS_ORIGINS")
+
+    def _allows_host(self, host: str) -> bool:
+        return host in self._names or (self._bound in _WILDCARD_ADDRESSES and _is_address(host))
+
+    def _allows_origin(self, origin: str) -> bool:
+        scheme, _, host = origin.partition("://")
+        return origin in self._origins or (
+            self._is_local and scheme in ("http", "https") and _host(host) in _LOOPBACK
+        )
+
+
+def _host(value: str) -> str:
+    """Return the host name from a `Host` header or an origin, without the port."""
+    name = value[1:].partition("]")[0] if value.startswith("[") else value.partition(":")[0]
+    return name.lower().removesuffix(".")
+
+
+def _is_address(host: str) -> bool:
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return False
+    return True

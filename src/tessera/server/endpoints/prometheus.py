@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from itertools import accumulate
+from types import SimpleNamespace
 from typing import Any, Final
 
 from msgspec import Struct
@@ -109,11 +110,10 @@ class PrometheusExporter:
                 log.exception("could not collect metrics from another component")
 
     def _render(self, snapshot: Snapshot, accept: str) -> tuple[str, bytes]:
-        from prometheus_client import CollectorRegistry, ProcessCollector, exposition
+        from prometheus_client import ProcessCollector, exposition
 
-        registry = CollectorRegistry()
-        ProcessCollector(registry=registry)
-        registry.register(_StaticCollector(self._families(snapshot)))
+        families = [*ProcessCollector(registry=None).collect(), *self._families(snapshot)]
+        registry: Any = SimpleNamespace(collect=lambda: families)
         encode, media_type = exposition.choose_encoder(accept)
         return media_type, encode(registry)
 
@@ -155,17 +155,6 @@ class LocalMetricsApp:
             except TesseraError as error:
                 response = responses.from_error(error)
         response.reply([], request.exchange)
-
-
-class _StaticCollector:
-    """A Prometheus collector for metric families that are already built."""
-
-    def __init__(self, families: list[Any]) -> None:
-        self._families = families
-
-    def collect(self) -> list[Any]:
-        """Return the metric families."""
-        return self._families
 
 
 def _operation_metrics(metrics: Metrics) -> Iterator[Any]:

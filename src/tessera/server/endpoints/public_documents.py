@@ -1,4 +1,4 @@
-"""Routes that need no API key: the liveness and readiness probes, the OpenAPI document and the worker guide."""
+"""Routes that need no API key: the health probes, the OpenAPI document and the worker guide."""
 
 from __future__ import annotations
 
@@ -48,7 +48,10 @@ def check_read_method(request: Request, cors: Cors) -> responses.Response | None
 
 
 class Readiness:
-    """Serves the probe. Concurrent requests share one query, so that they do not pile up during an outage."""
+    """The readiness probe, with which a load balancer checks that this node can use its store.
+
+    Concurrent requests share one query, so that they do not pile up during an outage.
+    """
 
     def __init__(self, engine: AsyncEngine) -> None:
         self._engine = engine
@@ -60,7 +63,7 @@ class Readiness:
             self._check = asyncio.create_task(self._failure())
         if error := await asyncio.shield(self._check):
             raise Unavailable(f"this node cannot use its store: {error.detail}", definite=True)
-        return responses.document(b'{"ok":true}')
+        return responses.document(_HEALTHY)
 
     async def _failure(self) -> TesseraError | None:
         try:

@@ -16,13 +16,14 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import WRITE_BYTES, WRITE_SECONDS_MAX
 from tessera.server.http.request_parsing import Headers
 
-_PREFIX: Final = re.compile(rb"(/[\w~-][\w.~-]*)+")
 Scope = MutableMapping[str, Any]
 Message = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[Message]]
 Send = Callable[[Message], Awaitable[None]]
 Pairs = list[tuple[bytes, bytes]]
 WaitForDisconnect = Callable[[], Awaitable[object]]
+
+_PREFIX: Final = re.compile(rb"(/[\w~-][\w.~-]*)+")  # a valid `X-Forwarded-Prefix`
 _CONTROL_CHARACTER: Final = re.compile(rb"[\x00-\x08\n-\x1f\x7f]")
 _CLIENT_CLOSED_REQUEST: Final = 499  # the status that nginx has established
 _BODY_WAS_DROPPED: Final = (
@@ -64,28 +65,6 @@ class Request:
             return self.root_path
         prefix = (self.headers.single(b"x-forwarded-prefix") or b"").rstrip(b"/")
         return prefix.decode() if _PREFIX.fullmatch(prefix) else ""
-
-
-def _path_below_mount(scope: Scope) -> str:
-    """Return the decoded path without the mount point.
-
-    `root_path` can start with a part that a proxy has stripped from the path. Starlette reports that part as
-    `app_root_path`.
-    """
-    path: str = scope["path"]
-    root_path = scope.get("root_path", "").rstrip("/")
-    for prefix in (root_path, root_path.removeprefix(scope.get("app_root_path", ""))):
-        if f"{path}/".startswith(f"{prefix}/"):
-            return path.removeprefix(prefix) or "/"
-    return path
-
-
-def _encoded(path: str, raw_path: bytes) -> str:
-    """Return `path` as the client has encoded it, because `%2F` in a name differs from a slash."""
-    raw = raw_path.decode("latin-1")
-    mount_depth = unquote(raw).removesuffix(path).count("/")
-    encoded = "/" + raw.split("/", mount_depth + 1)[-1]
-    return encoded if unquote(encoded) == path else quote(path)  # middleware may have rewritten the path
 
 
 class ClientDisconnected(Exception):
@@ -221,6 +200,28 @@ class Exchange:
                 await self._send({"type": "http.response.body", "body": body, "more_body": more_body})
         except OSError:  # a timeout, or the server's way to report a disconnect
             self.close()
+
+
+def _path_below_mount(scope: Scope) -> str:
+    """Return the decoded path without the mount point.
+
+    `root_path` can start with a part that a proxy has stripped from the path. Starlette reports that part as
+    `app_root_path`.
+    """
+    path: str = scope["path"]
+    root_path = scope.get("root_path", "").rstrip("/")
+    for prefix in (root_path, root_path.removeprefix(scope.get("app_root_path", ""))):
+        if f"{path}/".startswith(f"{prefix}/"):
+            return path.removeprefix(prefix) or "/"
+    return path
+
+
+def _encoded(path: str, raw_path: bytes) -> str:
+    """Return `path` as the client has encoded it, because `%2F` in a name differs from a slash."""
+    raw = raw_path.decode("latin-1")
+    mount_depth = unquote(raw).removesuffix(path).count("/")
+    encoded = "/" + raw.split("/", mount_depth + 1)[-1]
+    return encoded if unquote(encoded) == path else quote(path)  # middleware may have rewritten the path
 
 
 def _minimum_body_size(scope: Scope) -> int:

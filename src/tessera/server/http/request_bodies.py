@@ -1,9 +1,5 @@
 """Read request bodies within limits on size, time and the memory that all transfers share.
 
-Decoding blocks the event loop, and arrays and objects are much slower to decode than text. Even a body within
-the size limit could stall the service if it is full of tiny arrays. Decoding in a thread would not help,
-because it would still hold the GIL.
-
 Why: docs/decisions/service.md#a-slow-transfer-is-not-an-invalid-request
 """
 
@@ -121,6 +117,10 @@ def check_container_count(body: bytes) -> None:
     """Raise `InvalidRequest` if a JSON body has too many arrays and objects.
 
     Brackets inside strings do not count.
+
+    Decoding blocks the event loop, and arrays and objects are much slower to decode than text. Even a body
+    within the size limit could stall the service if it is full of tiny arrays. Decoding in a thread would not
+    help, because it would still hold the GIL.
     """
     if (
         _count_brackets(body) > PARTS_PER_BODY_MAX

@@ -160,7 +160,7 @@ def params_from_body(
     document = strip_bom(body) or b"{}"
     if body:
         check_content_type(headers.get(b"content-type"))
-        check_duplicate_fields(document, row.request)
+        _check_duplicate_fields(document, row.request)
     if path_params:
         document = _with_path_params(document, path_params)
     params = models.decode(document, row.request, {*path_params, row.header or ""})
@@ -213,7 +213,7 @@ def _quoted_field_names(model: type[Model]) -> tuple[bytes, ...]:
     return tuple(f'"{name}"'.encode() for name in model.__struct_fields__)
 
 
-def check_duplicate_fields(document: bytes, model: type[Model]) -> None:
+def _check_duplicate_fields(document: bytes, model: type[Model]) -> None:
     """Raise `InvalidRequest` if a top-level field appears twice.
 
     JSON parsers disagree on which of the two values to use, so neither is accepted.

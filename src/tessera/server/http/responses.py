@@ -1,9 +1,4 @@
-"""HTTP responses: JSON documents, problem documents and empty responses, with their standard headers.
-
-Each would otherwise repeat the task's input, which can saturate a slow link until the lease expires.
-
-An allowed origin grants no permissions; requests still need an API key.
-"""
+"""HTTP responses: JSON documents, problem documents and empty responses, with their standard headers."""
 
 from __future__ import annotations
 
@@ -34,6 +29,8 @@ _encode = msgspec.json.Encoder().encode
 # Results that created nothing, and so get status 200.
 REPLAYED_RESULTS: Final = (models.EnqueuedBefore, models.KnownJob)
 _EMPTY_BRIEF: Final = Raw(b"{}")
+
+# For CORS.
 _ALLOWED_HEADERS: Final = (
     b"authorization, content-type, idempotency-key, if-match, if-none-match, if-range, last-event-id, "
     b"mcp-method, mcp-name, mcp-protocol-version, mcp-session-id, range, traceparent, tracestate"
@@ -121,7 +118,11 @@ def _retry_after(seconds: object) -> tuple[bytes, bytes]:
 
 
 def as_preferred(request: Request, result: Any) -> Any:
-    """Return an operation's result in the form that the client prefers."""
+    """Return an operation's result in the form that the `Prefer` header (RFC 7240) asks for.
+
+    A worker uses it to keep the responses to its heartbeats small. Each would otherwise repeat the task's
+    input, which can saturate a slow link until the lease expires.
+    """
     if request.verb not in LEASE_KEEPERS:
         return result
     preferences = (request.headers.single(b"prefer") or b"").split(b",")
@@ -137,7 +138,10 @@ def _without_brief(entry: object) -> object:
 
 
 class Cors:
-    """The CORS policy for a list of allowed origins."""
+    """The CORS policy for a list of allowed origins, which must match exactly.
+
+    An allowed origin grants no permissions; requests still need an API key.
+    """
 
     def __init__(self, origins: tuple[str, ...]) -> None:
         self._origins = frozenset(origin.encode() for origin in origins)

@@ -1,6 +1,7 @@
 """The service's routes: those of the operations in `tessera.api.operations`, and the built-in ones.
 
-The OpenAPI document includes every route listed here.
+The built-in routes serve health checks, documentation, metrics and MCP. `BUILTIN_ROUTES` describes them for
+the OpenAPI document.
 """
 
 from __future__ import annotations
@@ -26,7 +27,6 @@ from tessera.core.errors import (
 from tessera.core.guide import MEDIA_TYPE
 from tessera.models import PutRecords, SubmitBatch, TaskBatch
 
-_HEAD = {"GET": "HEAD"}
 BATCHES: Final = (TaskBatch, SubmitBatch, PutRecords)  # large requests, so few run concurrently
 HEALTHZ: Final = "/healthz"
 READYZ: Final = "/readyz"
@@ -39,7 +39,7 @@ OPEN_PATHS: Final = frozenset({HEALTHZ, READYZ, "/v1/health"})  # served without
 
 
 class RoutedOperation(Struct, frozen=True):
-    """An operation that a route can run, with its name and URL path template.
+    """An operation that a route can run, with the function that checks permissions and runs it.
 
     Create only one instance per operation, and reuse it. The storage engine batches calls only if they use
     the same `run` object, and every instance has a different one.
@@ -47,8 +47,6 @@ class RoutedOperation(Struct, frozen=True):
 
     row: Row
     run: Guarded
-    name: str  # the operation's name
-    template: str  # the URL path template
 
 
 class Route(Struct, frozen=True):
@@ -64,7 +62,7 @@ class Route(Struct, frozen=True):
     @property
     def allow(self) -> str:
         """The route's methods, formatted for the `Allow` header."""
-        heads = [_HEAD[method] for method in self.targets if method in _HEAD]
+        heads = ["HEAD"] if "GET" in self.targets else []
         return ", ".join([*sorted([*self.targets, *heads]), "OPTIONS"])
 
     def target(self, method: str, fields: dict[str, str]) -> RoutedOperation | None:
@@ -100,9 +98,7 @@ class Routes:
         for row in rows:
             if row.path is not None:
                 methods = by_template.setdefault(row.path, {})
-                methods.setdefault(row.method, {})[row.flag] = RoutedOperation(
-                    row, row.run(), row.name, row.path
-                )
+                methods.setdefault(row.method, {})[row.flag] = RoutedOperation(row, row.run())
         routes = [Route(template, targets) for template, targets in by_template.items()]
         self._fixed = {route.template: route for route in routes if "{" not in route.template}
         self._templated: dict[int, list[tuple[list[str], Route]]] = {}
@@ -119,8 +115,12 @@ class Routes:
 
     def by_verb(self) -> dict[str, RoutedOperation]:
         """Return every operation that is served over HTTP, keyed by name."""
-        flags = (flag for route in self for flag in route.targets.values())
-        return {target.row.name: target for targets in flags for target in targets.values()}
+        return {
+            target.row.name: target
+            for route in self
+            for by_flag in route.targets.values()
+            for target in by_flag.values()
+        }
 
     def find(self, raw_path: str) -> tuple[Route, dict[str, str]] | None:
         """Return the route and path parameters for a percent-encoded path, or None.

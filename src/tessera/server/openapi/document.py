@@ -49,7 +49,7 @@ _SECURITY_SCHEMES: Final = {
         "description": "The edge secret, if one is configured. The edge proxy adds it to every request.",
     },
 }
-SECURITY: Final[list[dict[str, list[str]]]] = [{"key": []}, {"key": [], "edge": []}]
+_KEY_REQUIRED: Final[list[dict[str, list[str]]]] = [{"key": []}, {"key": [], "edge": []}]
 _FLAG: Final[Schema] = {"type": "boolean", "default": False}
 _CONDITIONS: Final = {
     "If-None-Match": "An `ETag`. If the content matches it, the response is 304 with no body.",
@@ -117,7 +117,7 @@ def _builtin_operation(builtin: BuiltinRoute, responses: Responses) -> dict[str,
         "summary": builtin.title,
         "description": builtin.text,
         "x-needs": builtin.needs,
-        "security": [{}] if builtin.needs == "nothing" else SECURITY,
+        "security": [{}] if builtin.needs == "nothing" else _KEY_REQUIRED,
         "parameters": [],
     }
     if builtin.body is not None:
@@ -159,7 +159,7 @@ class Operations:
             "description": " ".join(map(_description, rows)),
             "x-needs": row.needs,
             "x-command": f"tessera {row.command}",
-            "security": [{}] if row.needs == "nothing" else SECURITY,
+            "security": [{}] if row.needs == "nothing" else _KEY_REQUIRED,
             "parameters": self._parameters(rows),
         }
         if row.method != "GET":

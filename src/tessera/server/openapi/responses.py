@@ -66,6 +66,19 @@ COMMON_ERRORS: Final[frozenset[ErrorClass]] = frozenset(
 )
 
 
+def http_errors(row: Row) -> frozenset[ErrorClass]:
+    """Return every error class that a request for the operation can fail with."""
+    own = (getattr(errors, name) for name in OPERATION_ERRORS.get(row.name, "").split())
+    classes = {*COMMON_ERRORS, errors.Unavailable, *own}
+    if row.path not in OPEN_PATHS:
+        classes.add(errors.Forbidden)  # wrong or missing edge secret
+    if row.needs != "nothing":
+        classes.add(errors.RateLimited)  # too many invalid API keys
+    if row.method != "GET":
+        classes.add(errors.UnsupportedMedia)
+    return frozenset(classes)
+
+
 def headers(*names: str) -> dict[str, Any]:
     """Return references to the named response headers and to `X-Request-Id`, which is always sent."""
     return {name: {"$ref": f"#/components/headers/{name}"} for name in ("X-Request-Id", *names)}
@@ -252,16 +265,3 @@ def _example(kind: ErrorClass) -> dict[str, object]:
     if kind is RangeNotSatisfiable:
         more["size"] = 4
     return kind(**more).problem()
-
-
-def http_errors(row: Row) -> frozenset[ErrorClass]:
-    """Return every error class that a request for the operation can fail with."""
-    own = (getattr(errors, name) for name in OPERATION_ERRORS.get(row.name, "").split())
-    classes = {*COMMON_ERRORS, errors.Unavailable, *own}
-    if row.path not in OPEN_PATHS:
-        classes.add(errors.Forbidden)  # wrong or missing edge secret
-    if row.needs != "nothing":
-        classes.add(errors.RateLimited)  # too many invalid API keys
-    if row.method != "GET":
-        classes.add(errors.UnsupportedMedia)
-    return frozenset(classes)

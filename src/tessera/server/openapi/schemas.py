@@ -1,9 +1,13 @@
-"""JSON Schemas for models, with example values."""
+"""JSON Schemas for models, with example values.
+
+Each schema is defined once, under the model's name, and referenced elsewhere. Examples come from
+`field_texts`, or are derived from the schema.
+"""
 
 from __future__ import annotations
 
-import inspect as python
 import re
+from inspect import getdoc
 from types import UnionType
 from typing import Any, Final, get_args, get_origin
 
@@ -31,7 +35,7 @@ _SAMPLE_STRINGS: Final = (
     "00-" + "1" * 32 + "-" + "1" * 16 + "-01",
 )
 # Requests that need one of several fields, or whose example must be harmless to paste.
-_REQUESTS: Final = {
+_EXAMPLE_REQUESTS: Final = {
     "EraseTasks": {"labels": {"tenant": "acme"}, "dry_run": True},
     "EraseRecords": {"store": "customers", "prefix": "acme:", "dry_run": True},
     "EraseObjects": {"bucket": "cases", "prefix": "acme:", "dry_run": True},
@@ -157,15 +161,15 @@ class Schemas:
         kinds = [member for member in kind.types if not isinstance(member, inspect.NoneType)]
         schemas = [self._of(member, is_request) for member in kinds]
         schema = schemas[0] if len(schemas) == 1 else {"anyOf": schemas}
-        return schema if len(kinds) == len(kind.types) else nullable(schema)
+        return schema if len(kinds) == len(kind.types) else _nullable(schema)
 
 
 def prose(thing: Any) -> str:
     """Return the docstring of a class or function as one line."""
-    return " ".join((python.getdoc(thing) or "").split())
+    return " ".join((getdoc(thing) or "").split())
 
 
-def nullable(schema: Schema) -> Schema:
+def _nullable(schema: Schema) -> Schema:
     """Return a schema that also allows null."""
     if isinstance(schema.get("type"), str) and "enum" not in schema:
         return {**schema, "type": [schema["type"], "null"]}
@@ -181,7 +185,7 @@ class Examples:
     def for_request(self, schema: Schema) -> Any:
         """Return an example request with the required fields and the most informative optional ones."""
         model = schema.get("$ref", "").rpartition("/")[2]
-        return _REQUESTS.get(model) or self._of(schema, is_request=True)
+        return _EXAMPLE_REQUESTS.get(model) or self._of(schema, is_request=True)
 
     def for_response(self, schema: Schema) -> Any:
         """Return an example response with every field."""
@@ -216,7 +220,7 @@ class Examples:
             case ["array"]:
                 return [self._of(schema["items"], is_request)]
             case ["string"]:
-                return _matching(schema)
+                return _sample_string(schema)
             case ["integer" | "number"]:
                 return schema.get("minimum", 1 if is_request else 0)
             case ["boolean"]:
@@ -249,7 +253,7 @@ class Examples:
         return not types or _type(value) in types or (_type(value) == "integer" and "number" in types)
 
 
-def _matching(schema: Schema) -> str:
+def _sample_string(schema: Schema) -> str:
     """Return the first of `_SAMPLE_STRINGS` that matches the schema's pattern. Default: "…"."""
     if "pattern" not in schema:
         return "…"

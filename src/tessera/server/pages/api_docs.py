@@ -104,6 +104,7 @@ def _models() -> PublicPage:
 
 
 def _operation(path: str, method: str, operation: dict[str, Any]) -> Operation:
+    parameters = sorted(operation["parameters"], key=lambda parameter: _LOCATIONS.index(parameter["in"]))
     fields = [
         Field(
             parameter["name"],
@@ -112,9 +113,7 @@ def _operation(path: str, method: str, operation: dict[str, Any]) -> Operation:
             parameter.get("required", False),
             parameter["description"],
         )
-        for parameter in sorted(
-            operation["parameters"], key=lambda parameter: _LOCATIONS.index(parameter["in"])
-        )
+        for parameter in parameters
     ]
     for media_type, content in operation.get("requestBody", {}).get("content", {}).items():
         schema = _resolve(content["schema"])
@@ -133,7 +132,7 @@ def _operation(path: str, method: str, operation: dict[str, Any]) -> Operation:
         fields,
         [doc for doc in documented if int(doc.status) < HTTPStatus.BAD_REQUEST],
         [doc for doc in documented if int(doc.status) >= HTTPStatus.BAD_REQUEST],
-        curl(path, method, operation),
+        curl(path, operation),
         _example(operation),
     )
 
@@ -219,24 +218,19 @@ def _bounds(schema: Schema) -> str:
     return ""
 
 
-def curl(path: str, method: str, operation: dict[str, Any]) -> str:
+def curl(path: str, operation: dict[str, Any]) -> str:
     """Return an example curl command that uses `$TESSERA_STORE` as the URL and `$TESSERA_KEY` as the key."""
-    required = [parameter for parameter in operation["parameters"] if parameter.get("required")]
-    in_path, query, headers = (
-        {
-            parameter["name"]: str(parameter["example"])
-            for parameter in required
-            if parameter["in"] == location
-        }
-        for location in _LOCATIONS
-    )
-    address = path.format_map(in_path)
-    query = _ONE_OF.get(operation["operationId"], {}) | query
+    examples: dict[str, dict[str, str]] = {location: {} for location in _LOCATIONS}
+    for parameter in operation["parameters"]:
+        if parameter.get("required"):
+            examples[parameter["in"]][parameter["name"]] = str(parameter["example"])
+    address = path.format_map(examples["path"])
+    query = _ONE_OF.get(operation["operationId"], {}) | examples["query"]
     address += f"?{urlencode(query)}" if query else ""
     argv = ["curl", "-sS", f'"{_BASE}{address}"']
     if operation["x-needs"] != "nothing":
         argv += ["-H", f'"{_KEY}"']
-    for name, value in headers.items():
+    for name, value in examples["header"].items():
         argv += ["-H", shlex.quote(f"{name.lower()}: {value}")]
     for media_type, content in operation.get("requestBody", {}).get("content", {}).items():
         if "example" in content:
@@ -245,6 +239,4 @@ def curl(path: str, method: str, operation: dict[str, Any]) -> str:
         else:
             kind = "text/plain" if media_type == "*/*" else media_type
             argv += ["-H", f"'content-type: {kind}'", "--data-binary", "'some bytes'"]
-    if method == "post" and "requestBody" not in operation:
-        argv += ["-X", "POST"]
     return " ".join(argv)

@@ -1,4 +1,4 @@
-"""The long poll that tells an open web UI page when to refresh.
+"""The long poll with which an open web UI page learns when to refresh.
 
 All pages share one watcher, which reads the store only while a page is waiting. After each commit, the
 watcher checks the event log for changes. It also checks each running task for progress reports, transcripts

@@ -21,7 +21,7 @@ MailReader = Callable[[], Sequence[Any]]  # returns the unread messages, oldest 
 def peer_uids(client_port: int, server_port: int) -> frozenset[int]:
     """Return the user ids that own a local TCP connection from `client_port` to `server_port`.
 
-    The set is empty if the client is on another machine.
+    The set is empty if the client is on another machine, and on systems other than Linux.
     """
     client = f":{client_port:04X}"
     server = f":{server_port:04X}"

@@ -97,6 +97,10 @@ class PageRequest:
         values = self.form.get(name, [])
         return values[0] if len(values) == 1 else ""
 
+    def form_text(self, name: str) -> str:
+        """Return the text of a multi-line field, stripped and with plain line breaks."""
+        return self.form_value(name).replace("\r\n", "\n").strip()
+
     def task_id(self) -> str:
         """Return the task id in the URL path. Raise `NotFound` if it is longer than any valid task id."""
         task_id = self.path_params["task_id"]
@@ -122,7 +126,7 @@ class PageActions:
         self.keys = keys
         self.runtime = runtime
         self.sessions = Sessions(engine, runtime)
-        self._bodies = bodies
+        self.bodies = bodies
         self.key_name_query = Guarded(_key_name, None)  # checks that the key is valid, and returns its name
         self._operations = {name: SURFACE[name].run() for name in SURFACE}
 
@@ -152,7 +156,7 @@ class PageActions:
         if headers.single(b"sec-fetch-site") not in (None, b"same-origin", b"none"):
             raise Forbidden("forms submitted from another site are not accepted")
         seconds_max = ANONYMOUS_BODY_SECONDS_MAX if request.session is None else BODY_SECONDS_MAX
-        body = await self._bodies.read(headers, request.http.exchange, seconds_max)
+        body = await self.bodies.read(headers, request.http.exchange, seconds_max)
         kind, _, _ = (headers.get(b"content-type") or b"").partition(b";")
         if kind.strip().lower() != FORM:
             raise UnsupportedMedia("the body must be a URL-encoded form")
@@ -179,6 +183,24 @@ class PageActions:
                 digest(key) == request.session.key_sha256 for text in values for key in _KEY.findall(text)
             ):
                 raise InvalidRequest("the form contains your API key; remove it and try again")
+
+
+async def with_store(actions: PageActions, request: PageRequest, action: Callable[[Tessera, str], T]) -> T:
+    """Run code that is written for the Python API, with the signed-in user's permissions.
+
+    `action` is called in a thread, with a store and the user's name. Its operations run on the event loop.
+    """
+    loop = asyncio.get_running_loop()
+
+    def call(verb: str, ask: bytes, body: object = b"") -> Any:
+        row = SURFACE[verb]
+        run = actions.read if row.reads else actions.write
+        return asyncio.run_coroutine_threadsafe(
+            run(request, verb, models.decode(ask, row.request)), loop
+        ).result()
+
+    name = (request.session.key_name if request.session else None) or "a user of the web UI"
+    return await asyncio.to_thread(action, Tessera(cast(Door, SimpleNamespace(call=call))), name)
 
 
 def _key_name(tx: Transaction, runtime: Runtime, caller: Caller, params: None) -> str | None:
@@ -260,18 +282,3 @@ def query_number(fields: Mapping[str, str], name: str) -> int | None:
     if text is not None and not (text.isascii() and text.isdigit() and len(text) <= 16):
         raise InvalidRequest(f"{name}: must be a whole number")
     return None if text is None else int(text)
-
-
-async def with_store(actions: PageActions, request: PageRequest, action: Callable[[Tessera, str], T]) -> T:
-    """Call `action` in a thread, with a store and the user's name. Operations run on the event loop."""
-    loop = asyncio.get_running_loop()
-
-    def call(verb: str, ask: bytes, body: object = b"") -> Any:
-        row = SURFACE[verb]
-        run = actions.read if row.reads else actions.write
-        return asyncio.run_coroutine_threadsafe(
-            run(request, verb, models.decode(ask, row.request)), loop
-        ).result()
-
-    name = (request.session.key_name if request.session else None) or "a user of the web UI"
-    return await asyncio.to_thread(action, Tessera(cast(Door, SimpleNamespace(call=call))), name)

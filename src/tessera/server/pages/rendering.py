@@ -1,7 +1,4 @@
-"""Jinja rendering and template filters. All output is escaped, so user content is only ever shown as text.
-
-Only displayed text is reworded. URLs and form values still use the API's terms.
-"""
+"""Jinja rendering and template filters. All output is escaped, so user content is only ever shown as text."""
 
 from __future__ import annotations
 
@@ -86,7 +83,6 @@ def _environment() -> Environment:
         kind_hint=kind_hint,
         short=short,
         compact=compact,
-        plain=plain,
         marked=marked,
         highlighted=highlighted,
         ago=ago,
@@ -225,12 +221,6 @@ def compact(raw: msgspec.Raw) -> str:
     return "" if body == b"null" else text(body.decode(errors="replace"))
 
 
-def plain(choice: str) -> str:
-    """Format a JSON-encoded choice for display, showing strings without quotes."""
-    value = msgspec.json.decode(choice)
-    return text(value) if isinstance(value, str) and value else document(choice)
-
-
 def marked(content: str) -> Markup:
     """Escape text and render `backticks` as code."""
     parts = content.split("`")
@@ -264,7 +254,10 @@ def seconds_between(later_us: int, earlier_us: int) -> float:
 
 
 def state_name(state: str) -> str:
-    """Return the web UI's label for a task's state or board stage, such as "failed" for `dead`."""
+    """Return the web UI's label for a task's state or board stage, such as "failed" for `dead`.
+
+    Only displayed text is reworded. URLs and form values still use the API's terms.
+    """
     return _STATE_NAMES.get(state, state_word(state).replace("-", " "))
 
 

@@ -1,8 +1,4 @@
-"""The web UI's routes, and the sign-in and CSRF checks that run before each page.
-
-Pages are rendered with paths from the root, which get the prefix here. Templates escape quotes in all data,
-so only real attributes match.
-"""
+"""The web UI's routes, and the sign-in and CSRF checks that run before each page."""
 
 from __future__ import annotations
 
@@ -42,7 +38,7 @@ from tessera.server.pages.managing.admin import Admin
 from tessera.server.pages.managing.limits import LimitPages
 from tessera.server.pages.managing.retention import RetentionPage
 from tessera.server.pages.managing.schedules import SchedulePages
-from tessera.server.pages.managing.store import Downloads, StorePages
+from tessera.server.pages.managing.store import StorePages
 from tessera.server.pages.monitoring.alerts import AlertPages
 from tessera.server.pages.monitoring.attention import AttentionCache, StallReader
 from tessera.server.pages.monitoring.board import Board
@@ -146,7 +142,6 @@ class Pages:
         workflow = WorkflowPage(*shared)
         alerts = AlertPages(actions, self._attention, notifier)
         store = StorePages(*shared)
-        downloads = Downloads(actions, bodies)
         routes = [
             PageRoute("/", get=self._home, open=True),
             PageRoute("/board", get=board.show if public_status else _to_overview, open=True),
@@ -172,8 +167,8 @@ class Pages:
             PageRoute("/admin/tasks/{task_id}/requeue", post=admin.requeue),
             PageRoute("/admin/tasks/{task_id}/rerun", post=admin.rerun),
             PageRoute("/admin/tasks/{task_id}/note", post=admin.note),
-            PageRoute("/admin/queues/{queue}/pause", post=admin.pause),
-            PageRoute("/admin/queues/{queue}/resume", post=admin.resume),
+            PageRoute("/admin/queues/{queue}/pause", post=partial(admin.set_paused, paused=True)),
+            PageRoute("/admin/queues/{queue}/resume", post=partial(admin.set_paused, paused=False)),
             PageRoute("/admin/team", get=team.board),
             PageRoute("/admin/team/tasks", post=adding.add),
             PageRoute("/admin/team/tasks/{task_id}", get=team.card),
@@ -189,8 +184,8 @@ class Pages:
             PageRoute("/admin/keys", get=admin.keys),
             PageRoute("/admin/keys/{key_id}/revoke", post=admin.revoke),
             PageRoute("/admin/schedules", get=schedules.show, post=schedules.define),
-            PageRoute("/admin/schedules/{name}/pause", post=schedules.pause),
-            PageRoute("/admin/schedules/{name}/resume", post=schedules.resume),
+            PageRoute("/admin/schedules/{name}/pause", post=partial(schedules.set_paused, paused=True)),
+            PageRoute("/admin/schedules/{name}/resume", post=partial(schedules.set_paused, paused=False)),
             PageRoute("/admin/schedules/{name}/run", post=schedules.run),
             PageRoute("/admin/schedules/{name}/remove", post=schedules.remove),
             PageRoute("/admin/retention", get=retention.show),
@@ -217,12 +212,12 @@ class Pages:
             PageRoute("/admin/store", get=store.stores),
             PageRoute("/admin/store/records/{store}", get=store.records),
             PageRoute("/admin/store/records/{store}/{key}", get=store.record),
-            PageRoute("/admin/store/records/{store}/{key}/download", get=downloads.record),
+            PageRoute("/admin/store/records/{store}/{key}/download", get=store.download_record),
             PageRoute("/admin/store/buckets", get=store.buckets),
             PageRoute("/admin/store/buckets/{bucket}", get=store.files),
             PageRoute("/admin/store/buckets/{bucket}/{key}", get=store.file),
-            PageRoute("/admin/store/buckets/{bucket}/{key}/download", get=downloads.file),
-            PageRoute("/admin/store/blobs/{sha256}/download", get=downloads.blob),
+            PageRoute("/admin/store/buckets/{bucket}/{key}/download", get=store.download_file),
+            PageRoute("/admin/store/blobs/{sha256}/download", get=store.download_blob),
             PageRoute("/admin/store/feeds", get=store.feeds),
             PageRoute("/admin/store/feeds/{feed}", get=store.feed),
             PageRoute("/admin/store/search", get=store.search),
@@ -350,7 +345,12 @@ def _static(name: str) -> PageRoute:
 
 
 def _with_base_path(request: Request, response: Response, session_prefix: str) -> Response:
-    """Return `response` with the request's base path and `session_prefix` in its links and its redirect."""
+    """Return `response` with the request's base path and `session_prefix` in its links and its redirect.
+
+    The base path is the service's mount point, or what a reverse proxy has stripped. Pages are rendered with
+    paths from the root, which get the prefix here. Templates escape quotes in all data, so only real
+    attributes match.
+    """
     prefix = (request.base_path + session_prefix).encode()
     known = dict(response.headers)
     body = response.body

@@ -29,8 +29,8 @@ from tessera.server.http.request import Request
 from tessera.storage.port import AsyncEngine
 
 _PREFIX: Final = re.compile(r"/~[0-9a-f]{20}(?=/)")
-_VALUES_MAX: Final = 50
-_VALUE: Final = re.compile(r"[A-Za-z0-9_-]{20,80}")
+_COOKIES_MAX: Final = 50
+_COOKIE_VALUE: Final = re.compile(r"[A-Za-z0-9_-]{20,80}")
 _LOOPBACK_HOST: Final = re.compile(rb"((.+\.)?localhost\.?|127\.[\d.]+|\[::1\])(:\d+)?", re.IGNORECASE)
 
 
@@ -103,36 +103,6 @@ class Sessions:
         return f"/~{digest(self._runtime.token())[:20]}"
 
 
-def form_token(secret: str, prefix: str = "") -> str:
-    """Return the CSRF token for the secret in a session's or a signed-out visitor's cookie."""
-    return _derived(secret, f"form {prefix}")
-
-
-def _prefix_hash(secret: str, prefix: str) -> str:
-    return _derived(secret, f"prefix {prefix}")
-
-
-def _derived(secret: str, purpose: str) -> str:
-    # The secret is the message, because HMAC replaces a long key with its hash, which the store has.
-    return hmac.new(purpose.encode(), secret.encode(), hashlib.sha256).hexdigest()
-
-
-def _session_of(row: UiSessionRow, secret: str) -> Session:
-    caller = grants.caller_of(row.key_id, grant_of(row))
-    return Session(caller, row.key_sha256.removesuffix(VIEW_SUFFIX), row.name, secret, row.prefix_sha256)
-
-
-def split_prefix(path: str) -> tuple[str, str]:
-    """Split a path into a session's prefix, which may be empty, and the page's own path."""
-    found = _PREFIX.match(path)
-    return (found[0], path[found.end() :]) if found else ("", path)
-
-
-def tokens_equal(given: str, expected: str) -> bool:
-    """Return True if two tokens are equal, comparing in constant time."""
-    return hmac.compare_digest(given.encode(), expected.encode())
-
-
 class Cookies:
     """Reads and sets the cookies of one request.
 
@@ -164,7 +134,7 @@ class Cookies:
         cookies = self._valid()
         keys = [key for key in cookies if re.fullmatch(pattern, key)]
         keys.sort(key=lambda key: key != self._prefix + name)
-        return [cookies[key] for key in keys[:_VALUES_MAX]]
+        return [cookies[key] for key in keys[:_COOKIES_MAX]]
 
     def _valid(self) -> dict[str, str]:
         header = (self._request.headers.single(b"cookie") or b"").decode("latin-1")
@@ -172,7 +142,7 @@ class Cookies:
         for part in header.split(";"):
             key, _, value = map(str.strip, part.partition("="))
             found[key] = "" if key in found else value  # a repeated cookie is invalid
-        return {key: value for key, value in found.items() if _VALUE.fullmatch(value)}
+        return {key: value for key, value in found.items() if _COOKIE_VALUE.fullmatch(value)}
 
     def header(self, name: str, value: str, seconds: int) -> tuple[bytes, bytes]:
         """Return a header that sets an HttpOnly, SameSite=Strict cookie. Zero `seconds` deletes it."""
@@ -180,12 +150,41 @@ class Cookies:
         return b"set-cookie", (text + "; Secure" if self._is_secure else text).encode()
 
 
+def form_token(secret: str, prefix: str = "") -> str:
+    """Return the CSRF token for the secret in a session's or a signed-out visitor's cookie."""
+    return _derived(secret, f"form {prefix}")
+
+
+def _prefix_hash(secret: str, prefix: str) -> str:
+    return _derived(secret, f"prefix {prefix}")
+
+
+def _derived(secret: str, purpose: str) -> str:
+    # The secret is the message, because HMAC replaces a long key with its hash, which the store has.
+    return hmac.new(purpose.encode(), secret.encode(), hashlib.sha256).hexdigest()
+
+
+def _session_of(row: UiSessionRow, secret: str) -> Session:
+    caller = grants.caller_of(row.key_id, grant_of(row))
+    return Session(caller, row.key_sha256.removesuffix(VIEW_SUFFIX), row.name, secret, row.prefix_sha256)
+
+
+def split_prefix(path: str) -> tuple[str, str]:
+    """Split a path into a session's prefix, which may be empty, and the page's own path."""
+    found = _PREFIX.match(path)
+    return (found[0], path[found.end() :]) if found else ("", path)
+
+
+def tokens_equal(given: str, expected: str) -> bool:
+    """Return True if two tokens are equal, comparing in constant time."""
+    return hmac.compare_digest(given.encode(), expected.encode())
+
+
 def _uses_https(request: Request) -> bool:
     """Return True if the connection, a proxy or the browser shows that the page's URL is an HTTPS one."""
     headers = request.headers
-    if request.exchange.endpoints.is_tls or (headers.single(b"x-forwarded-proto") or b"").startswith(
-        b"https"
-    ):
+    forwarded_scheme = headers.single(b"x-forwarded-proto") or b""
+    if request.exchange.endpoints.is_tls or forwarded_scheme.startswith(b"https"):
         return True
     # Browsers send Fetch Metadata only over HTTPS and to loopback addresses.
     is_loopback = _LOOPBACK_HOST.fullmatch(headers.single(b"host") or b"")

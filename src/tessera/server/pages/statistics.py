@@ -28,7 +28,6 @@ _LONGEST_DAYS: Final = 366
 _TABLE: Final = Guarded(report.table)
 _COUNTERS: Final = Guarded(report.counters)
 SPANS: Final = {"1h": "last hour", "1d": "last day", "7d": "last 7 days", "30d": "last 30 days"}
-_SECONDS: Final = {"1h": 3_600, "1d": DAY_SECONDS, "7d": 7 * DAY_SECONDS, "30d": 30 * DAY_SECONDS}
 Item = TypeVar("Item")
 ROWS_MAX: Final = 100  # the number of workers or queues whose statistics a page reads
 # For each sortable figure: its field in `Totals`, and the order that decides which series are read.
@@ -71,7 +70,7 @@ class Period(Struct, frozen=True):
         """Return the period with one-day buckets if it spans several days, to speed up queries."""
         if self.bucket <= HOUR:
             return self
-        return Period(self.since // DAY * DAY, -(-self.until // DAY) * DAY, DAY, self.now, self.within)
+        return Period(self.since // DAY * DAY, _round_up(self.until, DAY), DAY, self.now, self.within)
 
     def zoomed(self, start: int) -> Period | None:
         """Return a shorter period that zooms in on the interval beginning at `start`.
@@ -95,7 +94,7 @@ def seconds_of(text: str, name: str = "time") -> int:
 
 
 def period_between(since: int, until: int, now: int, within: str = "") -> Period:
-    """Return the statistics period from `start_of_range` to `until`, divided into intervals of a suitable size.
+    """Return the statistics period from `since` to `until`, divided into intervals of a suitable size.
 
     The period is rounded outward to whole intervals, and ends no later than the current interval.
     """
@@ -107,7 +106,11 @@ def period_between(since: int, until: int, now: int, within: str = "") -> Period
     for finer, coarser in ((MINUTE, HOUR), (HOUR, DAY)):  # old statistics exist only in long buckets
         if since // bucket * bucket <= now - STATISTICS_KEPT_SECONDS[finer] + finer:
             bucket = max(bucket, coarser)
-    return Period(since // bucket * bucket, -(-min(until, now + 1) // bucket) * bucket, bucket, now, within)
+    return Period(since // bucket * bucket, _round_up(min(until, now + 1), bucket), bucket, now, within)
+
+
+def _round_up(seconds: int, unit: int) -> int:
+    return (seconds + unit - 1) // unit * unit
 
 
 def requested_period(fields: Mapping[str, str], now_us: int, default: str = "1d") -> Period:
@@ -115,7 +118,7 @@ def requested_period(fields: Mapping[str, str], now_us: int, default: str = "1d"
     now = now_us // SECOND_US
     if fields.get("since") or fields.get("until"):
         if fields.get("within") or not (fields.get("since") and fields.get("until")):
-            raise InvalidRequest("specify either `within`, or both `start_of_range` and `until`")
+            raise InvalidRequest("specify either `within`, or both `since` and `until`")
         return period_between(seconds_of(fields["since"], "since"), seconds_of(fields["until"], "until"), now)
     within = fields.get("within") or default
     if within not in _LENGTHS:
@@ -129,8 +132,7 @@ async def read_statistics(
     actions: PageActions, request: PageRequest, period: Period, **options: str | int
 ) -> Statistics:
     """Read a period's statistics as the signed-in caller. `options` are fields of `AskStatistics`."""
-    found: Statistics = await actions.read(request, "statistics", _params(period, options))
-    return found
+    return await actions.read(request, "statistics", _params(period, options))
 
 
 async def read_table(
@@ -141,16 +143,14 @@ async def read_table(
     The query is faster than `read_statistics`, because it skips wait times and computes run times only for
     the whole period.
     """
-    found: Statistics = await actions.read(request, _TABLE, _params(period, options))
-    return found
+    return await actions.read(request, _TABLE, _params(period, options))
 
 
 async def read_counters(
     actions: PageActions, request: PageRequest, period: Period, **options: str | int
 ) -> Statistics:
     """Read a period's counts and costs, omitting the wait time and run time percentiles."""
-    found: Statistics = await actions.read(request, _COUNTERS, _params(period, options))
-    return found
+    return await actions.read(request, _COUNTERS, _params(period, options))
 
 
 def _params(period: Period, options: dict[str, str | int]) -> AskStatistics:
@@ -162,9 +162,10 @@ def start_of_range(span: str | None, now_us: int) -> str | None:
     """Return the RFC 3339 start of a time range that ends now, or None if no range is given."""
     if not span:
         return None
-    if span not in _SECONDS:
+    if span not in _LENGTHS:
         raise InvalidRequest(f"within: the time range must be one of {', '.join(SPANS)}")
-    return rfc3339(now_us - _SECONDS[span] * SECOND_US)
+    length, _ = _LENGTHS[span]
+    return rfc3339(now_us - length * SECOND_US)
 
 
 class Sorting:

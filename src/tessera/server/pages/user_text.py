@@ -1,7 +1,7 @@
 """Format what agents and people wrote (text, JSON and Markdown) so that it is safe to show.
 
-The text may also be a command's output, which Markdown would garble: a patch's signs would become bullets,
-and columns would collapse. Such text is shown as it is, and so is text that would take too long to parse.
+Plain text and JSON are truncated and cleaned here, and escaped by the templates. Markdown becomes HTML that
+can neither run nor load anything.
 """
 
 from __future__ import annotations
@@ -29,6 +29,8 @@ _INDENT_CHARS_MAX: Final = 16
 _CONTROLS: Final = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")
 _COLOURS: Final = re.compile(r"\x1b\[[0-9;]*m")
 _STRING: Final = re.compile(r'"((?:[^"\\]++|\\u\w{4}|\\[^u])*+)("?)')  # it may be cut off
+
+# For Markdown.
 MARKS_MAX: Final = 10_000  # of the characters that make the parser work
 PAGE_MARKS_MAX: Final = 60_000
 LEVELS_MAX: Final = 16  # the parser drops whatever is nested more deeply
@@ -152,7 +154,12 @@ def _omission(whole: str) -> str:
 
 
 def markdown(content: str | None) -> Markup:
-    """Return text as a block of HTML, without its secrets. Raw HTML stays text, and images become links."""
+    """Return text as a block of HTML, without its secrets. Raw HTML stays text, and images become links.
+
+    The text may also be a command's output, which Markdown would garble: a patch's signs would become
+    bullets, and columns would collapse. Such text is shown as it is, and so is text that would take too long
+    to parse.
+    """
     source = prose(content or "")
     html = _rendered(source) if _reserve_work(source) else None
     if html is None:

@@ -27,7 +27,6 @@ from tessera.server.telemetry import tracing
 from tessera.server.telemetry.metrics import EMPTY, OK, Metrics
 
 log = get_logger("tessera.service")
-NO_CONTENT: Final = HTTPStatus.NO_CONTENT
 _FLUSH_SECONDS: Final = 0.1
 _FLUSH_LINES: Final = 500
 _encode = msgspec.json.Encoder().encode
@@ -77,7 +76,7 @@ class RequestTracker:
         `response` is None if the response was streamed or the client disconnected; `outcome` says which.
         """
         status, code = (0, None) if response is None else (response.status, response.code)
-        outcome = code or (EMPTY if status == NO_CONTENT else outcome)
+        outcome = code or (EMPTY if status == HTTPStatus.NO_CONTENT else outcome)
         self._metrics.record_status(status)
         if request.verb is not None:
             self._metrics.record_outcome(request.verb, outcome)

@@ -20,7 +20,7 @@ from tessera.server.pages.statistics import DAY, HOUR, MINUTE, Period, seconds_o
 
 LINES_MAX: Final = 4  # more lines cannot be told apart
 _COLOURS: Final = tuple(f"series-{number}" for number in range(1, 13))
-_NAMES_MAX: Final = 1_000  # per dimension
+_NAMES_MAX: Final = 1_000  # that `Palette` remembers, per dimension
 
 
 class Link(Struct, frozen=True):

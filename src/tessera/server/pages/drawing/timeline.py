@@ -188,9 +188,8 @@ def of_nodes(nodes: Sequence[Node], details: Details, path: str, now: int) -> Ti
         marks = {(m.updated_at, m.state) for m in node.members if m.state in FINISHED}
         bars = [Bar(start, end, "fold", is_wait=True), *(Bar(at, at, state) for at, state in marks)]
         cost = _cost(node.members)
-        href = fold_path(path, node)
         row = Row(node.kinds, bars, (end - start) / SECOND_US, *cost, plural(len(node.members), "task"))
-        row.href = href
+        row.href = fold_path(path, node)
         row.state = node.state
         row.depth = node.depth
         rows.append(row)
@@ -313,7 +312,10 @@ def _step_rows(task_id: str, steps: Sequence[StepOutline]) -> list[Row]:
         failed = [step for step in alike if step.state == "dead"]
         seconds = sum(step.duration_seconds or 0 for step in alike)
         notes = [plural(len(alike), "step"), f"{span(seconds / len(alike))} on average"]
-        notes += [f"{len(failed):,} failed"] * bool(failed) + ["inherited"] * alike[0].is_inherited
+        if failed:
+            notes.append(f"{len(failed):,} failed")
+        if alike[0].is_inherited:
+            notes.append("inherited")
         cost = _cost(alike)
         row = Row(name or "Steps", [_step_bar(step) for step in alike], seconds, *cost, " · ".join(notes))
         row.href = path_of("admin", "tasks", task_id, "steps", name=name, after=str(alike[0].number - 1))

@@ -17,6 +17,7 @@ COLUMNS_MAX: Final = 4  # that fit on a page
 _TASK_HEIGHT: Final = 56
 _FOLD_HEIGHT: Final = 76
 _URGENT_HEIGHT: Final = 42
+_REASON_HEIGHT: Final = 18  # an extra line for a task that is dead or parked
 _LAYER_GAP: Final = 52
 _GAP: Final = 14
 _MARGIN: Final = 6
@@ -82,7 +83,7 @@ def draw(nodes: Sequence[Node]) -> Graph:
 def _height(node: Node) -> int:
     if node.is_fold:
         return _FOLD_HEIGHT + _URGENT_HEIGHT * len(node.urgent)
-    return _TASK_HEIGHT + 18 * (node.state in ("dead", "parked"))
+    return _TASK_HEIGHT + (_REASON_HEIGHT if node.state in ("dead", "parked") else 0)
 
 
 def _arrange(layers: Sequence[list[Box]], *, is_vertical: bool) -> tuple[int, int]:

@@ -97,15 +97,10 @@ class Admin(RetryHandlers):
         new: models.Enqueued = await self._actions.write(request, "rerun", params)
         return redirect(path_of("admin", "tasks", new.task_id, did="rerun"))
 
-    async def pause(self, request: PageRequest) -> Response:
-        """Pause a queue, so that its tasks cannot be claimed."""
-        await self._actions.write(request, "pause_queue", _queue(request))
-        self._attention.invalidate(request)
-        return redirect(_return_path(request))
-
-    async def resume(self, request: PageRequest) -> Response:
-        """Resume a paused queue."""
-        await self._actions.write(request, "resume_queue", _queue(request))
+    async def set_paused(self, request: PageRequest, *, paused: bool) -> Response:
+        """Pause a queue, so that its tasks cannot be claimed, or resume it."""
+        queue = models.convert({"name": request.path_params["queue"]}, QueueRef)
+        await self._actions.write(request, "pause_queue" if paused else "resume_queue", queue)
         self._attention.invalidate(request)
         return redirect(_return_path(request))
 
@@ -125,7 +120,3 @@ def _return_path(request: PageRequest) -> str:
         return request.form_value("next")
     own = path_of("admin", "queues", request.path_params["queue"])
     return next((path for path in ("/admin", own) if request.form_value("next") == path), "/admin/queues")
-
-
-def _queue(request: PageRequest) -> QueueRef:
-    return models.convert({"name": request.path_params["queue"]}, QueueRef)

@@ -58,14 +58,6 @@ class SchedulePages(Handlers):
         await self._actions.write(request, "define_schedule", params)
         return redirect("/admin/schedules")
 
-    async def pause(self, request: PageRequest) -> Response:
-        """Pause a schedule, so that it enqueues no tasks."""
-        return await self._set_paused(request, paused=True)
-
-    async def resume(self, request: PageRequest) -> Response:
-        """Resume a paused schedule, starting from the next time that it is due."""
-        return await self._set_paused(request, paused=False)
-
     async def run(self, request: PageRequest) -> Response:
         """Enqueue a schedule's task now, and redirect to the new task's page."""
         enqueued: models.Enqueued = await self._actions.write(request, "run_schedule", _schedule_ref(request))
@@ -76,7 +68,8 @@ class SchedulePages(Handlers):
         await self._actions.write(request, "remove_schedule", _schedule_ref(request))
         return redirect("/admin/schedules")
 
-    async def _set_paused(self, request: PageRequest, *, paused: bool) -> Response:
+    async def set_paused(self, request: PageRequest, *, paused: bool) -> Response:
+        """Pause a schedule, or resume it from the next time that it is due."""
         params = models.DefineSchedule(name=_schedule_ref(request).name, paused=paused)
         await self._actions.write(request, "define_schedule", params)
         return redirect("/admin/schedules")

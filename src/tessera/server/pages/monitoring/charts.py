@@ -47,7 +47,7 @@ class ChartsPage(Handlers):
         view = {name: request.fields[name] for name in _VIEW if request.fields.get(name)}
         if "worker" in view:
             view["worker"] = (await read_agents(self._actions, request)).full_name(view["worker"])
-        order = "cost" if _has_only_jobs(view) else "attempts"
+        order = "cost" if _is_about_models(view) else "attempts"
         found = await read_statistics(self._actions, request, period, **{"order": order, **view})
         return await self._attention.page(
             request,
@@ -59,67 +59,6 @@ class ChartsPage(Handlers):
             order=view.get("order", order),
             tasks_path=None if "model" in view else _tasks_path(period.since, period.until, view),
         )
-
-
-def charts(found: Statistics, period: Period, view: Mapping[str, str], palette: Palette) -> list[Chart]:
-    """Return the charts to show for the query parameters in `view`.
-
-    `view` may filter by `queue`, `worker` or `model`. Its `by` parameter splits each chart into one series
-    per queue, worker or model.
-    """
-    names = ["throughput", "failures", "backlog", "wait", "run", "cost"]
-    if _has_only_jobs(view):
-        names = ["cost", "tokens"]
-    elif "worker" in view or view.get("by") == "worker":
-        names = ["throughput", "failures", "wait", "run", "cost", "tokens"]
-
-    def only(name: str) -> str:
-        return path_of("admin", "charts", **{**period.fields, **view, "by": None, view["by"]: name})
-
-    rows = buckets(found, period, partial(_link, period, view, None))
-    failures = buckets(found, period, partial(_link, period, view, found.total.dead))
-    split = None
-    if "by" in view:
-        split = Split(palette.colours(view["by"], [series.name for series in found.series]), only)
-    return [chart(name, found, failures if name == "failures" else rows, split) for name in names]
-
-
-def overview_charts(found: Statistics, period: Period) -> list[Chart]:
-    """Return charts of done tasks and of failed attempts. Each has its own scale."""
-    rows = buckets(found, period, partial(_link, period, {}, None))
-    caption = f"per {bucket_name(period.bucket)}, {period.label}"
-    return [
-        replace(chart(name, found, rows), title=title, caption=caption)
-        for name, title in (("throughput", "Done"), ("failures", "Failed attempts"))
-    ]
-
-
-def _has_only_jobs(view: Mapping[str, str]) -> bool:
-    return "model" in view or view.get("by") == "model"
-
-
-def _link(
-    period: Period, view: Mapping[str, str], dead: list[int] | None, index: int, start: int
-) -> Link | None:
-    """Return the link for the chart interval that begins at `start`.
-
-    The link zooms in on the interval. At maximum zoom, it lists the interval's tasks instead. Returns None at
-    maximum zoom if `view` filters by LLM model, because the task list has no such filter.
-    """
-    closer = period.zoomed(start)
-    if closer is not None:
-        return Link(path_of("admin", "charts", **closer.fields, **view), "Zoom in")
-    if "model" in view:  # tasks cannot be filtered by model
-        return None
-    if dead and dead[index]:
-        return Link(_tasks_path(start, start + period.bucket, view, "dead"), "List failed tasks")
-    return Link(_tasks_path(start, start + period.bucket, view), "List tasks")
-
-
-def _tasks_path(since: int, until: int, view: Mapping[str, str], state: str | None = None) -> str:
-    filters = {"queue": view.get("queue"), "worker": view.get("worker"), "state": state}
-    history = "1" if state == "dead" else None  # a chart also has the failures that were retried since
-    return path_of("admin", "tasks", since=stamp(since), before=stamp(until), **filters, history=history)
 
 
 class CostsPage(Handlers):
@@ -186,3 +125,64 @@ class CostsPage(Handlers):
                 raise InvalidRequest("day: must be a date, such as 2026-12-01") from None
             return period_between(start, start + DAY, now_us // SECOND_US)
         return requested_period(request.fields, now_us, default="7d").coarse()
+
+
+def charts(found: Statistics, period: Period, view: Mapping[str, str], palette: Palette) -> list[Chart]:
+    """Return the charts to show for the query parameters in `view`.
+
+    `view` may filter by `queue`, `worker` or `model`. Its `by` parameter splits each chart into one series
+    per queue, worker or model.
+    """
+    names = ["throughput", "failures", "backlog", "wait", "run", "cost"]
+    if _is_about_models(view):
+        names = ["cost", "tokens"]
+    elif "worker" in view or view.get("by") == "worker":
+        names = ["throughput", "failures", "wait", "run", "cost", "tokens"]
+
+    def only(name: str) -> str:
+        return path_of("admin", "charts", **{**period.fields, **view, "by": None, view["by"]: name})
+
+    rows = buckets(found, period, partial(_interval_link, period, view, None))
+    failures = buckets(found, period, partial(_interval_link, period, view, found.total.dead))
+    split = None
+    if "by" in view:
+        split = Split(palette.colours(view["by"], [series.name for series in found.series]), only)
+    return [chart(name, found, failures if name == "failures" else rows, split) for name in names]
+
+
+def overview_charts(found: Statistics, period: Period) -> list[Chart]:
+    """Return charts of done tasks and of failed attempts. Each has its own scale."""
+    rows = buckets(found, period, partial(_interval_link, period, {}, None))
+    caption = f"per {bucket_name(period.bucket)}, {period.label}"
+    return [
+        replace(chart(name, found, rows), title=title, caption=caption)
+        for name, title in (("throughput", "Done"), ("failures", "Failed attempts"))
+    ]
+
+
+def _is_about_models(view: Mapping[str, str]) -> bool:
+    return "model" in view or view.get("by") == "model"
+
+
+def _interval_link(
+    period: Period, view: Mapping[str, str], dead: list[int] | None, index: int, start: int
+) -> Link | None:
+    """Return the link for the chart interval that begins at `start`.
+
+    The link zooms in on the interval. At maximum zoom, it lists the interval's tasks instead. Returns None at
+    maximum zoom if `view` filters by LLM model, because the task list has no such filter.
+    """
+    closer = period.zoomed(start)
+    if closer is not None:
+        return Link(path_of("admin", "charts", **closer.fields, **view), "Zoom in")
+    if "model" in view:  # tasks cannot be filtered by model
+        return None
+    if dead and dead[index]:
+        return Link(_tasks_path(start, start + period.bucket, view, "dead"), "List failed tasks")
+    return Link(_tasks_path(start, start + period.bucket, view), "List tasks")
+
+
+def _tasks_path(since: int, until: int, view: Mapping[str, str], state: str | None = None) -> str:
+    filters = {"queue": view.get("queue"), "worker": view.get("worker"), "state": state}
+    history = "1" if state == "dead" else None  # a chart also has the failures that were retried since
+    return path_of("admin", "tasks", since=stamp(since), before=stamp(until), **filters, history=history)

@@ -105,19 +105,15 @@ class QueuePage(Handlers):
 
     async def note(self, request: PageRequest) -> Response:
         """Add a note for all of the queue's workers."""
-        fields = {**request.path_params, "text": _text(request)}
+        fields = {**request.path_params, "text": request.form_text("text")}
         await self._actions.write(request, "note", models.convert(fields, models.AddNote))
         return redirect(path_of("admin", "queues", request.path_params["queue"]))
 
     async def instruct(self, request: PageRequest) -> Response:
         """Set the instructions for a queue, or for one kind of task in it."""
-        fields = {**request.path_params, "text": _text(request)}
+        fields = {**request.path_params, "text": request.form_text("text")}
         if kind := request.form_value("kind").strip():
             fields["kind"] = kind
         params = models.convert(fields, models.SetInstructions)
         await self._actions.write(request, "set_instructions", params)
         return redirect(path_of("admin", "queues", request.path_params["queue"]))
-
-
-def _text(request: PageRequest) -> str:
-    return request.form_value("text").replace("\r\n", "\n").strip()

@@ -19,7 +19,7 @@ from tessera.server.pages.statistics import HOUR, ROWS_MAX, Period, Sorting, rea
 
 QUEUES_COMPARED_MAX: Final = 20
 WORKERS_COMPARED_MAX: Final = 1_000  # per queue
-_FACTOR: Final = 2
+_OUTLIER_FACTOR: Final = 2
 _ATTEMPTS_MIN: Final = 5  # fewer attempts say more about the tasks than about the worker
 _DIFFERENCE_SECONDS_MIN: Final = 0.1
 _FAILURE_RATE_MARGIN: Final = 0.4
@@ -152,12 +152,12 @@ def slow_workers(queue: str, workers: Sequence[Series]) -> Iterator[SlowWorker]:
     rates = {series.name: series.totals.failure_rate or 0 for series in workers}
     fastest = min(medians.values(), default=0)
     for name, seconds in medians.items():
-        if seconds < _FACTOR * fastest:
+        if seconds < _OUTLIER_FACTOR * fastest:
             continue
         rate_max = rates[name] + _FAILURE_RATE_MARGIN
         if others := [value for other, value in medians.items() if other != name and rates[other] < rate_max]:
             usual = median(others)
-            if seconds >= max(_FACTOR * usual, usual + _DIFFERENCE_SECONDS_MIN):
+            if seconds >= max(_OUTLIER_FACTOR * usual, usual + _DIFFERENCE_SECONDS_MIN):
                 yield SlowWorker(name, queue, seconds, usual)
 
 
@@ -167,4 +167,4 @@ def high_failure_rate(workers: Sequence[Series]) -> float:
     The threshold is twice the workers' median failure rate, clamped to between 10% and 50%.
     """
     rates = [series.totals.failure_rate for series in workers if series.totals.failure_rate is not None]
-    return min(max(_FACTOR * median(rates or [0]), _HIGH_RATE_MIN), _HIGH_RATE_MAX)
+    return min(max(_OUTLIER_FACTOR * median(rates or [0]), _HIGH_RATE_MIN), _HIGH_RATE_MAX)

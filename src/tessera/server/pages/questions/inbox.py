@@ -53,7 +53,7 @@ class Work(Handlers):
             rows=rows,
             titles=await self._actions.read(request, TITLES, [answered, *(row.task_id for row in rows)]),
             labels=await self._actions.read(request, LABELS, [row.task_id for row in rows]),
-            split=heading_and_rest,
+            split=_heading_and_rest,
             queue=queue,
             answered=answered,
             answer=await self._given_answer(request, answered),
@@ -179,17 +179,16 @@ class Work(Handlers):
         `mode` is the style of form: "fields", "text" or "json". The default is "fields" if the schema allows
         it.
         """
-        fields = _fields(schema)
+        fields = _form_fields(schema)
         if mode not in _MODES or (mode == "fields" and fields is None):
-            mode = (
-                "fields" if fields else "text" if input_schema.is_absent(decode(schema or "null")) else "json"
-            )
+            accepts_anything = input_schema.is_absent(decode(schema or "null"))
+            mode = "fields" if fields else "text" if accepts_anything else "json"
         errors = {}
         if form_error and fields and request.form_value("mode") == "fields":
             errors = (
                 await self._actions.engine.compute(partial(form_answers.Answer, fields, request.form))
             ).errors
-        heading, rest = heading_and_rest(text)
+        heading, rest = _heading_and_rest(text)
         return await self._attention.page(
             request,
             template,
@@ -218,14 +217,14 @@ def _answer_json(request: PageRequest, schema: str | None) -> bytes:
         return encode(request.form_value("input").replace("\r\n", "\n"))
     if mode == "json":
         return form_answers.json_of(request.form_value("input"), "Input")
-    if mode != "fields" or (fields := _fields(schema)) is None:
+    if mode != "fields" or (fields := _form_fields(schema)) is None:
         raise InvalidRequest(
             "the form's fields do not match this question; reload the page, or answer as text or as JSON"
         )
     return form_answers.Answer(fields, request.form).checked()
 
 
-def _fields(schema: str | None) -> list[schema_form.Field] | None:
+def _form_fields(schema: str | None) -> list[schema_form.Field] | None:
     return None if schema is None else schema_form.fields_of(schema)
 
 
@@ -307,7 +306,7 @@ def schema_of(question: models.Question) -> str | None:
     return None if input_schema.is_absent(decode(schema)) else schema.decode()
 
 
-def heading_and_rest(text: str) -> tuple[str, str]:
+def _heading_and_rest(text: str) -> tuple[str, str]:
     """Split a question into a heading (its first line) and a body (the remaining lines).
 
     If the first line is too long, the heading is truncated and the body is the whole question.

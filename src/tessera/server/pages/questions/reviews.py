@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from contextlib import suppress
 from http import HTTPStatus
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
@@ -68,9 +68,11 @@ class ReviewPage(Handlers):
                 )
             drafts = _drafts(request, _paths(review))
             comments = [Comment(*place, text) for place, text in drafts.items() if text]
-            fields = {"decision": decision, "comment": _entered(request, "comment"), "comments": comments}
+            fields = {"decision": decision, "comment": request.form_text("comment"), "comments": comments}
             answer = questions.answer_for(review, msgspec.convert(fields, Verdict))
-            params = models.AnswerQuestion(question_id=question.question_id, answer=_raw(answer))
+            params = models.AnswerQuestion(
+                question_id=question.question_id, answer=msgspec.Raw(msgspec.json.encode(answer))
+            )
             await self._actions.write(request, "answer", params)
         except (Forbidden, InvalidRequest, InvalidState) as error:
             problem = " ".join(
@@ -85,7 +87,7 @@ class ReviewPage(Handlers):
         question: models.Question = await self._actions.read(request, "question", params)
         task = models.TaskRef(task_id=question.task_id)
         handover: models.Handover = await self._actions.read(request, "handover", task)
-        review = review_in(_decoded(handover.checkpoint))
+        review = review_in(msgspec.json.decode(handover.checkpoint))
         if review is None or questions.subject_for(review) != question.subject:
             raise NotFound("this review no longer exists: see the /work page for pending reviews")
         return question, review
@@ -107,7 +109,7 @@ class ReviewPage(Handlers):
         revision = None if wanted == "whole" else review.revision
         paths = _paths(review)
         own = (
-            questions.verdict_in(_decoded(question.answer))
+            questions.verdict_in(msgspec.json.decode(question.answer))
             if question.answered_at and not question.withdrawn_at
             else None
         )
@@ -131,7 +133,7 @@ class ReviewPage(Handlers):
             notes=notes,
             drafts=({opened: ""} if opened else {}) | drafts,
             opened=opened,
-            entered=_entered(request, "comment"),
+            entered=request.form_text("comment"),
             form_error=problem,
         )
 
@@ -156,9 +158,8 @@ async def path_for_task(actions: PageActions, request: PageRequest, task: models
         found: models.Questions = await actions.read(request, "questions", params)
         for question in found.questions:
             ids = (question.task_id, question.task_id.removeprefix("land:"))
-            if task.task_id in (*ids, questions.task_of(question.purpose, question.subject)) and (
-                path := path_for(question)
-            ):
+            is_about_task = task.task_id in (*ids, questions.task_of(question.purpose, question.subject))
+            if is_about_task and (path := path_for(question)):
                 return path
     return None
 
@@ -171,7 +172,7 @@ def _paths(review: Review) -> list[str]:
 
 def _drafts(request: PageRequest, paths: list[str]) -> dict[tuple[str, int], str]:
     """Return the draft line comments in the submitted review form, keyed by (file path, line)."""
-    return {place: _entered(request, name) for name in request.form if (place := _place(name, paths))}
+    return {place: request.form_text(name) for name in request.form if (place := _place(name, paths))}
 
 
 def _place(name: str, paths: list[str]) -> tuple[str, int] | None:
@@ -179,15 +180,3 @@ def _place(name: str, paths: list[str]) -> tuple[str, int] | None:
     if found is None or int(found[1]) >= len(paths):
         return None
     return paths[int(found[1])], int(found[2])
-
-
-def _entered(request: PageRequest, name: str) -> str:
-    return request.form_value(name).replace("\r\n", "\n").strip()
-
-
-def _decoded(document: msgspec.Raw) -> Any:
-    return msgspec.json.decode(document)
-
-
-def _raw(document: Any) -> msgspec.Raw:
-    return msgspec.Raw(msgspec.json.encode(document))
