@@ -13,7 +13,7 @@ from functools import cached_property
 from itertools import groupby
 from typing import Final
 
-from tessera.api.admin_check import is_admin
+from tessera.api.keys import is_admin
 from tessera.changes.acceptance import REPORT
 from tessera.changes.names import CLOSED_IN_PLAN, JOIN_KIND, LEFT_PLAN, REPLACED
 from tessera.core.limits import DEPENDENCIES_PER_TASK_MAX

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 import click
 from msgspec import structs
 
-from tessera.api.admin_check import is_admin
+from tessera.api.keys import is_admin
 from tessera.cli.common import options, plan_readings
 from tessera.cli.workers import plan_prompt
 from tessera.core.errors import InvalidRequest, NotFound, TesseraError

@@ -14,7 +14,7 @@ from typing import Final, Protocol
 
 import msgspec
 
-from tessera.api.admin_check import is_admin
+from tessera.api.keys import is_admin
 from tessera.changes.names import Cause
 from tessera.changes.stored import BRANCH_PREFIX, Awaited, Checked, Record
 from tessera.core.errors import NotFound

@@ -20,7 +20,7 @@ from typing import Final
 
 import msgspec
 
-from tessera.api.admin_check import is_admin
+from tessera.api.keys import is_admin
 from tessera.changes.chains import UNFINISHED, Status
 from tessera.changes.names import Cause
 from tessera.changes.rounds import Round

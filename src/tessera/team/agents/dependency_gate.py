@@ -8,7 +8,7 @@ from contextlib import suppress
 from functools import cached_property
 from typing import Any, Final
 
-from tessera.api.admin_check import is_admin
+from tessera.api.keys import is_admin
 from tessera.changes import competing_attempts
 from tessera.changes.calls import call_in
 from tessera.changes.names import JOIN_KIND
