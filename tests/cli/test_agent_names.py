@@ -7,7 +7,7 @@ from tessera.core.errors import NotFound
 from tessera.core.locations.default_catalog import default_catalog
 from tessera.messages import Mail
 from tessera.team.joined.mailbox import Mailbox, ReadMail, SendMail
-from tessera.wake.reporting.presence import Process
+from tessera.wake.presence import Process
 from tests.cli.hints import suggested
 from tests.cli.team_commands import CODEX, LEAD, here  # noqa: F401
 from tests.support.agent_homes import Home

@@ -14,7 +14,7 @@ from tessera.mcp import tool_server
 from tessera.team.waking.bridge import announced
 from tessera.team.waking.rules import queue_rule
 from tessera.wake.paths import state_directory
-from tessera.wake.reporting.presence import Member, Presence, Problem, Process, store_id, this_process
+from tessera.wake.presence import Member, Presence, Problem, Process, store_id, this_process
 from tests.cli.set_up_home import files, git, home, install, run  # noqa: F401
 from tests.system.agents.waiting import until
 

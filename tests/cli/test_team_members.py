@@ -18,8 +18,8 @@ from tessera.core.locations.default_catalog import default_catalog
 from tessera.messages import Mail
 from tessera.monitoring.attention import read_team
 from tessera.team.joined.mailbox import Mailbox, ReadMail, SendMail
-from tessera.wake.reporting.presence import Problem, Process
-from tessera.wake.system import processes
+from tessera.wake import processes
+from tessera.wake.presence import Problem, Process
 from tests.cli.hints import suggested
 from tests.cli.team_commands import CODEX, LEAD, attention, follow, here  # noqa: F401
 from tests.server.running import serving

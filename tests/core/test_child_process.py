@@ -12,7 +12,7 @@ import psutil
 import pytest
 
 from tessera.core.system.child_process import ChildProcess
-from tessera.wake.system.processes import started
+from tessera.wake.processes import started
 from tests.support.waiting import until
 
 

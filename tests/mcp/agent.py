@@ -40,7 +40,7 @@ class Agent:
         session = AgentSession(execute, holder or Holder(), LeaseTokens(tokens), runtime_of(store.door), form)
         self.disconnect = session.close
         self._form = form
-        self._execute = partial(late_calls.run, execute) if stateless else session.execute
+        self._execute = partial(late_calls.run_or_reclaim, execute) if stateless else session.execute
 
     async def call(self, tool: str, **arguments: Any) -> Any:
         """Return a tool's structured result, its text, or its error document."""

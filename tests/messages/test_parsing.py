@@ -129,7 +129,7 @@ def test_no_bytes_crash_a_parser(raw: bytes) -> None:
         with pytest.raises(LedgerDamaged):
             ledger_documents.parse(kind, raw, "noise")
     with pytest.raises(LedgerDamaged):
-        agents.parse(raw, "noise")
+        agents.parse_agent(raw, "noise")
 
 
 values = st.recursive(

@@ -14,8 +14,8 @@ import pytest
 
 from tessera.core.runtime import real_runtime
 from tessera.repository.processes import strays
-from tessera.wake.system import processes
-from tessera.wake.system.processes import started
+from tessera.wake import processes
+from tessera.wake.processes import started
 from tests.repository.worktree_factory import DAEMON, WorktreeFactory
 from tests.support.platforms import simulating
 from tests.support.team.project import Project
@@ -42,7 +42,7 @@ def sleeping(directory: Path) -> Iterator[subprocess.Popen[bytes]]:
 
 
 def test_an_identity_is_the_same_in_another_time_zone() -> None:
-    code = f"from tessera.wake.system.processes import started; print(started({os.getpid()}), end='')"
+    code = f"from tessera.wake.processes import started; print(started({os.getpid()}), end='')"
     env = os.environ | simulating("darwin") | {"TZ": "NPT-5:45"}
 
     assert subprocess.check_output([sys.executable, "-c", code], env=env, text=True) == started(os.getpid())

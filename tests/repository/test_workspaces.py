@@ -23,7 +23,7 @@ from tessera.repository.git.worktree import Worktree
 from tessera.repository.processes import ports, strays
 from tessera.repository.processes.launcher import OUTPUT_BYTES_MAX
 from tessera.repository.workspace.workspaces import SetupFailed
-from tessera.wake.system.processes import started
+from tessera.wake.processes import started
 from tessera.worker import Stopped
 from tests.repository.worktree_factory import DAEMON, WorktreeFactory
 from tests.support.team.project import Project

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from tessera.core.runtime import real_runtime
 from tessera.team.joined.roster import Roster
-from tessera.wake.reporting.presence import Member, Presence, Process, store_id, this_process
+from tessera.wake.presence import Member, Presence, Process, store_id, this_process
 
 
 class Home:

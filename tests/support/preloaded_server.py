@@ -33,7 +33,7 @@ MODULES = (
     "tessera.storage.sqlite.thread_engine",
     "tessera.testing",
     "tessera.wake.server.daemon",
-    "tessera.wake.reporting.hooks",
+    "tessera.wake.hooks",
 )
 
 

@@ -259,7 +259,7 @@ def test_hooks_are_installed_and_removed(daemon: Daemon, harness: str) -> None:
     path.write_text(json.dumps(before))
     path.chmod(0o640)
     preview = daemon.run("install-hooks", harness, "--settings", str(path), given="n\n", code=1)
-    assert f'"command": "{install_hooks.command(harness)}"' in preview.stderr
+    assert f'"command": "{install_hooks.hook_command(harness)}"' in preview.stderr
     assert json.loads(path.read_text()) == before
     daemon.run("install-hooks", harness, "--settings", str(path), "--yes")
     after = json.loads(path.read_text())
@@ -278,7 +278,7 @@ def test_malformed_settings_are_not_overwritten(directory: Path, content: str) -
     path = directory / "settings.json"
     path.write_text(content)
     with pytest.raises(TesseraError) as raised:
-        install_hooks.installed(agent_files.json_object(path), "claude")
+        install_hooks.with_hooks(agent_files.json_object(path), "claude")
     assert raised.value.code == "invalid_request"
     assert path.read_text() == content
 

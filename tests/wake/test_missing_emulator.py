@@ -11,7 +11,7 @@ import pytest
 PROGRAM = """
 import sys
 sys.modules["avt"] = None
-import tessera.repository.sandbox.inner_terminal, tessera.wake.reporting.hooks, tessera.wake.sessions.codex_hook
+import tessera.repository.sandbox.inner_terminal, tessera.wake.hooks, tessera.wake.sessions.codex_hook
 from tessera.cli.main import main
 main()
 """

@@ -18,8 +18,8 @@ from tessera.repository import config
 from tessera.repository.sandbox.landlock import Landlock
 from tessera.repository.sandbox.policy import Mode, Policy
 from tessera.wake.sessions import confinement, running_programs
-from tessera.wake.system import foreground
 from tessera.wake.system.process_table import all_processes
+from tessera.wake.terminals import foreground
 from tests.wake.conftest import until
 from tests.wake.process_stand_ins import command
 

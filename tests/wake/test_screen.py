@@ -6,18 +6,18 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tessera.wake.endpoints.screen_analysis import (
+from tessera.wake.message_text import frame, one_line
+from tessera.wake.states import DRAFT
+from tessera.wake.terminals.input_box import (
     DIALOG,
     NO_PROMPT,
     NOT_AT_PROMPT,
     PromptStyle,
     Screen,
     cells,
-    presence,
     why_not,
 )
-from tessera.wake.message_text import frame, one_line
-from tessera.wake.states import DRAFT
+from tessera.wake.terminals.input_box import presence_of as presence
 
 ID = "m_0123456789abcdef"
 TEXT = frame(ID, "api", "hello")

@@ -15,7 +15,7 @@ from tessera.core.errors import Forbidden
 HIDDEN_TOOLS: Final = frozenset(("queues", "claim", "claim_next", "submit", "release", "resume", "answer"))
 
 
-def check(operation: str, fields: Mapping[str, Any]) -> None:
+def check_held_call(operation: str, fields: Mapping[str, Any]) -> None:
     """Raise `Forbidden` if an agent's tool call saves a checkpoint, which only its worker may do."""
     if operation == "heartbeat" and fields.get("checkpoint") is not None:
         raise Forbidden(
@@ -25,7 +25,7 @@ def check(operation: str, fields: Mapping[str, Any]) -> None:
         )
 
 
-def offered(tools: list[dict[str, Any]]) -> list[dict[str, Any]]:
+def offered_when_held(tools: list[dict[str, Any]]) -> list[dict[str, Any]]:
     """Filter the MCP tool list for an agent that is run by a worker process.
 
     Only the worker may claim the task, submit its result or save its checkpoint. This removes tools such as

@@ -16,7 +16,7 @@ from tessera.mcp.tool_catalog import Execute, Tool, internal
 ENDS_LEASE: Final = frozenset({"submit", "split", "park", "release"})
 
 
-async def run(execute: Execute, tool: Tool, arguments: dict[str, Any]) -> Any:
+async def run_or_reclaim(execute: Execute, tool: Tool, arguments: dict[str, Any]) -> Any:
     """Run a tool's operation, under a new lease if the caller's has expired and can be reclaimed."""
     try:
         return await execute(tool, arguments)

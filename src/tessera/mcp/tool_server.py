@@ -61,7 +61,7 @@ async def call_among(
     tool = find({} if held and name in held_tools.HIDDEN_TOOLS else offered, name)
 
     async def execute_held(tool: Tool, arguments: dict[str, Any]) -> Any:
-        held_tools.check(tool.row.name, arguments)
+        held_tools.check_held_call(tool.row.name, arguments)
         return await execute(tool, arguments)
 
     return await tool.function(tool, arguments, execute_held if held else execute)
@@ -75,7 +75,7 @@ def list_file(form: Form) -> Path:
 def listed(form: Form, *, held: bool = False) -> list[dict[str, Any]]:
     """Return a tool set's entries in `tools/list`. `held` hides tools such as `claim` and `submit`."""
     entries: list[dict[str, Any]] = msgspec.json.decode(list_file(form).read_bytes())
-    return held_tools.offered(entries) if held else entries
+    return held_tools.offered_when_held(entries) if held else entries
 
 
 def tools(form: Form) -> dict[str, Tool]:

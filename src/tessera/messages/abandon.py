@@ -45,7 +45,7 @@ def abandon(catalog: Catalog, sender: Subject, *, dry_run: bool = False) -> Aban
             catalog.directory(sender, catalog.temps_of(sender)) as home,
             home.sub(RESOURCES) as resources,
             resources.sub(SENT) as sent,
-            file_lock.exclusive(sent, catalog.runtime),
+            file_lock.exclusive_lock(sent, catalog.runtime),
             Ledger(sent) as ledger,
         ):
             record = _in_flight(ledger)

@@ -62,10 +62,10 @@ class Catalog:
         """Return a consistent snapshot of all agents, even while one is being moved or retired."""
         root = self.root
         try:
-            with file_lock.shared(root, self.runtime) as held:
+            with file_lock.shared_lock(root, self.runtime) as held:
                 book = agents.read_book(root)
-            if not held and root.has(file_lock.NAME):  # A writer created the lock during the read.
-                with file_lock.shared(root, self.runtime):
+            if not held and root.has(file_lock.LOCK_FILE):  # A writer created the lock during the read.
+                with file_lock.shared_lock(root, self.runtime):
                     book = agents.read_book(root)
         except OSError as error:
             raise LedgerDamaged(f"the mail catalog {self.path} cannot be read: {error.strerror}") from error

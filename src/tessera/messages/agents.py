@@ -97,7 +97,7 @@ class Book:
     foreign: list[str] = field(default_factory=list)
 
 
-def parse(raw: bytes, where: str) -> Agent:
+def parse_agent(raw: bytes, where: str) -> Agent:
     """Parse an `agent.json` file. Raises `LedgerDamaged` if it is invalid."""
     try:
         agent = msgspec.convert(ledger_documents.strict_object(decoded(raw).encode()), Agent)
@@ -126,7 +126,7 @@ def read_book(root: Directory) -> Book:
             try:
                 raw = opened.read_or_none(DECLARATION)
                 if raw is not None:
-                    book.subjects.append(Subject(parse(raw, where), host_folder, folder))
+                    book.subjects.append(Subject(parse_agent(raw, where), host_folder, folder))
                 elif opened.has("agent.kdl"):
                     book.foreign.append(f"{host_folder}.{folder}")
             except OSError as error:

@@ -124,7 +124,7 @@ def _locked(catalog: Catalog) -> Iterator[tuple[Directory, Book]]:
     """Context manager that locks the mail directory. Yields the directory and the address book."""
     try:
         root = catalog.make()
-        with file_lock.exclusive(root, catalog.runtime):
+        with file_lock.exclusive_lock(root, catalog.runtime):
             yield root, agents.read_book(root)
     except OSError as error:
         raise Unavailable(f"the mail directory {catalog.path} cannot be changed: {error.strerror}") from error

@@ -18,14 +18,14 @@ from tessera.messages.directories import Directory
 from tessera.messages.errors import LedgerDamaged
 
 LEDGER_LOCK_SECONDS_MAX: Final = 60  # how long sending or reading mail waits for the sender's lock
-NAME: Final = ".lock"
+LOCK_FILE: Final = ".lock"
 _PAUSE_SECONDS: Final = (0.001, 0.02)  # Range of the random delay between attempts.
 _PAUSE_FACTOR_MIN: Final = 0.05  # The delay shrinks to this fraction, to favor long waiters.
-_OPEN: Final = os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK
+_LOCK_FLAGS: Final = os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK
 
 
 @contextmanager
-def exclusive(
+def exclusive_lock(
     directory: Directory, runtime: Runtime, seconds: float = LEDGER_LOCK_SECONDS_MAX
 ) -> Iterator[None]:
     """Hold a directory's lock exclusively. The lock file is created if missing and is never removed.
@@ -41,13 +41,13 @@ def exclusive(
 
 
 @contextmanager
-def shared(
+def shared_lock(
     directory: Directory, runtime: Runtime, seconds: float = LEDGER_LOCK_SECONDS_MAX
 ) -> Iterator[bool]:
     """Hold a directory's lock in shared mode, and yield True if the lock was taken.
 
     If the lock file does not exist, this yields False without locking, because readers never create files.
-    Raises the same errors as `exclusive`.
+    Raises the same errors as `exclusive_lock`.
     """
     try:
         fd = _acquire(directory, os.O_RDONLY, runtime, seconds)
@@ -67,11 +67,11 @@ def _acquire(directory: Directory, flags: int, runtime: Runtime, seconds: float)
     """
     deadline_us = runtime.elapsed_us() + int(seconds * SECOND_US)
     while True:
-        fd = os.open(NAME, flags | _OPEN, 0o666, dir_fd=directory.fd)
+        fd = os.open(LOCK_FILE, flags | _LOCK_FLAGS, 0o666, dir_fd=directory.fd)
         try:
             status = os.fstat(fd)
             if not stat.S_ISREG(status.st_mode):
-                raise LedgerDamaged(f"the lock file {directory.where(NAME)} is not a regular file")
+                raise LedgerDamaged(f"the lock file {directory.where(LOCK_FILE)} is not a regular file")
             _wait(fd, directory, flags == os.O_RDONLY, runtime, deadline_us)
             if _is_current(directory, status.st_ino):
                 return fd
@@ -86,7 +86,7 @@ def _wait(fd: int, directory: Directory, shared: bool, runtime: Runtime, deadlin
         left_us = deadline_us - runtime.elapsed_us()
         if left_us <= 0:
             raise Unavailable(
-                f"{_holder(fd)} holds the lock {directory.where(NAME)}; try again", definite=True
+                f"{_holder(fd)} holds the lock {directory.where(LOCK_FILE)}; try again", definite=True
             )
         share = min(1, left_us / (LEDGER_LOCK_SECONDS_MAX * SECOND_US))
         runtime.sleep(runtime.uniform(*_PAUSE_SECONDS) * max(_PAUSE_FACTOR_MIN, share))
@@ -94,7 +94,7 @@ def _wait(fd: int, directory: Directory, shared: bool, runtime: Runtime, deadlin
 
 def _is_current(directory: Directory, inode: int) -> bool:
     try:
-        return os.stat(NAME, dir_fd=directory.fd, follow_symlinks=False).st_ino == inode
+        return os.stat(LOCK_FILE, dir_fd=directory.fd, follow_symlinks=False).st_ino == inode
     except FileNotFoundError:
         return False
 

@@ -80,14 +80,14 @@ def _read_home(
         return None
     with sent:
         for _ in range(_TRIES):
-            with file_lock.shared(sent, catalog.runtime) as held, Ledger(sent) as ledger:
+            with file_lock.shared_lock(sent, catalog.runtime) as held, Ledger(sent) as ledger:
                 try:
                     return _walk(ledger, summarize)
                 except LedgerDamaged:
-                    if held or not sent.has(file_lock.NAME):
+                    if held or not sent.has(file_lock.LOCK_FILE):
                         raise  # Otherwise a writer started during the read, so retry.
     raise LedgerDamaged(
-        f"could not read the sent messages, because the lock file {sent.where(file_lock.NAME)} kept "
+        f"could not read the sent messages, because the lock file {sent.where(file_lock.LOCK_FILE)} kept "
         "changing: try again"
     )
 

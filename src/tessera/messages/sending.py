@@ -128,7 +128,7 @@ def _locked_sender(catalog: Catalog, book: Book, sender: Subject) -> Iterator[tu
         catalog.directory(sender, catalog.temps_of(sender)) as home,
         home.make_sub(RESOURCES) as resources,
         resources.make_sub(SENT) as sent,
-        file_lock.exclusive(sent, catalog.runtime),
+        file_lock.exclusive_lock(sent, catalog.runtime),
         Ledger(sent) as ledger,
     ):
         if ledger.index() is None:  # The process that created these directories may not have synced them.

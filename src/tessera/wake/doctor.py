@@ -50,7 +50,7 @@ def examine(client: Client, runtime: Runtime, *, is_on_demand: bool = False) -> 
 
     Set `is_on_demand` if the agents start the service themselves, so that it need not be running.
     """
-    problems = bridge_problems.current(state_directory(), runtime.now_us() / 1e6)
+    problems = bridge_problems.current_problems(state_directory(), runtime.now_us() / 1e6)
     bridges = (Finding("bridge", False, problem) for problem in problems)
     service = [*_store(), *_service(client, is_on_demand)]
     return [*service, *_sessions(client, runtime), *_codex(), *_registry(runtime), *bridges, _tmux()]

@@ -12,10 +12,10 @@ from dataclasses import dataclass
 from typing import IO, Final
 
 from tessera.core.text.text_decoding import strip_bom
+from tessera.wake.capture_log import replay_of
 from tessera.wake.client import Client
 from tessera.wake.errors import MissingCapability, NoService, WakeError
 from tessera.wake.protocol import DRY_RUN, parse
-from tessera.wake.storage.capture_log import replay_of
 
 _AS_DRY_RUN: Final = {"dry_run": True, "require": [DRY_RUN]}
 

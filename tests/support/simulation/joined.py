@@ -22,7 +22,7 @@ from tessera.team.joined.leases.lease_files import LeaseTokens
 from tessera.team.joined.teammate import Teammate
 from tessera.team.joined.tools import tool_sets
 from tessera.team.waking.rules import queue_rule
-from tessera.wake.reporting.presence import Member, Presence, Process, Route, RunningBridge
+from tessera.wake.presence import Member, Presence, Process, Route, RunningBridge
 from tessera.wake.sessions.session import Session
 from tests.support.simulation.loops import ScheduledLoop
 from tests.support.simulation.transcripts import TRANSCRIPTS, ClaudeTranscript

@@ -10,8 +10,8 @@ import pytest
 import tessera
 from tessera.wake import paths
 from tessera.wake.client import Client
+from tessera.wake.presence import Member, Presence
 from tessera.wake.protocol import INTERRUPT_METADATA
-from tessera.wake.reporting.presence import Member, Presence
 from tests.system.agents.editors import CodexEditor
 from tests.system.agents.homes import Home
 from tests.system.agents.scripts import Call, Say, document

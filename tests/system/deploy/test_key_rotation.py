@@ -125,9 +125,11 @@ def test_an_agents_tool_takes_over_the_lease_of_a_revoked_key(store):
         return new.door.call(tool.row.name, msgspec.json.encode(arguments))
 
     with pytest.raises(tessera.errors.ScopeDenied):
-        asyncio.run(late_calls.run(execute, internal("heartbeat"), arguments))
+        asyncio.run(late_calls.run_or_reclaim(execute, internal("heartbeat"), arguments))
     store.revoke_key(old.grant.key_id)
-    asyncio.run(late_calls.run(execute, internal("heartbeat"), arguments))
-    asyncio.run(late_calls.run(execute, internal("submit"), arguments | {"idempotency_key": "key"}))
+    asyncio.run(late_calls.run_or_reclaim(execute, internal("heartbeat"), arguments))
+    asyncio.run(
+        late_calls.run_or_reclaim(execute, internal("submit"), arguments | {"idempotency_key": "key"})
+    )
 
     assert store.task("t").state == "done"

@@ -16,9 +16,9 @@ from tessera.team.joined.joined_session import Team
 from tessera.team.joined.programs.claude import Claude
 from tessera.team.waking.rules import recipients
 from tessera.wake import protocol
-from tessera.wake.reporting.presence import Member, Presence, Process, store_id
+from tessera.wake.presence import Member, Presence, Process, store_id
+from tessera.wake.processes import started
 from tessera.wake.sessions import codex
-from tessera.wake.system.processes import started
 from tests.wake.conftest import daemon, until  # noqa: F401
 from tests.wake.fake_sessions import received, start_session  # noqa: F401
 

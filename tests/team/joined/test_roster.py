@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.library import Tessera
-from tessera.wake.reporting.presence import Problem
+from tessera.wake.presence import Problem
 from tests.support.agent_homes import Home
 
 

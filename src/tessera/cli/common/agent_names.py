@@ -13,7 +13,7 @@ from tessera.team.joined import known_agents
 from tessera.wake import addressing
 from tessera.wake.client import Client
 from tessera.wake.paths import state_directory
-from tessera.wake.reporting.presence import Presence, store_id
+from tessera.wake.presence import Presence, store_id
 
 
 def of_team() -> AgentList:
@@ -42,11 +42,11 @@ def endpoint(client: Client, name: str) -> str:
     """Return the name of the wake endpoint that `name` stands for in this team. An exact name or id wins."""
     return (
         name
-        if addressing.find(client, name)
+        if addressing.find_endpoint(client, name)
         else only_name(name, of_team().matching(name) or {name}, "endpoint")
     )
 
 
 def endpoint_id(client: Client, name: str | None) -> str | None:
     """Return the id of the live endpoint that `name` stands for, or else `name`."""
-    return addressing.id_of(client, name and endpoint(client, name))
+    return addressing.endpoint_id_of(client, name and endpoint(client, name))

@@ -14,7 +14,7 @@ from tessera.messages import Mail
 from tessera.wake import addressing, paths
 from tessera.wake.client import Client
 from tessera.wake.errors import Unavailable, WakeError
-from tessera.wake.reporting.presence import Member, Presence
+from tessera.wake.presence import Member, Presence
 
 CLIENT_ID: Final = "message"
 
@@ -29,7 +29,7 @@ def announce(mail: Mail, recipient: str, filename: str) -> None:
     about = f": {message.subject}" if message.subject else ""
     try:
         client = Client()
-        endpoint = addressing.find(client, address)
+        endpoint = addressing.find_endpoint(client, address)
         if endpoint is None:
             raise Unavailable(
                 f"no running agent is named {address}: run `tessera wake alias {address}` in its repository"

@@ -17,7 +17,7 @@ from tessera.team.joined import known_agents
 from tessera.team.setup import set_up_record
 from tessera.team.setup.set_up_record import Installed
 from tessera.wake.paths import state_directory
-from tessera.wake.reporting.presence import Member, Presence, RunningBridge, store_id
+from tessera.wake.presence import Member, Presence, RunningBridge, store_id
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

@@ -134,7 +134,7 @@ def attach(client: Client, emit: Any, **options: Any) -> None:
       tessera wake attach --repo api --harness claude
       tessera wake attach --repo api --command codex --command queue --command --thread=ID
     """
-    from tessera.wake.system.processes import started
+    from tessera.wake.processes import started
 
     kind, target, name = _target(options)
     owner = None

@@ -39,7 +39,7 @@ def hook(client: Client, harness: str) -> None:
     from tessera.core.runtime import real_runtime
     from tessera.wake.client import Client
     from tessera.wake.errors import WakeError
-    from tessera.wake.reporting.hooks import report_hook
+    from tessera.wake.hooks import report_hook
 
     with contextlib.suppress(ValueError, OSError, WakeError, RecursionError):
         payload = json.loads(decoded(sys.stdin.buffer.read(STDIN_BYTES_MAX)))
@@ -76,11 +76,11 @@ def install_hooks(
     """
     from tessera.cli.common.agent_files import change
     from tessera.core.documents import agent_files
-    from tessera.wake.reporting.install_hooks import installed, removed, settings_path
+    from tessera.wake.reporting.install_hooks import settings_path, with_hooks, without_hooks
 
     path = path or settings_path(harness, os.environ)
     before = agent_files.json_object(path)
-    after = removed(before) if remove else installed(before, harness)
+    after = without_hooks(before) if remove else with_hooks(before, harness)
     trust = "\nCodex will ask once whether to trust the hooks." if harness == "codex" and not remove else ""
     change(path, agent_files.with_json(path, after), yes=yes, emit=emit, note=trust)
 

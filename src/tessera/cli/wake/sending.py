@@ -114,7 +114,9 @@ def _send_to(client: Client, name: str, endpoint: str | None, **fields: Any) -> 
         )
     except UnknownRepo as error:
         may_be_agent = endpoint is None and error.extra.get("repo") == name
-        if not (found := may_be_agent and addressing.find(client, agent_names.endpoint(client, name))):
+        if not (
+            found := may_be_agent and addressing.find_endpoint(client, agent_names.endpoint(client, name))
+        ):
             raise
     return client.call("send", target_repo=found["repos"][0], endpoint_id=found["endpoint_id"], **fields)
 

@@ -28,7 +28,7 @@ from tessera.core.system.file_lock import locked
 from tessera.repository import untrusted_files
 from tessera.repository.git.clone import content_of
 from tessera.repository.git.command import GitError
-from tessera.wake.system.processes import is_running
+from tessera.wake.processes import is_running
 
 STALL_SECONDS: Final = 1.0  # after which a command may be waiting for a named pipe
 _IGNORE_FILES: Final = frozenset(

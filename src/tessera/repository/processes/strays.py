@@ -22,7 +22,7 @@ import psutil
 
 from tessera.core.runtime import Runtime
 from tessera.core.system.processes import PROCESS_ERRORS
-from tessera.wake.system.processes import HAS_PROC, is_running, started
+from tessera.wake.processes import HAS_PROC, is_running, started
 
 WORKTREE: Final = "TESSERA_WORKTREE"  # the worktree's path
 OWNER: Final = "TESSERA_WORKTREE_OWNER"  # the Tessera process that started the command

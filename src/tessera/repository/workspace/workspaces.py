@@ -34,7 +34,7 @@ from tessera.repository.sandbox.sandbox import Sandbox, SandboxUnavailable
 from tessera.repository.transcript import recording
 from tessera.repository.workspace import agent_settings, included_files, install_inputs
 from tessera.repository.workspace.installation_pool import Pool, Reuse, Run
-from tessera.wake.system.processes import started
+from tessera.wake.processes import started
 
 ERROR_CHARS_MAX: Final = 1_500  # of a failed command's output
 SCRATCH_PREFIX: Final = "tessera-agent."  # of agents' private temporary directories

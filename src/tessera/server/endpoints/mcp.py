@@ -124,7 +124,7 @@ class Mcp:
 
             execute = partial(self._calls.run_tool, request, request_id, traceparent)
             try:
-                return await late_calls.run(execute, tool, arguments)
+                return await late_calls.run_or_reclaim(execute, tool, arguments)
             except (TesseraError, ClientDisconnected) as error:
                 errors.append(error)
                 raise error if isinstance(error, TesseraError) else TesseraError() from None

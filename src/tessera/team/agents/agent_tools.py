@@ -451,7 +451,7 @@ def _checked(lease: models.Lease, operation: str, request: Mapping[str, Any]) ->
 
     Raise `Forbidden` if the request sets a field that agents may not set.
     """
-    held_tools.check(operation, request)
+    held_tools.check_held_call(operation, request)
     filled, allowed = _OPERATIONS[operation]
     fields = {name: getattr(lease, name) for name in filled}
     for name, value in request.items():

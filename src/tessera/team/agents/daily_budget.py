@@ -43,7 +43,7 @@ from tessera.repository.worker_spec import WorkerSpec
 from tessera.team.agents.budgets import queue_budgets, reached_limit
 from tessera.team.agents.launching.logins import login_of
 from tessera.team.agents.task_costs import price_of
-from tessera.wake.reporting.presence import Process, this_process
+from tessera.wake.presence import Process, this_process
 from tessera.worker.agent_runs import AgentRun
 
 SMALLEST_SHARE: Final = 0.1  # of an equal part of the whole budget; each new share interrupts the agent

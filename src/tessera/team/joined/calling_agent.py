@@ -10,7 +10,7 @@ import os
 import psutil
 
 from tessera.wake.paths import state_directory
-from tessera.wake.reporting.presence import Member, Presence
+from tessera.wake.presence import Member, Presence
 
 
 def calling_agent() -> str | None:

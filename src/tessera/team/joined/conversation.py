@@ -18,8 +18,8 @@ from tessera.team.joined.programs.turns import Turn
 from tessera.team.waking.rules import SENDER, Endpoint, recipients
 from tessera.wake.client import Client
 from tessera.wake.errors import WakeError
+from tessera.wake.presence import Presence, Process, Route, RunningBridge
 from tessera.wake.protocol import MCP_CLIENT_ID
-from tessera.wake.reporting.presence import Presence, Process, Route, RunningBridge
 from tessera.wake.states import ACKNOWLEDGED
 
 

@@ -32,8 +32,8 @@ from tessera.team.started.starter import Starter
 from tessera.team.waking.rules import Endpoint
 from tessera.wake import delay_reasons
 from tessera.wake.errors import NoService, WakeError
+from tessera.wake.presence import Member, Problem, Process, Registration, Stake
 from tessera.wake.protocol import INTERRUPT, INTERRUPT_METADATA
-from tessera.wake.reporting.presence import Member, Problem, Process, Registration, Stake
 from tessera.wake.sessions import claude
 from tessera.wake.sessions.claude import HOLDS_WAKE
 from tessera.wake.sessions.session import Session

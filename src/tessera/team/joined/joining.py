@@ -35,11 +35,10 @@ from tessera.team.joined.programs.agent import SINGLE_RUN, Agent
 from tessera.team.joined.programs.claude import Claude
 from tessera.team.joined.programs.codex import Codex
 from tessera.team.joined.programs.opencode import Opencode
-from tessera.wake import paths
+from tessera.wake import paths, presence
 from tessera.wake.client import Client
 from tessera.wake.gita import gita_registry
 from tessera.wake.on_demand import ServiceStarter
-from tessera.wake.reporting import presence
 from tessera.wake.sessions import claude, running_programs
 from tessera.wake.sessions.session import Session
 from tessera.wake.system.program_names import program_name

@@ -11,7 +11,7 @@ from tessera.core.errors import TesseraError
 from tessera.core.system import machine_identity
 from tessera.monitoring.triage.agent_list import GONE, AgentList
 from tessera.monitoring.triage.models import AgentView, JoinedAgents
-from tessera.wake.reporting.presence import Member, Presence
+from tessera.wake.presence import Member, Presence
 
 if TYPE_CHECKING:
     from collections.abc import Callable

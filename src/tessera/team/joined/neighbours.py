@@ -9,7 +9,7 @@ from typing import Final
 from tessera.core.locations.repository_store import repository_of
 from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.joined.notices import IN_TURN, Notice
-from tessera.wake.reporting.presence import Member
+from tessera.wake.presence import Member
 
 _WARNING: Final = (
     "{name} is working on another task in your checkout. Continue, but change and commit only the files that "

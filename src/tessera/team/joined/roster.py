@@ -21,7 +21,7 @@ from tessera.monitoring.triage.agent_list import GONE, AgentList
 from tessera.monitoring.triage.models import AGENT_TEXT_CHARS_MAX, AgentView, HeldTask, RunningWorker
 from tessera.team.joined import known_agents, user_address
 from tessera.team.joined.conversation import Host
-from tessera.wake.reporting.presence import Member
+from tessera.wake.presence import Member
 
 RETRY_SECONDS: Final = 30
 WORKERS_SHOWN_MAX: Final = 20

@@ -30,7 +30,7 @@ from tessera.team.joined.leases.declines import NOTE_PREFIX
 from tessera.team.joined.programs.turns import Turn
 from tessera.team.waking.ready_work import RESPONSE_MS, ReadyWork, Task
 from tessera.team.waking.rules import Endpoint, queue_rule
-from tessera.wake.reporting.presence import Member, Problem
+from tessera.wake.presence import Member, Problem
 
 JOINED_WAKES_MAX: Final = 28  # for one task in a row; they span six hours, and so outlast a usage limit
 _TEXT: Final = (

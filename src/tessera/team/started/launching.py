@@ -26,7 +26,7 @@ from tessera.core.text.safe_text import last_lines
 from tessera.core.times.timestamps import instant_us
 from tessera.team.started.records import Offer, Records, Repair, Repaired, Start, Started, SupervisorReport
 from tessera.team.started.stalls import unfinished
-from tessera.wake.reporting.presence import Process
+from tessera.wake.presence import Process
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

@@ -24,7 +24,7 @@ from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.machine_identity import host_name
 from tessera.core.task_addresses import reserved_address
 from tessera.team.started import unsafe_settings
-from tessera.wake.reporting.presence import Process
+from tessera.wake.presence import Process
 
 ANY: Final = "*"  # in place of a name, in the address of every agent
 Worktree = Literal["read", "change"]

@@ -33,7 +33,7 @@ from tessera.team.started.records import (
     Worktree,
 )
 from tessera.team.started.stalls import Situation
-from tessera.wake.reporting.presence import Process, store_id
+from tessera.wake.presence import Process, store_id
 
 RESTART_SECONDS: Final = 3  # between two starts of the supervisor
 RETRY_SECONDS: Final = 60  # the same, after it has failed, or to replace another lead's

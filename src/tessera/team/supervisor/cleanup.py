@@ -42,7 +42,7 @@ from tessera.repository.workspace.workspaces import SCRATCH_PREFIX, Workspaces
 from tessera.team.agents.live import listing
 from tessera.team.supervisor import console
 from tessera.team.supervisor.advice import LINES_MAX
-from tessera.wake.system.processes import started
+from tessera.wake.processes import started
 
 _LIST_BRANCHES: Final = "git branch --list 'tessera/*' 'tessera-agents/*'"
 _OBSOLETE: Final = {

@@ -36,7 +36,7 @@ from tessera.team.setup import consent as consents
 from tessera.team.started.records import Consent, Records, Repair, Start, Started, SupervisorReport
 from tessera.team.supervisor import locks, new_changes, processes, progress, specs
 from tessera.team.verification.baseline import describe_baseline
-from tessera.wake.reporting.presence import this_process
+from tessera.wake.presence import this_process
 
 LOG_BYTES_MAX: Final = 2_000_000  # a longer log is emptied at the next start
 LOCK_SECONDS_MAX: Final = 90  # for an exiting supervisor, which first stops its workers

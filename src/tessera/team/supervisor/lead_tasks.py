@@ -40,7 +40,7 @@ from tessera.team.started.records import ANY, Consent, Records, SupervisorReport
 from tessera.team.supervisor import specs
 from tessera.team.verification import gate
 from tessera.team.verification.baseline import digest_of
-from tessera.wake.reporting.presence import this_process
+from tessera.wake.presence import this_process
 
 
 class LeadTasks:

@@ -15,7 +15,7 @@ from typing import Final
 from tessera.core.errors import InvalidRequest
 from tessera.core.system.file_lock import locked, try_lock
 from tessera.repository.git.checkout import CONTROL_DIRECTORY
-from tessera.wake.system.processes import started
+from tessera.wake.processes import started
 
 LOCK: Final = "up.lock"
 

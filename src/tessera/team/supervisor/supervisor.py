@@ -34,7 +34,7 @@ from tessera.team.started.records import Records, SupervisorReport
 from tessera.team.supervisor import cleanup, locks, specs
 from tessera.team.supervisor.lead_tasks import LeadTasks
 from tessera.team.supervisor.processes import Signals, stop_all, supervised_worker
-from tessera.wake.reporting.presence import store_id, this_process
+from tessera.wake.presence import store_id, this_process
 
 POLL_SECONDS: Final = 0.5  # between two steps of the supervisor
 LEASE_SECONDS: Final = 3_600  # the maximum, because an agent is stopped and resumed when its lease ends

@@ -19,8 +19,8 @@ from tessera.team.waking.ready_work import ReadyWork
 from tessera.team.waking.rules import READY, Rule
 from tessera.wake.client import Client
 from tessera.wake.errors import WakeError
+from tessera.wake.presence import Presence, Route, RunningBridge, store_id, this_process
 from tessera.wake.reporting import bridge_problems
-from tessera.wake.reporting.presence import Presence, Route, RunningBridge, store_id, this_process
 
 log = get_logger("tessera.wake")
 POLL_SECONDS: Final = 1.0
@@ -58,7 +58,9 @@ class Bridge:
         ]
         has_events = any(rule.triggers - {READY} for rule in rules)
         self._events = EventWakes(store, client, rules, directory, from_start) if has_events else None
-        self._report = bridge_problems.path(directory, repr([source, *(rule.name for rule in rules)]))
+        self._report = bridge_problems.problems_path(
+            directory, repr([source, *(rule.name for rule in rules)])
+        )
         self._problems: list[str] = []
         self._key_reminder = KeyReminder(store, runtime)
 
@@ -97,7 +99,7 @@ class Bridge:
         if problems != self._problems:
             self._on_problems(problems)
         self._problems = problems
-        bridge_problems.save(self._report, problems)
+        bridge_problems.save_problems(self._report, problems)
 
 
 @contextmanager

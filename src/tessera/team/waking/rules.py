@@ -95,7 +95,7 @@ def recipients(live: list[Endpoint], repo: str, wanted: str | None) -> list[Endp
     if wanted is None:
         found = [each for each in found if each["kind"] != states.FOUND_KIND] or found
     elif wanted != ANY:
-        found = addressing.named(found, wanted)
+        found = addressing.endpoints_named(found, wanted)
     if not found:
         agent = "agent" if wanted in (None, ANY) else f"agent named {wanted}"
         raise Unavailable(f"no {agent} is running in the repository {repo} yet: start one there")

@@ -17,9 +17,9 @@ from tessera.wake import states
 from tessera.wake.endpoints.protocol import ALIVE, Gate, Liveness
 from tessera.wake.limits import HOOK_SECONDS_MAX
 from tessera.wake.message_text import frame
+from tessera.wake.processes import is_running
 from tessera.wake.storage.deliveries import Delivery
 from tessera.wake.storage.rows import EndpointRow, MessageRow
-from tessera.wake.system.processes import is_running
 
 
 class HookTarget(msgspec.Struct, frozen=True):

@@ -21,7 +21,6 @@ import msgspec
 
 from tessera.core.runtime import Runtime
 from tessera.wake import states
-from tessera.wake.endpoints import screen_analysis
 from tessera.wake.endpoints.protocol import ALIVE, Gate, Liveness
 from tessera.wake.endpoints.typing_attempt import Action, Snapshot, TypingAttempt
 from tessera.wake.limits import (
@@ -35,7 +34,7 @@ from tessera.wake.limits import (
 from tessera.wake.message_text import frame, one_line
 from tessera.wake.storage.deliveries import Delivery
 from tessera.wake.storage.rows import EndpointRow, MessageRow
-from tessera.wake.system import foreground
+from tessera.wake.terminals import foreground, input_box
 
 _PANE_FORMAT: Final = (
     "seen #{pane_id} #{pane_pid} #{pid} #{start_time} #{pane_dead} #{pane_in_mode} #{pane_input_off} "
@@ -72,7 +71,7 @@ class PaneSnapshot(msgspec.Struct, frozen=True):
     cursor: tuple[str, str, str]  # Visibility, column and row, as reported by tmux.
     last_keys: int  # Unix time of the last activity of a client viewing the pane, or 0.
     remote_keys: bool  # A control-mode client is attached, and tmux does not timestamp its keystrokes.
-    screen: screen_analysis.Screen
+    screen: input_box.Screen
 
 
 def run_tmux(socket: str, *args: str, stdin: bytes | None = None) -> str:
@@ -114,8 +113,8 @@ def capture(socket: str, pane: str) -> PaneSnapshot:
         cursor=(fields[8], fields[9], fields[10]),
         last_keys=max(keys, default=0),
         remote_keys=remote,
-        screen=screen_analysis.Screen(
-            rows=tuple(screen_analysis.cells(row) for row in out), cursor=cursor, width=int(fields[11])
+        screen=input_box.Screen(
+            rows=tuple(input_box.cells(row) for row in out), cursor=cursor, width=int(fields[11])
         ),
     )
 
@@ -144,7 +143,7 @@ class TmuxEndpoint:
         self._runtime = runtime
         self._bracketed = self._target.bracketed or row.harness in ("claude", "codex")
         self._pause_us = QUICK_ENTER_US if row.harness == "other" else ENTER_PAUSES_US[0]
-        self._style = screen_analysis.PromptStyle(
+        self._style = input_box.PromptStyle(
             promptless=self._target.promptless, shell=self._target.allow_shell
         )
 
@@ -242,10 +241,9 @@ class TmuxEndpoint:
         )
         return text if self._bracketed else one_line(text)
 
-    def _shows_wake(self, screen: screen_analysis.Screen, message: MessageRow) -> bool:
+    def _shows_wake(self, screen: input_box.Screen, message: MessageRow) -> bool:
         return (
-            screen_analysis.presence(screen, self._style, message.message_id, (self._text(message),))
-            == "alone"
+            input_box.presence_of(screen, self._style, message.message_id, (self._text(message),)) == "alone"
         )
 
     def _closed(self, seen: PaneSnapshot) -> str | None:
@@ -270,14 +268,14 @@ class TmuxEndpoint:
             return reason
         if message.total_attempts and self._shows_wake(seen.screen, message):
             return None
-        return screen_analysis.why_not(seen.screen, self._style)
+        return input_box.why_not(seen.screen, self._style)
 
     async def _quiet(self) -> bool:
         """Return True if the agent's input box stays empty for `QUIET_SECONDS`."""
         end = _now_us() + QUIET_SECONDS * 1_000_000
         while _now_us() < end:
             await asyncio.sleep(10 * POLL_SECONDS)
-            if screen_analysis.why_not((await self._capture()).screen, self._style) is not None:
+            if input_box.why_not((await self._capture()).screen, self._style) is not None:
                 return False
         return True
 

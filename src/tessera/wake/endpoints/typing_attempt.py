@@ -9,9 +9,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import Enum
 
-from tessera.wake.endpoints import screen_analysis
 from tessera.wake.limits import ENTER_PAUSES_US, GONE_US, POLL_US, PROVE_US
 from tessera.wake.states import NOT_READY, STAGED, WRITTEN, Result
+from tessera.wake.terminals import input_box
 
 
 class Action(Enum):
@@ -29,7 +29,7 @@ class Action(Enum):
 class Snapshot:
     """A snapshot of a terminal's screen and input state."""
 
-    screen: screen_analysis.Screen
+    screen: input_box.Screen
     cooked: bool  # Canonical mode, in which every Enter submits a line.
     unread: bool  # The program has unread input.
 
@@ -46,7 +46,7 @@ class TypingAttempt:
         self,
         message_id: str,
         text: str,
-        style: screen_analysis.PromptStyle,
+        style: input_box.PromptStyle,
         *,
         earlier: tuple[str, ...] = (),
         pause_us: int = ENTER_PAUSES_US[0],
@@ -65,7 +65,7 @@ class TypingAttempt:
 
     def next(self, snapshot: Snapshot, now_us: int) -> Action | Result:
         """Return the next action, or the result if the attempt has ended."""
-        presence = screen_analysis.presence(snapshot.screen, self._style, self._message_id, self._texts)
+        presence = input_box.presence_of(snapshot.screen, self._style, self._message_id, self._texts)
         if self._entered_us is not None:
             return self._after_enter(snapshot, presence, now_us - self._entered_us, now_us)
         self._cooked = snapshot.cooked if self._cooked is None else self._cooked
@@ -73,13 +73,13 @@ class TypingAttempt:
             # Another program took over and may not have drawn its screen yet.
             late = self._pasted_us is None or now_us - self._pasted_us >= PROVE_US
             self._proven_us = None
-            return self.refused(screen_analysis.NOT_AT_PROMPT) if late else Action.WAIT
+            return self.refused(input_box.NOT_AT_PROMPT) if late else Action.WAIT
         if presence == "alone" and self._may_be_present:
             self._proven_us = now_us if self._proven_us is None else self._proven_us
             return Action.ENTER if now_us - self._proven_us >= self._pause_us else Action.WAIT
         self._proven_us = None
         if self._pasted_us is None:
-            reason = screen_analysis.why_not(snapshot.screen, self._style)
+            reason = input_box.why_not(snapshot.screen, self._style)
             return Action.PASTE if reason is None else Result(NOT_READY, reason)
         if now_us - self._pasted_us < PROVE_US:
             return Action.WAIT
@@ -113,7 +113,7 @@ class TypingAttempt:
             self._enters = self._enters + 1
 
     def _after_enter(
-        self, snapshot: Snapshot, presence: screen_analysis.Presence, since_us: int, now_us: int
+        self, snapshot: Snapshot, presence: input_box.Presence, since_us: int, now_us: int
     ) -> Action | Result:
         if snapshot.cooked:
             return Result(WRITTEN)

@@ -10,15 +10,15 @@ from typing import Final
 
 from tessera.core.system.disk_writes import write_atomically
 
-AGE_SECONDS_MAX: Final = 120  # a bridge rewrites its file in every pass, so an older file has no bridge
+PROBLEMS_SECONDS_MAX: Final = 120  # a bridge rewrites its file in every pass, so an older file has no bridge
 
 
-def path(directory: Path, bridge: str) -> Path:
+def problems_path(directory: Path, bridge: str) -> Path:
     """Return the file of the bridge that `bridge` identifies."""
     return directory / f"problems-{hashlib.sha256(bridge.encode()).hexdigest()[:16]}.txt"
 
 
-def save(file: Path, problems: list[str]) -> None:
+def save_problems(file: Path, problems: list[str]) -> None:
     """Replace a bridge's problems. They are also in its log, so a full disk is ignored."""
     with suppress(OSError):
         if problems:
@@ -27,9 +27,9 @@ def save(file: Path, problems: list[str]) -> None:
             file.unlink()
 
 
-def current(directory: Path, now_seconds: float) -> Iterator[str]:
+def current_problems(directory: Path, now_seconds: float) -> Iterator[str]:
     """Yield the problems of all bridges."""
     for file in sorted(directory.glob("problems-*.txt")):
         with suppress(FileNotFoundError):
-            if now_seconds - file.stat().st_mtime < AGE_SECONDS_MAX:
+            if now_seconds - file.stat().st_mtime < PROBLEMS_SECONDS_MAX:
                 yield from file.read_text(encoding="utf-8").splitlines()

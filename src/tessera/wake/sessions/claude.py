@@ -23,9 +23,9 @@ from tessera.agent_programs.claude import CLAUDE
 from tessera.wake import states
 from tessera.wake.errors import Forbidden
 from tessera.wake.limits import SOCKET_SECONDS_MAX
+from tessera.wake.processes import started
 from tessera.wake.sessions.session import Place, Session, Status
 from tessera.wake.sessions.transcripts import delivered_ids, last_lines
-from tessera.wake.system.processes import started
 from tessera.wake.system.socket import check_peer
 
 PROGRAM: Final = CLAUDE.name

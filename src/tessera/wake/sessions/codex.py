@@ -26,12 +26,12 @@ from tessera.core.times.timestamps import instant_us
 from tessera.wake import states
 from tessera.wake.limits import HOOK_SECONDS_MAX
 from tessera.wake.message_text import mentioned
+from tessera.wake.processes import started
 from tessera.wake.sessions import codex_server, running_programs
 from tessera.wake.sessions.codex_server import NoServer, RpcError, ServerError, Thread, connected
 from tessera.wake.sessions.session import Session, Status
 from tessera.wake.sessions.transcripts import delivered_ids, last_lines
 from tessera.wake.states import Result
-from tessera.wake.system.processes import started
 
 PROGRAM: Final = CODEX.name
 home_of: Final = CODEX.config_directory

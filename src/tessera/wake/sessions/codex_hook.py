@@ -20,10 +20,10 @@ from tessera.core.system.processes import PROCESS_ERRORS
 from tessera.wake.client import Client
 from tessera.wake.gita import gita_registry
 from tessera.wake.limits import SESSION_ACK_SECONDS
+from tessera.wake.processes import started
 from tessera.wake.sessions import running_programs
-from tessera.wake.system.foreground import SHELLS
-from tessera.wake.system.processes import started
 from tessera.wake.system.program_names import program_name
+from tessera.wake.terminals.foreground import SHELLS
 from tessera.wake.terminals.run_terminal import ENDPOINT_VARIABLE
 
 PATH_CHARS_MAX: Final = 2_000  # Keeps the registration within its size limit.

@@ -19,7 +19,7 @@ from tessera.core.runtime import Runtime
 from tessera.wake import states
 from tessera.wake.delay_reasons import explained
 from tessera.wake.gita.gita_registry import Registry
-from tessera.wake.reporting.presence import Member, Presence
+from tessera.wake.presence import Member, Presence
 from tessera.wake.sessions import binding, running_programs
 from tessera.wake.sessions.programs import PROGRAMS
 from tessera.wake.sessions.session import Found, Program, Session

@@ -36,6 +36,7 @@ from tessera.core.system.processes import PROCESS_ERRORS
 from tessera.wake import states
 from tessera.wake.limits import HOOK_SECONDS_MAX
 from tessera.wake.message_text import mentioned
+from tessera.wake.processes import started
 from tessera.wake.sessions import running_programs
 from tessera.wake.sessions.opencode_server import (
     NoServer,
@@ -48,7 +49,6 @@ from tessera.wake.sessions.opencode_server import (
 )
 from tessera.wake.sessions.session import Session, Status
 from tessera.wake.states import Result
-from tessera.wake.system.processes import started
 
 PROGRAM: Final = OPENCODE.name
 home_of: Final = OPENCODE.config_directory

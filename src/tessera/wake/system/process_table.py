@@ -9,7 +9,7 @@ from pathlib import Path
 import psutil
 
 from tessera.core.system.processes import PROCESS_ERRORS
-from tessera.wake.system.processes import HAS_PROC, ps
+from tessera.wake.processes import HAS_PROC, ps
 
 
 @dataclass(frozen=True, slots=True)

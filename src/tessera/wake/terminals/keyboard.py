@@ -12,11 +12,11 @@ from dataclasses import dataclass
 from typing import Final, TypeVar
 
 from tessera.wake import states
-from tessera.wake.endpoints import screen_analysis
 from tessera.wake.endpoints.typing_attempt import Action, Snapshot, TypingAttempt
 from tessera.wake.limits import HOLD_US, POLL_US, QUIET_SECONDS, SECOND_MS
 from tessera.wake.message_text import one_line
-from tessera.wake.system.foreground import Discipline
+from tessera.wake.terminals import input_box
+from tessera.wake.terminals.foreground import Discipline
 from tessera.wake.terminals.terminal_screen import Display
 
 # Input that the terminal generates itself: query responses, focus events and mouse events.
@@ -77,7 +77,7 @@ class Keyboard:
         self._discipline = discipline
         self._behind = behind
         self._plain = plain
-        self._style = screen_analysis.PromptStyle(promptless=plain, lines=plain, shell=allow_shell)
+        self._style = input_box.PromptStyle(promptless=plain, lines=plain, shell=allow_shell)
         self._held = b""  # The user's keystrokes, buffered while a wake is typed.
         self._held_us = 0
         self._last_key_us: int | None = None
@@ -119,9 +119,9 @@ class Keyboard:
             return "no_bracketed_paste"
         screen = self._display.screen()
         typed = self._typed.get(message_id)
-        if typed and screen_analysis.presence(screen, self._style, message_id, typed) == "alone":
+        if typed and input_box.presence_of(screen, self._style, message_id, typed) == "alone":
             return None
-        return screen_analysis.why_not(screen, self._style)
+        return input_box.why_not(screen, self._style)
 
     def begin(self, message_id: str, lease_id: str, text: str, within_ms: int, now_us: int) -> Ended | None:
         """Start typing a wake-up prompt into the terminal, and return None.

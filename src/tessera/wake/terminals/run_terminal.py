@@ -21,8 +21,8 @@ from tessera.wake import protocol
 from tessera.wake.client import Client, request_line
 from tessera.wake.errors import EndpointGone, Forbidden, NotFound, WakeError
 from tessera.wake.limits import HEARTBEAT_SECONDS
-from tessera.wake.system import foreground
-from tessera.wake.system.processes import started
+from tessera.wake.processes import started
+from tessera.wake.terminals import foreground
 from tessera.wake.terminals.keyboard import Ended, Keyboard
 from tessera.wake.terminals.terminal_screen import Display
 

@@ -7,8 +7,8 @@ import re
 from typing import TYPE_CHECKING, Final
 
 from tessera.core.system.install_hints import HOW_TO_GET_PYAVT
-from tessera.wake.endpoints.screen_analysis import Cell, Screen
 from tessera.wake.errors import MissingCapability
+from tessera.wake.terminals.input_box import Cell, Screen
 
 if TYPE_CHECKING:
     import avt

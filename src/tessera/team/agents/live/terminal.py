@@ -21,7 +21,7 @@ from tessera.core.system.temporary_directories import TemporaryDirectory, sweep
 from tessera.repository.git.state_directory import state_home
 from tessera.repository.processes import strays
 from tessera.repository.processes.launcher import Launcher
-from tessera.wake.system.processes import started
+from tessera.wake.processes import started
 
 POLL_SECONDS: Final = 0.05
 TMUX_VARIABLES: Final = ("TMUX", "TMUX_PANE")  # these identify the tmux session that the user is in

@@ -124,7 +124,7 @@ class AgentSession:
         else:
             chain = self._tokens.chain(task_id, token)
             current = {**arguments, "fencing_token": chain.current}
-            response = await late_calls.run(self._execute, tool, current)
+            response = await late_calls.run_or_reclaim(self._execute, tool, current)
             if tool.row.name == "release":
                 await declines.note_release(self._execute, task_id, None, arguments.get("reason"))
             if not isinstance(response, Lease):

@@ -64,11 +64,11 @@ class HeldLease:
 
     async def _run(self, tool: Tool, arguments: dict[str, Any]) -> Any:
         try:
-            response = await late_calls.run(self._execute, tool, self._with_token(arguments))
+            response = await late_calls.run_or_reclaim(self._execute, tool, self._with_token(arguments))
         except StaleLease:
             if not await self._follow_lost_renewal():
                 raise
-            response = await late_calls.run(self._execute, tool, self._with_token(arguments))
+            response = await late_calls.run_or_reclaim(self._execute, tool, self._with_token(arguments))
         if isinstance(response, Lease):
             self.lease = response
             self._set(replace(self.chain, last=response.fencing_token))

@@ -9,7 +9,7 @@ from typing import Final, Literal
 from tessera.agent_programs import PROGRAMS
 from tessera.core.runtime import Runtime
 from tessera.team.joined.programs.turns import Turn
-from tessera.wake.reporting.presence import Problem
+from tessera.wake.presence import Problem
 from tessera.wake.sessions.session import Session
 
 # `blocked`: a dialog waits for the user. `background`: the turn has ended, but a command that it started is

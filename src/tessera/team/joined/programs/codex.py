@@ -14,7 +14,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.system.processes import PROCESS_ERRORS
 from tessera.team.joined.programs.agent import SINGLE_RUN, Activity, Agent, unrecognized
 from tessera.team.joined.programs.turns import CodexTurns, Turn
-from tessera.wake.reporting.presence import Problem
+from tessera.wake.presence import Problem
 from tessera.wake.sessions import codex, recorded_modes, running_programs
 from tessera.wake.sessions.codex_server import ServerError, connected
 from tessera.wake.sessions.session import Session

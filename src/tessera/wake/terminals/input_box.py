@@ -157,7 +157,7 @@ def why_not(screen: Screen, style: PromptStyle) -> str | None:
     return None if style.promptless else NO_PROMPT
 
 
-def presence(screen: Screen, style: PromptStyle, message_id: str, texts: tuple[str, ...]) -> Presence:
+def presence_of(screen: Screen, style: PromptStyle, message_id: str, texts: tuple[str, ...]) -> Presence:
     """Determine whether the wake-up prompt `message_id` is in the agent's input box on `screen`.
 
     - `alone`: the box contains the prompt and nothing else.

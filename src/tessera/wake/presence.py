@@ -21,8 +21,8 @@ from tessera.core.documents import lenient
 from tessera.core.locations.store_paths import is_file, path_of
 from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.file_lock import locked
+from tessera.wake import processes
 from tessera.wake.paths import make_private
-from tessera.wake.system import processes
 
 
 class Process(msgspec.Struct, frozen=True):
