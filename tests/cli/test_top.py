@@ -23,7 +23,7 @@ from tessera.cli.monitoring.rows import ROWS_MAX
 from tessera.library import Tessera
 from tessera.queue.models import Lease
 from tessera.repository import blockers
-from tessera.wake.terminals.terminal_screen import Display
+from tessera.wake.terminals.keyboard import Display
 from tessera.worker import Context, Release, Worker
 from tests.cli.conftest import TIMEOUT_SECONDS
 from tests.server.running import serving

@@ -9,7 +9,7 @@ from typing import Any
 
 import tessera
 from tessera.core.runtime import runtime_of
-from tessera.mcp import late_calls
+from tessera.mcp import tool_catalog
 from tessera.mcp.tool_catalog import Tool
 from tessera.team.joined.conversation import Holder
 from tessera.team.joined.leases.agent_session import AgentSession
@@ -40,7 +40,7 @@ class Agent:
         session = AgentSession(execute, holder or Holder(), LeaseTokens(tokens), runtime_of(store.door), form)
         self.disconnect = session.close
         self._form = form
-        self._execute = partial(late_calls.run_or_reclaim, execute) if stateless else session.execute
+        self._execute = partial(tool_catalog.run_or_reclaim, execute) if stateless else session.execute
 
     async def call(self, tool: str, **arguments: Any) -> Any:
         """Return a tool's structured result, its text, or its error document."""

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tessera.messages import agents, ledger_documents
+from tessera.messages import address_book, ledger_documents
 from tessera.messages.errors import LedgerDamaged
 from tessera.messages.ledger_documents import Active, Document, Index, Node, Receipt, Record
 from tests.messages.catalog_helpers import canonical
@@ -129,7 +129,7 @@ def test_no_bytes_crash_a_parser(raw: bytes) -> None:
         with pytest.raises(LedgerDamaged):
             ledger_documents.parse(kind, raw, "noise")
     with pytest.raises(LedgerDamaged):
-        agents.parse_agent(raw, "noise")
+        address_book.parse_agent(raw, "noise")
 
 
 values = st.recursive(

@@ -19,7 +19,7 @@ from tessera.repository.sandbox import launcher
 from tessera.team.agents.turn_ending import Background
 from tessera.team.joined import joining
 from tessera.wake.sessions import codex, codex_hook, running_programs
-from tessera.wake.system import process_table
+from tessera.wake.terminals import foreground
 
 Start = Callable[..., int]
 Fail = Callable[[int], None]
@@ -115,7 +115,7 @@ def test_its_details_are_empty(start: Start, fail: Fail, tmp_path: Path) -> None
     process = psutil.Process(start())
     fail(process.pid)
 
-    assert running_programs.words(process) == process_table.command_line(process.pid) == []
+    assert running_programs.words(process) == foreground.command_line(process.pid) == []
     assert running_programs.folder(process) == running_programs.executable(process) == ""
     assert running_programs.environment(process) == running_programs.holders(str(tmp_path), [process]) == {}
     assert running_programs.ports(process) == ()

@@ -22,8 +22,7 @@ from tessera.testing import World
 from tessera.wake.client import Client
 from tessera.wake.gita.gita_registry import Registry
 from tessera.wake.server.service import Service
-from tessera.wake.terminals.keyboard import Ended, Keyboard
-from tessera.wake.terminals.terminal_screen import Display
+from tessera.wake.terminals.keyboard import Display, Ended, Keyboard
 from tests.support import preloaded
 
 HERE = Path(__file__).parent

@@ -15,9 +15,10 @@ import pytest
 
 from tessera.core.documents import agent_files
 from tessera.core.errors import TesseraError
+from tessera.wake import hooks
 from tessera.wake.errors import InvalidRequest, NotFound
 from tessera.wake.message_text import frame
-from tessera.wake.reporting import ack_files, install_hooks
+from tessera.wake.reporting import ack_files
 from tests.wake.conftest import Daemon, Tmux, WakeHarness, until
 from tests.wake.tmux_panes import attach, body_of
 
@@ -259,7 +260,7 @@ def test_hooks_are_installed_and_removed(daemon: Daemon, harness: str) -> None:
     path.write_text(json.dumps(before))
     path.chmod(0o640)
     preview = daemon.run("install-hooks", harness, "--settings", str(path), given="n\n", code=1)
-    assert f'"command": "{install_hooks.hook_command(harness)}"' in preview.stderr
+    assert f'"command": "{hooks.hook_command(harness)}"' in preview.stderr
     assert json.loads(path.read_text()) == before
     daemon.run("install-hooks", harness, "--settings", str(path), "--yes")
     after = json.loads(path.read_text())
@@ -278,7 +279,7 @@ def test_malformed_settings_are_not_overwritten(directory: Path, content: str) -
     path = directory / "settings.json"
     path.write_text(content)
     with pytest.raises(TesseraError) as raised:
-        install_hooks.with_hooks(agent_files.json_object(path), "claude")
+        hooks.with_hooks(agent_files.json_object(path), "claude")
     assert raised.value.code == "invalid_request"
     assert path.read_text() == content
 

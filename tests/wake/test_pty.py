@@ -16,8 +16,7 @@ from hypothesis import strategies as st
 
 from tessera.wake import states
 from tessera.wake.message_text import frame
-from tessera.wake.terminals.keyboard import REMEMBERED_MAX, Ended
-from tessera.wake.terminals.terminal_screen import Display
+from tessera.wake.terminals.keyboard import REMEMBERED_MAX, Display, Ended
 from tests.wake.conftest import Agent, Daemon, until
 from tests.wake.pseudo_terminal import Terminal
 from tests.wake.tmux_panes import body_of, until_deferred

@@ -17,9 +17,9 @@ import pytest
 from tessera.repository import config
 from tessera.repository.sandbox.landlock import Landlock
 from tessera.repository.sandbox.policy import Mode, Policy
-from tessera.wake.sessions import confinement, running_programs
-from tessera.wake.system.process_table import all_processes
+from tessera.wake.sessions import running_programs
 from tessera.wake.terminals import foreground
+from tessera.wake.terminals.foreground import all_processes
 from tests.wake.conftest import until
 from tests.wake.process_stand_ins import command
 
@@ -131,8 +131,8 @@ def test_agents_need_no_common_ancestor_if_init_is_restricted(
 ) -> None:
     """That is how `docker exec` starts processes in a container with `no-new-privileges`."""
     agent = psutil.Process(output_of(start(flagged(AGENT))))
-    monkeypatch.setattr(confinement, "_restricted_lineage", frozenset)
-    monkeypatch.setattr(confinement, "_is_restricted", {os.getpid(), agent.pid}.__contains__)
-    assert confinement.is_confined(agent)
-    monkeypatch.setattr(confinement, "_is_restricted", {1, os.getpid(), agent.pid}.__contains__)
-    assert not confinement.is_confined(agent)
+    monkeypatch.setattr(running_programs, "_restricted_lineage", frozenset)
+    monkeypatch.setattr(running_programs, "_is_restricted", {os.getpid(), agent.pid}.__contains__)
+    assert running_programs.is_confined(agent)
+    monkeypatch.setattr(running_programs, "_is_restricted", {1, os.getpid(), agent.pid}.__contains__)
+    assert not running_programs.is_confined(agent)

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from tessera.wake.endpoints.typing_attempt import Action, Snapshot, TypingAttempt
 from tessera.wake.limits import ENTER_PAUSES_US, POLL_US, QUICK_ENTER_US
 from tessera.wake.message_text import frame, one_line
-from tessera.wake.terminals.input_box import PromptStyle, Screen, cells
+from tessera.wake.terminals.input_box import Action, PromptStyle, Screen, Snapshot, TypingAttempt, cells
 
 WAKE = "m_0123456789abcdef"
 TEXT = one_line(frame(WAKE, "api", "Hello", delivery=1, repeat=False))

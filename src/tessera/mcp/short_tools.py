@@ -24,7 +24,7 @@ from msgspec import UNSET, Raw, Struct, UnsetType, structs
 from tessera import models
 from tessera.api.operations import SURFACE
 from tessera.core.errors import TesseraError
-from tessera.mcp import tool_results
+from tessera.mcp import tool_catalog
 from tessera.mcp.declarations import Declaration, Result, by_name
 from tessera.mcp.tool_catalog import Execute, Tool, WillBeWoken, catalog, internal, problem
 from tessera.mcp.tool_schemas import input_schema, output_schema, shortened
@@ -182,7 +182,7 @@ def short_tool(
         except TesseraError as error:
             return error_result(error)
         shown = present(response)
-        return Result(shown) if isinstance(shown, str) else tool_results.structured_only(_encode(shown))
+        return Result(shown) if isinstance(shown, str) else tool_catalog.structured_only(_encode(shown))
 
     row = SURFACE[operation]
     return Tool(
@@ -215,7 +215,7 @@ def own_tool(
 async def _run_without_text(tool: Tool, arguments: dict[str, Any], execute: Execute) -> Result:
     """Run a regular tool, and save tokens by returning structured content without a text copy."""
     try:
-        return tool_results.structured_only(tool.encode(await execute(tool, arguments), short=True))
+        return tool_catalog.structured_only(tool.encode(await execute(tool, arguments), short=True))
     except TesseraError as error:
         return error_result(error)
 
@@ -274,7 +274,7 @@ def _fitted(parts: dict[str, Any]) -> dict[str, Any]:
     to_read = {}
     for name, part in list(parts.items()):
         document = _encode(part)
-        if len(document) > room or tool_results.is_deep(document):
+        if len(document) > room or tool_catalog.is_deep(document):
             to_read[name] = len(document)
             del parts[name]
         else:

@@ -1,24 +1,39 @@
-"""The regular MCP tools, each generated from one of Tessera's API operations.
+"""The regular MCP tools: build each from an API operation, run it, and encode its result.
 
 `short_tools` has versions that use fewer tokens.
+
+The store never accepts the stale token. The task is reclaimed, and the call is repeated under the new lease.
+A repeated reclaim returns that same lease, so the agent can keep using its token and no state is needed here.
+
+Why: docs/decisions/clients-and-workers.md#mcp-agents-keep-their-work
 """
 
 from __future__ import annotations
 
+import json
 from collections.abc import Awaitable, Callable
 from functools import cache
 from typing import Any, Final, get_args
 
 import msgspec
+from msgspec import Raw, structs
 
 from tessera.api.operations import SURFACE, Row
 from tessera.core.canonical_json import request_json
-from tessera.core.errors import InvalidRequest, TesseraError
+from tessera.core.credentials.redaction import redact
+from tessera.core.errors import (
+    Forbidden,
+    InvalidRequest,
+    NotFound,
+    ScopeDenied,
+    StaleLease,
+    TesseraError,
+    Unavailable,
+)
 from tessera.core.limits import TOOL_WAIT_SECONDS_MAX
 from tessera.core.purposes import RESERVED_FIELDS
-from tessera.mcp import tool_results, tool_texts
+from tessera.mcp import tool_texts
 from tessera.mcp.declarations import Declaration, Result, hints
-from tessera.mcp.redacted_errors import redact_errors
 from tessera.mcp.tool_schemas import input_schema, output_schema, tagged_output_schema
 from tessera.models import Claim, ClaimAnswer, Empty, Lease, Model, decode
 from tessera.queue import long_polling
@@ -27,6 +42,8 @@ _REPEATABLE: Final = frozenset({"heartbeat", "submit"})  # idempotent
 _DESTRUCTIVE: Final = frozenset({"cancel"})  # irreversible
 _SERVER_FIELDS: Final = frozenset({"addresses", "handover", "runner", "sender"})  # a model cannot set them
 _encode = msgspec.json.Encoder().encode
+ENDS_LEASE: Final = frozenset({"submit", "split", "park", "release"})
+LEVELS_MAX: Final = 150  # many clients' parsers fail at 200 levels, including the message's envelope
 
 
 class ClaimResult(Model, frozen=True):
@@ -88,7 +105,7 @@ async def _run(tool: Tool, arguments: dict[str, Any], execute: Execute) -> Resul
     An error would not match the tool's output schema, so it is not sent as `structuredContent`.
     """
     try:
-        return tool_results.structured_and_text(tool.encode(await execute(tool, arguments)))
+        return structured_and_text(tool.encode(await execute(tool, arguments)))
     except TesseraError as error:
         return Result(problem(error).decode(), is_error=True)
 
@@ -159,3 +176,68 @@ def tool_of(row: Row) -> Tool:
         ),
         hidden=hidden,
     )
+
+
+async def run_or_reclaim(execute: Execute, tool: Tool, arguments: dict[str, Any]) -> Any:
+    """Run a tool's operation, under a new lease if the caller's has expired and can be reclaimed."""
+    try:
+        return await execute(tool, arguments)
+    except (StaleLease, ScopeDenied) as stale:  # the second follows a rotation of the API key
+        if isinstance(stale, ScopeDenied) and arguments.get("fencing_token") is None:
+            raise
+        request = {name: arguments.get(name) for name in ("task_id", "fencing_token")}
+        after_deadline = tool.row.name in ENDS_LEASE or bool(arguments.get("renew"))
+        try:
+            lease = await execute(internal("reclaim"), {**request, "after_deadline": after_deadline})
+        except Unavailable:  # a proxy's refusal of an upload is also an `InvalidRequest`
+            raise
+        except (Forbidden, InvalidRequest, NotFound, ScopeDenied):
+            raise stale from None  # a lite task, or another key's lease
+    return await execute(tool, {**arguments, "fencing_token": lease.fencing_token})
+
+
+def structured_and_text(document: bytes) -> Result:
+    """Return a document as both text and structured content.
+
+    Values that are nested too deeply become null in the structured content. The text is complete.
+    """
+    text = document.decode()
+    return Result(text, _cut(json.loads(text), LEVELS_MAX) if is_deep(document) else Raw(document))
+
+
+def structured_only(document: bytes) -> Result:
+    """Wrap a JSON document in an MCP tool result, as `structuredContent` without a text copy.
+
+    A deeply nested document is the exception, because clients cannot parse it. Its deepest levels are cut
+    from `structuredContent`, and the full document is added as text.
+    """
+    return structured_and_text(document) if is_deep(document) else Result(None, Raw(document))
+
+
+def is_deep(document: bytes) -> bool:
+    """Return True if a document is nested more deeply than clients can parse."""
+    if document.count(b"{") + document.count(b"[") <= LEVELS_MAX:
+        return False
+    value = json.loads(document)
+    return bool(_cut(value, LEVELS_MAX) != value)
+
+
+def _cut(value: Any, levels: int) -> Any:
+    if isinstance(value, dict):
+        return {name: _cut(item, levels - 1) for name, item in value.items()} if levels else None
+    if isinstance(value, list):
+        return [_cut(item, levels - 1) for item in value] if levels else None
+    return value
+
+
+def redact_errors(response: Any) -> Any:
+    """Return a copy of a response with its `error` and `last_error` redacted, also in nested models."""
+    if isinstance(response, list):
+        return [redact_errors(item) for item in response]
+    if not isinstance(response, Model):
+        return response
+    fields = {
+        name: redact(value) if name in ("error", "last_error") and value else redact_errors(value)
+        for name, value in structs.asdict(response).items()
+    }
+    return structs.replace(response, **fields)

@@ -1,19 +1,27 @@
-"""List and call Tessera's MCP tools, independently of the transport and the store."""
+"""List and call Tessera's MCP tools, independently of the transport and the store.
+
+The agent cannot do what is the worker's job: claiming and submitting the task, saving the task's checkpoint,
+and asking people to approve the agent's actions.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Any, Final, Literal
 
 import msgspec
 
-from tessera.mcp import held_tools, tool_texts
+from tessera.core.errors import Forbidden
+from tessera.mcp import tool_texts
 from tessera.mcp.declarations import Result, find
 
 if TYPE_CHECKING:
     from tessera.mcp.tool_catalog import Execute, Tool
 
 Form = Literal["core", "all", "short", "short-all", "joined", "joined-all"]
+# The worker claims and submits, and only people answer.
+HIDDEN_TOOLS: Final = frozenset(("queues", "claim", "claim_next", "submit", "release", "resume", "answer"))
 
 
 def form(*, wide: bool, short: bool, joined: bool = False) -> Form:
@@ -58,10 +66,10 @@ async def call_among(
     offered: dict[str, Tool], name: str, arguments: dict[str, Any], execute: Execute, *, held: bool = False
 ) -> Result:
     """Call one of the `offered` tools. Raise `UnknownTool` if none has this name."""
-    tool = find({} if held and name in held_tools.HIDDEN_TOOLS else offered, name)
+    tool = find({} if held and name in HIDDEN_TOOLS else offered, name)
 
     async def execute_held(tool: Tool, arguments: dict[str, Any]) -> Any:
-        held_tools.check_held_call(tool.row.name, arguments)
+        check_held_call(tool.row.name, arguments)
         return await execute(tool, arguments)
 
     return await tool.function(tool, arguments, execute_held if held else execute)
@@ -75,7 +83,7 @@ def list_file(form: Form) -> Path:
 def listed(form: Form, *, held: bool = False) -> list[dict[str, Any]]:
     """Return a tool set's entries in `tools/list`. `held` hides tools such as `claim` and `submit`."""
     entries: list[dict[str, Any]] = msgspec.json.decode(list_file(form).read_bytes())
-    return held_tools.offered_when_held(entries) if held else entries
+    return offered_when_held(entries) if held else entries
 
 
 def tools(form: Form) -> dict[str, Tool]:
@@ -85,3 +93,24 @@ def tools(form: Form) -> dict[str, Tool]:
 
     wide = form.endswith("all")
     return short_catalog(wide) if form.startswith("short") else catalog(wide)
+
+
+def check_held_call(operation: str, fields: Mapping[str, Any]) -> None:
+    """Raise `Forbidden` if an agent's tool call saves a checkpoint, which only its worker may do."""
+    if operation == "heartbeat" and fields.get("checkpoint") is not None:
+        raise Forbidden(
+            "agents cannot save a checkpoint here: the task's checkpoint belongs to its worker, "
+            "the process that runs the agent",
+            next="Save your state with the `note` tool instead, if you have that tool.",
+        )
+
+
+def offered_when_held(tools: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Filter the MCP tool list for an agent that is run by a worker process.
+
+    Only the worker may claim the task, submit its result or save its checkpoint. This removes tools such as
+    `claim` and `submit`, and every tool's `checkpoint` argument.
+    """
+    for tool in tools:
+        tool["inputSchema"].get("properties", {}).pop("checkpoint", None)
+    return [tool for tool in tools if tool["name"] not in HIDDEN_TOOLS]

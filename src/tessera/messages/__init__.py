@@ -8,7 +8,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from tessera.core.runtime import Runtime
-from tessera.messages.addresses import AgentId
+from tessera.messages.address_book import AgentId
 from tessera.messages.mail import Mail, Message
 
 __all__ = ["AgentId", "Mail", "Message", "open"]

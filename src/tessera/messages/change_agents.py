@@ -9,9 +9,8 @@ from typing import Final
 import msgspec
 
 from tessera.core.errors import InvalidRequest, InvalidState, Unavailable
-from tessera.messages import addresses, agents, file_lock, legacy_identities, naming
-from tessera.messages.address_book import Catalog
-from tessera.messages.agents import Agent, Book, Subject
+from tessera.messages import address_book, directories, legacy_identities, naming
+from tessera.messages.address_book import Agent, Book, Catalog, Subject
 from tessera.messages.directories import Directory
 from tessera.messages.errors import AmbiguousAgent, LedgerDamaged
 from tessera.messages.mailboxes import Boxes
@@ -40,12 +39,12 @@ def add(catalog: Catalog, bus_address: str, name: str | None = None, id: str | N
             raise InvalidState(f"the id {new_id!r} is already in use by another agent")
         subject = Subject(agent, host, agent.identity)
         with (
-            root.make_sub(agents.AGENTS, sync=True) as hosts,
+            root.make_sub(address_book.AGENTS, sync=True) as hosts,
             hosts.make_sub(host, sync=True) as folder,
             folder.make_sub(subject.folder, sync=True) as home,
             Boxes.make(home, sync=True),
         ):
-            home.create(agents.DECLARATION, agents.declaration(agent))
+            home.create(address_book.DECLARATION, address_book.declaration(agent))
         return subject
 
 
@@ -57,7 +56,7 @@ def move(catalog: Catalog, wanted: str, bus_address: str) -> Subject:
     """
     host, address = split(bus_address)
     with _locked(catalog) as (_, book):
-        subject = addresses.resolve(book, wanted, catalog.path)
+        subject = address_book.resolve(book, wanted, catalog.path)
         if subject.agent.retired:
             raise InvalidState(f"agent {subject.agent.known_id} is retired, so it has no address to change")
         if host != subject.agent.host:
@@ -75,7 +74,7 @@ def retire(catalog: Catalog, wanted: str) -> Subject:
     Raises `NotFound`, `AmbiguousAgent` or `Unavailable`.
     """
     with _locked(catalog) as (_, book):
-        subject = addresses.resolve(book, wanted, catalog.path)
+        subject = address_book.resolve(book, wanted, catalog.path)
         return _declare(catalog, subject, msgspec.structs.replace(subject.agent, retired=True))
 
 
@@ -124,8 +123,8 @@ def _locked(catalog: Catalog) -> Iterator[tuple[Directory, Book]]:
     """Context manager that locks the mail directory. Yields the directory and the address book."""
     try:
         root = catalog.make()
-        with file_lock.exclusive_lock(root, catalog.runtime):
-            yield root, agents.read_book(root)
+        with directories.exclusive_lock(root, catalog.runtime):
+            yield root, address_book.read_book(root)
     except OSError as error:
         raise Unavailable(f"the mail directory {catalog.path} cannot be changed: {error.strerror}") from error
 
@@ -183,5 +182,5 @@ def _declare(catalog: Catalog, subject: Subject, agent: Agent) -> Subject:
         raise InvalidRequest(fault)
     if agent != subject.agent:
         with catalog.directory(subject) as home:
-            home.replace(agents.DECLARATION, agents.declaration(agent))
+            home.replace(address_book.DECLARATION, address_book.declaration(agent))
     return Subject(agent, subject.host_folder, subject.folder)

@@ -11,8 +11,7 @@ from contextlib import ExitStack
 from tessera.core import limits
 from tessera.core.errors import InvalidRequest, NotFound, Unavailable
 from tessera.messages import message_text, naming
-from tessera.messages.address_book import ARCHIVE, INBOX, Catalog
-from tessera.messages.agents import AGENTS, Subject
+from tessera.messages.address_book import AGENTS, ARCHIVE, INBOX, Catalog, Subject
 from tessera.messages.mailboxes import Boxes
 from tessera.messages.sending import Draft
 

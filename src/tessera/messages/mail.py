@@ -16,8 +16,7 @@ from msgspec import UNSET, UnsetType
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.messages import (
-    abandon,
-    addresses,
+    address_book,
     change_agents,
     eval_mailbox,
     json_rows,
@@ -28,10 +27,8 @@ from tessera.messages import (
     read_ledger,
     sending,
     threads,
-    verify,
 )
-from tessera.messages.address_book import Catalog
-from tessera.messages.agents import Book, Subject
+from tessera.messages.address_book import Book, Catalog, Subject
 from tessera.messages.errors import IncompleteCoverage, LedgerDamaged, Unattributed
 from tessera.messages.ledger_documents import Record
 
@@ -189,7 +186,7 @@ class Mail:
         """
         book = self.catalog.book()
         author = self._author(book, self._parse_message(self._endpoint(book, wanted), filename), filename)
-        return addresses.AgentId(author.agent.known_id) if isinstance(author, Subject) else author
+        return address_book.AgentId(author.agent.known_id) if isinstance(author, Subject) else author
 
     def sent(
         self,
@@ -383,7 +380,7 @@ class Mail:
         self._parse_message(self._endpoint(self.catalog.book(), wanted), filename)
         return threads.gather(self.catalog, filename)
 
-    def verify(self, wanted: str | None = None) -> Iterator[verify.AgentReport]:
+    def verify(self, wanted: str | None = None) -> Iterator[read_ledger.AgentReport]:
         """Check the agents' histories of sent messages. Damage is reported, not raised.
 
         Args:
@@ -393,9 +390,9 @@ class Mail:
             An iterator that verifies one agent at a time and yields its report.
         """
         subjects = self.catalog.book().subjects if wanted is None else [self.catalog.find(wanted)]
-        return verify.verify(self.catalog, subjects)
+        return read_ledger.verify(self.catalog, subjects)
 
-    def stuck(self, sender: str) -> abandon.AbandonedMessage:
+    def stuck(self, sender: str) -> sending.AbandonedMessage:
         """Return the partly sent message that prevents `sender` from sending more. Changes nothing.
 
         Args:
@@ -408,9 +405,9 @@ class Mail:
             NotFound: No send was interrupted.
             InvalidState: The message was already delivered and saved as sent, so it blocks nothing.
         """
-        return abandon.abandon(self.catalog, self.catalog.find(sender), dry_run=True)
+        return sending.abandon(self.catalog, self.catalog.find(sender), dry_run=True)
 
-    def abandon(self, sender: str) -> abandon.AbandonedMessage:
+    def abandon(self, sender: str) -> sending.AbandonedMessage:
         """Give up on a half-sent message, which would otherwise block the agent's later messages.
 
         The message is moved to the sender's `resources/sent/abandoned` directory. A copy that was already
@@ -426,7 +423,7 @@ class Mail:
             NotFound: The sender has no unfinished send.
             InvalidState: The message was already delivered and saved as sent, so it blocks nothing.
         """
-        return abandon.abandon(self.catalog, self.catalog.find(sender))
+        return sending.abandon(self.catalog, self.catalog.find(sender))
 
     def agents(self) -> Book:
         """List all agents, including retired ones.
@@ -532,16 +529,16 @@ class Mail:
         If `wanted` names the test harness's mailbox instead of an agent, return `wanted` itself.
         """
         try:
-            return addresses.resolve(book, wanted, self.catalog.path)
+            return address_book.resolve(book, wanted, self.catalog.path)
         except NotFound:
-            if wanted == self._external and not isinstance(wanted, addresses.AgentId):
+            if wanted == self._external and not isinstance(wanted, address_book.AgentId):
                 return wanted
             raise
 
     def _author(self, book: Book, parsed: message_text.Parsed, filename: str) -> Endpoint:
         """Return the author of a received message."""
         if parsed.from_id is not None:
-            return addresses.resolve(book, addresses.AgentId(parsed.from_id), self.catalog.path)
+            return address_book.resolve(book, address_book.AgentId(parsed.from_id), self.catalog.path)
         if not parsed.from_:
             raise Unattributed(f"cannot reply: message {filename} has no `from` header")
         if legacy_identities.attribute(parsed.from_, None, 1, None, self.catalog.contested()).id is None:
@@ -550,7 +547,7 @@ class Mail:
             )
             raise Unattributed(detail)
         try:
-            return addresses.resolve(book, addresses.AgentId(parsed.from_), self.catalog.path)
+            return address_book.resolve(book, address_book.AgentId(parsed.from_), self.catalog.path)
         except NotFound:
             if parsed.from_ == self._external:
                 return parsed.from_

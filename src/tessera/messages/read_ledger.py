@@ -1,4 +1,4 @@
-"""Read an agent's history of sent messages, validating every file in its sent-message ledger.
+"""Read and verify an agent's history of sent messages, validating every file in its ledger.
 
 A read never writes. It raises `LedgerDamaged` if any file is missing, unexpected, substituted, corrupt or
 unreadable.
@@ -15,9 +15,11 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final, Generic, TypeVar
 
-from tessera.messages import file_lock, ledger_documents
-from tessera.messages.address_book import RESOURCES, SENT, Catalog
-from tessera.messages.agents import Subject
+from msgspec import Struct
+
+from tessera.core.errors import TesseraError
+from tessera.messages import directories, ledger_documents, legacy_identities, message_text, naming
+from tessera.messages.address_book import RESOURCES, SENT, Catalog, Subject
 from tessera.messages.directories import Directory
 from tessera.messages.errors import LedgerDamaged
 from tessera.messages.json_rows import Coverage, Partial, Since, Unavailable
@@ -36,7 +38,6 @@ from tessera.messages.ledger_documents import Index, Record
 
 _TRIES: Final = 3  # Attempts at an unlocked read that races with ledger creation.
 _LABELS: Final = {MESSAGES: "sent record", COMMITS: "hash chain entry", KEYS: "idempotency key file"}
-
 Summary = TypeVar("Summary")
 
 
@@ -80,14 +81,14 @@ def _read_home(
         return None
     with sent:
         for _ in range(_TRIES):
-            with file_lock.shared_lock(sent, catalog.runtime) as held, Ledger(sent) as ledger:
+            with directories.shared_lock(sent, catalog.runtime) as held, Ledger(sent) as ledger:
                 try:
                     return _walk(ledger, summarize)
                 except LedgerDamaged:
-                    if held or not sent.has(file_lock.LOCK_FILE):
+                    if held or not sent.has(directories.LOCK_FILE):
                         raise  # Otherwise a writer started during the read, so retry.
     raise LedgerDamaged(
-        f"could not read the sent messages, because the lock file {sent.where(file_lock.LOCK_FILE)} kept "
+        f"could not read the sent messages, because the lock file {sent.where(directories.LOCK_FILE)} kept "
         "changing: try again"
     )
 
@@ -283,3 +284,78 @@ def _has_receipt(ledger: Ledger, intent: Intent, row: Record) -> bool:
             f"{row.filename}"
         )
     return True
+
+
+class AgentReport(Struct, frozen=True):
+    """The result of checking one agent's history of sent messages for damage.
+
+    `coverage` says whether the history is complete. An interrupted send makes it `partial`, which is not
+    damage: the agent recovers automatically before its next message.
+    """
+
+    id: str
+    address: str | None
+    ok: bool
+    coverage: Coverage | None
+    messages: int
+    error: str | None
+
+
+class Report(Struct, frozen=True):
+    """The result of checking all agents' sent messages, as printed by `verify --json`."""
+
+    ok: bool
+    agents: list[AgentReport]
+    faults: list[str]
+
+
+def verify(catalog: Catalog, subjects: Iterable[Subject]) -> Iterator[AgentReport]:
+    """Check the sent-message files of each agent in `subjects`, and yield one report per agent."""
+    contested = catalog.contested()
+    for subject in subjects:
+        yield _report(catalog, subject, contested)
+
+
+def _report(catalog: Catalog, subject: Subject, contested: legacy_identities.Contested) -> AgentReport:
+    agent = subject.agent
+
+    def audited(rows: Iterable[Record]) -> int:
+        count = 0
+        for row in rows:
+            _audit(row, agent.known_id, contested)
+            count += 1
+        return count
+
+    try:
+        history = read(catalog, subject, audited)
+    except TesseraError as error:
+        return AgentReport(agent.known_id, agent.bus_address, False, None, 0, error.detail)
+    return AgentReport(agent.known_id, agent.bus_address, True, history.coverage, history.summary, None)
+
+
+def _audit(row: Record, owner: str, contested: legacy_identities.Contested) -> None:
+    """Raise `LedgerDamaged` if a sent message's metadata is wrong.
+
+    The sender must be `owner`, the time must match the filename, and fields such as the subject must match
+    the delivered text.
+    """
+    parsed = message_text.parse(row.rendered_message)
+    sender = legacy_identities.attribute(row.from_, row.from_kind, row.version, owner, contested)
+    wrong = [
+        name
+        for name, agrees in {
+            "ts": row.ts == naming.filename_ms(row.filename),
+            "from": sender.id == owner,
+            "subject": row.subject == parsed.subject,
+            "inReplyTo": row.in_reply_to == parsed.in_reply_to,
+            "tags": row.tags == parsed.tags,
+            "idempotencyKey": row.idempotency_key == parsed.idempotency_key,
+            "body": row.body == parsed.body,
+        }.items()
+        if not agrees
+    ]
+    if wrong:
+        raise LedgerDamaged(
+            f"messages/{row.filename}.json is damaged: these fields do not match the message's text, "
+            f"filename or sender: {', '.join(wrong)}"
+        )

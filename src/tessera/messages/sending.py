@@ -1,4 +1,6 @@
-"""Sending a message: building its record, detecting duplicates and publishing it.
+"""Send a message exactly once, or abandon a send that was interrupted and cannot be completed.
+
+Such a send blocks the sender's later messages until it is abandoned.
 
 Why: docs/decisions/messages.md#choices-that-the-format-leaves-open
 """
@@ -6,23 +8,22 @@ Why: docs/decisions/messages.md#choices-that-the-format-leaves-open
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
-from msgspec import UNSET
+from msgspec import UNSET, Struct
 
 from tessera.core import limits
-from tessera.core.errors import IdempotencyConflict, InvalidRequest, InvalidState, Unavailable
-from tessera.messages import file_lock, ledger_documents, legacy_identities, message_text, naming, publish
-from tessera.messages.address_book import RESOURCES, SENT, Catalog, owner_tag
-from tessera.messages.agents import Book, Subject
+from tessera.core.errors import IdempotencyConflict, InvalidRequest, InvalidState, NotFound, Unavailable
+from tessera.messages import directories, ledger_documents, legacy_identities, message_text, naming, publish
+from tessera.messages.address_book import RESOURCES, SENT, Book, Catalog, Subject, owner_tag
 from tessera.messages.errors import LedgerDamaged, PendingStuck, Unattributed
-from tessera.messages.ledger import Ledger, receipt_name
+from tessera.messages.ledger import ABANDONED, ACTIVE, PENDING, SUFFIX, Ledger, receipt_name
 from tessera.messages.ledger_documents import Index, Record
 from tessera.messages.mailboxes import Boxes
-from tessera.messages.recover import recover
+from tessera.messages.publish import recover
 
 MESSAGE_TAGS_MAX: Final = 100
 
@@ -128,7 +129,7 @@ def _locked_sender(catalog: Catalog, book: Book, sender: Subject) -> Iterator[tu
         catalog.directory(sender, catalog.temps_of(sender)) as home,
         home.make_sub(RESOURCES) as resources,
         resources.make_sub(SENT) as sent,
-        file_lock.exclusive_lock(sent, catalog.runtime),
+        directories.exclusive_lock(sent, catalog.runtime),
         Ledger(sent) as ledger,
     ):
         if ledger.index() is None:  # The process that created these directories may not have synced them.
@@ -289,3 +290,77 @@ def _operation(locked: Sender, record: Record) -> tuple[object, ...]:
         record.idempotency_key,
         record.body,
     )
+
+
+class AbandonedMessage(Struct, frozen=True):
+    """The result of `abandon`: the message whose send was interrupted.
+
+    The interruption may have come after delivery. `delivered` says whether the recipient has the message, and
+    is None if the recipient's mailboxes cannot be checked.
+    """
+
+    filename: str
+    to: str
+    subject: str | None
+    body: str
+    delivered: bool | None
+
+
+def abandon(catalog: Catalog, sender: Subject, *, dry_run: bool = False) -> AbandonedMessage:
+    """Move the sender's unfinished message to `sent/abandoned` and return the message's details.
+
+    With `dry_run`, nothing is moved. A copy that was already delivered stays with the recipient.
+
+    Raises `NotFound` if there is no unfinished message. Raises `InvalidState` if the message was already
+    delivered and saved as sent. May also raise `LedgerDamaged` or `Unavailable`.
+    """
+    try:
+        with (
+            catalog.directory(sender, catalog.temps_of(sender)) as home,
+            home.sub(RESOURCES) as resources,
+            resources.sub(SENT) as sent,
+            directories.exclusive_lock(sent, catalog.runtime),
+            Ledger(sent) as ledger,
+        ):
+            record = _in_flight(ledger)
+            delivered = _delivered(catalog, record)
+            if not dry_run:
+                _move(ledger, record)
+                catalog.runtime.reach("message.abandoned")
+            return AbandonedMessage(record.filename, record.to, record.subject, record.body, delivered)
+    except FileNotFoundError as error:
+        raise NotFound(f"nothing to abandon: agent {sender.agent.shown} has never sent anything") from error
+    except OSError as error:
+        raise Unavailable(f"could not abandon the interrupted send: {error.strerror}") from error
+
+
+def _in_flight(ledger: Ledger) -> ledger_documents.Record:
+    intent = ledger.intent()
+    if intent.record is None:
+        raise NotFound("nothing to abandon: the agent has no partly sent message")
+    intent.require_consistent()
+    if ledger.row(intent.record.filename) is not None:
+        raise InvalidState(
+            f"there is no need to abandon message {intent.record.filename}: it was already delivered"
+        )
+    return intent.record
+
+
+def _delivered(catalog: Catalog, record: ledger_documents.Record) -> bool | None:
+    with suppress(LookupError, InvalidState, Unattributed, OSError):
+        to = recipient_of(record, catalog.book(), catalog.contested(), catalog.path)
+        with catalog.directory(to) as home, Boxes.open(home) as boxes:
+            return boxes.has(record.filename)
+    return None
+
+
+def _move(ledger: Ledger, record: ledger_documents.Record) -> None:
+    """Delete `active.json`, then move `record` from the `pending` directory to `abandoned`.
+
+    In the opposite order, a crash could leave `active.json` pointing to a missing file.
+    """
+    pending = ledger.directory(PENDING)
+    assert pending is not None
+    ledger.sent.remove(ACTIVE)
+    with ledger.sent.make_sub(ABANDONED, sync=True) as abandoned:
+        pending.move_to(ledger_documents.digest(record) + SUFFIX, abandoned)

@@ -8,8 +8,7 @@ from dataclasses import dataclass, field, replace
 
 from tessera.core.errors import NotFound
 from tessera.messages import mailboxes
-from tessera.messages.address_book import Catalog
-from tessera.messages.agents import Subject
+from tessera.messages.address_book import Catalog, Subject
 from tessera.messages.errors import LedgerDamaged
 from tessera.messages.message_text import Parsed
 

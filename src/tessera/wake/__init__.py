@@ -13,8 +13,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from tessera.wake.adapter import CoordinationEngineAdapter, WakeReceipt, WakeRequest
-    from tessera.wake.client import Client
+    from tessera.wake.client import Client, CoordinationEngineAdapter, WakeReceipt, WakeRequest
     from tessera.wake.errors import AmbiguousEndpoint, Unavailable, WakeError
 
 __all__ = [

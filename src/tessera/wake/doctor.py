@@ -14,13 +14,12 @@ from typing import Any, Final
 from tessera.agent_programs import PROGRAMS
 from tessera.core.runtime import Runtime
 from tessera.storage import disk_checks
-from tessera.wake import delay_reasons, on_demand, states
+from tessera.wake import delay_reasons, on_demand, presence, states
 from tessera.wake.client import Client
 from tessera.wake.errors import NoService, WakeError
 from tessera.wake.gita import gita_registry
 from tessera.wake.limits import SECOND_MS
 from tessera.wake.paths import state_directory
-from tessera.wake.reporting import bridge_problems
 from tessera.wake.sessions import claude, codex
 from tessera.wake.sessions.live_sessions import homes_of
 
@@ -50,7 +49,7 @@ def examine(client: Client, runtime: Runtime, *, is_on_demand: bool = False) -> 
 
     Set `is_on_demand` if the agents start the service themselves, so that it need not be running.
     """
-    problems = bridge_problems.current_problems(state_directory(), runtime.now_us() / 1e6)
+    problems = presence.current_problems(state_directory(), runtime.now_us() / 1e6)
     bridges = (Finding("bridge", False, problem) for problem in problems)
     service = [*_store(), *_service(client, is_on_demand)]
     return [*service, *_sessions(client, runtime), *_codex(), *_registry(runtime), *bridges, _tmux()]

@@ -1,13 +1,16 @@
-"""Report an agent's hook events to the wake service: prompt submitted, turn ended, and so on.
+"""The hooks through which an agent program reports its activity: prompt submitted, turn ended, and so on.
 
 When a hook reports that a wake-up prompt was submitted, the service marks the prompt as acknowledged. This
 works even if the agent's sandbox blocks the service's socket, because hooks run outside the sandbox.
 
 Hooks must not disrupt the agent, so they are fast, print nothing and ignore failures.
+
+Other entries in the program's settings are left unchanged.
 """
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
@@ -25,6 +28,9 @@ EVENTS: Final = {
     "SessionStart": "session_start", "UserPromptSubmit": "prompt", "PermissionRequest": "permission",
     "PostToolUse": "tool", "Stop": "stop", "Interrupt": "stop", "SessionEnd": "session_end",
 }  # fmt: skip
+HOOK_SECONDS: Final = 5
+CODEX_END_SECONDS: Final = 3  # Codex warns at every start if the SessionEnd timeout is longer.
+_MARKER: Final = "wake hook "
 
 
 def report_hook(
@@ -101,3 +107,61 @@ def own_endpoint(
         if endpoint["name"] == session or (endpoint["kind"] == "tmux" and here):
             return endpoint["endpoint_id"]
     return None
+
+
+def settings_path(harness: str, environ: Mapping[str, str]) -> Path:
+    """Return the path of the agent's user-level hook settings."""
+    return PROGRAMS[harness].config_directory(environ) / PROGRAMS[harness].hooks_file
+
+
+def hook_command(harness: str) -> str:
+    """Return the command that an agent program runs to report its events to the wake service.
+
+    The path is absolute, because the agent's PATH may differ.
+    """
+    import shlex  # imported lazily, because hooks must start quickly
+
+    from tessera.core.documents.agent_files import program
+
+    return f"{shlex.quote(program())} {_MARKER}{harness}"
+
+
+def with_hooks(settings: dict[str, Any], harness: str) -> dict[str, Any]:
+    """Return a copy of the settings with the wake hooks added."""
+    after = without_hooks(settings)
+    for event in EVENTS:
+        if event == "Interrupt" and harness != "codex":
+            continue  # Only Codex has this hook.
+        seconds = CODEX_END_SECONDS if (harness, event) == ("codex", "SessionEnd") else HOOK_SECONDS
+        group = {"hooks": [{"type": "command", "command": hook_command(harness), "timeout": seconds}]}
+        after.setdefault("hooks", {}).setdefault(event, []).append(group)
+    return after
+
+
+def without_hooks(settings: dict[str, Any]) -> dict[str, Any]:
+    """Return a copy of the settings without the wake hooks.
+
+    Lists and objects that become empty are removed too.
+    """
+    after = copy.deepcopy(settings)
+    hooks = after.get("hooks", {})
+    if not isinstance(hooks, dict) or not all(isinstance(groups, list) for groups in hooks.values()):
+        raise InvalidRequest(
+            "`hooks` in the agent's settings file must map each event name to a list: edit it by hand"
+        )
+    for event, groups in list(hooks.items()):
+        kept = [group for group in groups if not _is_wake_hook(group)]
+        if kept:
+            hooks[event] = kept
+        elif groups:
+            del hooks[event]
+    if not hooks and settings.get("hooks"):
+        del after["hooks"]
+    return after
+
+
+def _is_wake_hook(group: Any) -> bool:
+    hooks = group.get("hooks", []) if isinstance(group, dict) else []
+    return bool(hooks) and all(
+        isinstance(hook, dict) and _MARKER in str(hook.get("command")) for hook in hooks
+    )

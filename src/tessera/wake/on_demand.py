@@ -29,9 +29,9 @@ def leave_agent() -> None:
     Claude Code trusts messages from its own descendants. It would never hold a wake for approval, so any of
     the user's processes could prompt it through this service. Call this before starting a thread.
     """
-    from tessera.wake.sessions import confinement
+    from tessera.wake.sessions import running_programs
 
-    confinement.remember_ancestors()
+    running_programs.remember_ancestors()
     if os.fork():
         os._exit(0)
 

@@ -1,4 +1,4 @@
-"""The files in which joined agents and bridges say that they are running, and what they serve.
+"""The files in which joined agents and bridges report that they are running, and what they serve.
 
 `status`, `logs` and the doctors read them to explain why a task waits, and the wake service to learn of
 joined sessions. An entry counts only while the process that wrote it runs, so nothing has to be cleaned up
@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, suppress
 from enum import IntEnum
 from pathlib import Path
-from typing import TypeVar
+from typing import Final, TypeVar
 
 import msgspec
 
@@ -23,6 +23,8 @@ from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.wake import processes
 from tessera.wake.paths import make_private
+
+PROBLEMS_SECONDS_MAX: Final = 120  # a bridge rewrites its file in every pass, so an older file has no bridge
 
 
 class Process(msgspec.Struct, frozen=True):
@@ -174,3 +176,25 @@ class Presence:
 
     def _directory_of(self, kind: type[Member | RunningBridge]) -> Path:
         return self.directory / ("members" if kind is Member else "bridges")
+
+
+def problems_path(directory: Path, bridge: str) -> Path:
+    """Return the file of the bridge that `bridge` identifies."""
+    return directory / f"problems-{hashlib.sha256(bridge.encode()).hexdigest()[:16]}.txt"
+
+
+def save_problems(file: Path, problems: list[str]) -> None:
+    """Replace a bridge's problems. They are also in its log, so a full disk is ignored."""
+    with suppress(OSError):
+        if problems:
+            write_atomically(file, "\n".join(problems).encode(), sync=False)
+        else:
+            file.unlink()
+
+
+def current_problems(directory: Path, now_seconds: float) -> Iterator[str]:
+    """Yield the problems of all bridges."""
+    for file in sorted(directory.glob("problems-*.txt")):
+        with suppress(FileNotFoundError):
+            if now_seconds - file.stat().st_mtime < PROBLEMS_SECONDS_MAX:
+                yield from file.read_text(encoding="utf-8").splitlines()

@@ -1,11 +1,16 @@
-"""Process start times, used to detect PID reuse."""
+"""Identify a process: by its start time, which detects a reused PID, and by the program that it runs."""
 
 from __future__ import annotations
 
+import os
+import re
 import sys
 from pathlib import Path
+from typing import Final
 
 HAS_PROC = sys.platform == "linux"
+# Release downloads are named like `codex-aarch64-apple-darwin` or `opencode-linux-x64`.
+_PLATFORM: Final = re.compile(r"-(?:x86_64|aarch64|(?:linux|darwin)-(?:x64|arm64))(?:-.*)?$")
 
 
 def started(pid: int) -> str | None:
@@ -52,3 +57,12 @@ def ps(*args: str) -> str:
         timeout=3,
         check=False,
     ).stdout.strip()
+
+
+def program_name(path: str) -> str:
+    """Return the program that a file's path or name stands for.
+
+    That is the file's name without a platform, and without the `.exe` that npm packages use on every system.
+    """
+    name = os.path.basename(path).removesuffix(".exe")
+    return _PLATFORM.sub("", name)

@@ -7,7 +7,7 @@ import threading
 
 import pytest
 
-from tessera.wake.sessions.programs import PROGRAMS
+from tessera.wake.sessions.live_sessions import PROGRAMS
 from tests.system.agents.scripts import Call, Say, long_turn
 from tests.system.agents.waiting import until
 

@@ -14,7 +14,7 @@ import pytest
 import tessera
 from tessera.core.credentials import key_files
 from tessera.core.runtime import real_runtime
-from tessera.mcp import late_calls
+from tessera.mcp import tool_catalog
 from tessera.mcp.tool_catalog import internal
 from tessera.monitoring.alerts.details import Dead, Question, Stalled
 from tessera.team.waking.bridge import Bridge
@@ -125,11 +125,11 @@ def test_an_agents_tool_takes_over_the_lease_of_a_revoked_key(store):
         return new.door.call(tool.row.name, msgspec.json.encode(arguments))
 
     with pytest.raises(tessera.errors.ScopeDenied):
-        asyncio.run(late_calls.run_or_reclaim(execute, internal("heartbeat"), arguments))
+        asyncio.run(tool_catalog.run_or_reclaim(execute, internal("heartbeat"), arguments))
     store.revoke_key(old.grant.key_id)
-    asyncio.run(late_calls.run_or_reclaim(execute, internal("heartbeat"), arguments))
+    asyncio.run(tool_catalog.run_or_reclaim(execute, internal("heartbeat"), arguments))
     asyncio.run(
-        late_calls.run_or_reclaim(execute, internal("submit"), arguments | {"idempotency_key": "key"})
+        tool_catalog.run_or_reclaim(execute, internal("submit"), arguments | {"idempotency_key": "key"})
     )
 
     assert store.task("t").state == "done"

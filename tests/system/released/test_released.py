@@ -24,7 +24,7 @@ from tessera.messages.json_rows import Partial, Since
 from tessera.team.waking.bridge import Bridge
 from tessera.team.waking.rules import load_rules
 from tessera.testing import World
-from tessera.wake.replay import replay
+from tessera.wake.capture_log import replay
 from tests.system.released.fixtures import VERSIONS, load_dump, thorough
 from tests.wake.conftest import WakeHarness
 

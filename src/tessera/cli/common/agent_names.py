@@ -10,7 +10,7 @@ from tessera.cli.common.options import opened
 from tessera.core.locations.store_urls import resolve_store_url
 from tessera.monitoring.triage.agent_list import AgentList, only_name
 from tessera.team.joined import known_agents
-from tessera.wake import addressing
+from tessera.wake import client as addressing
 from tessera.wake.client import Client
 from tessera.wake.paths import state_directory
 from tessera.wake.presence import Presence, store_id

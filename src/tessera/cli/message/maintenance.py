@@ -9,7 +9,7 @@ import click
 
 from tessera.cli.message import options, views
 from tessera.messages import AgentId, Mail
-from tessera.messages.verify import Report
+from tessera.messages.read_ledger import Report
 
 bus_address = click.argument("bus_address", metavar="HOST.ADDRESS")
 

@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from typing import Any
 
 from tessera.core.times.timestamps import moment, rfc3339
-from tessera.messages import agents, json_rows, message_text, naming, threads, verify
-from tessera.messages.abandon import AbandonedMessage
+from tessera.messages import address_book, json_rows, message_text, naming, read_ledger, threads
+from tessera.messages.sending import AbandonedMessage
 
 NO_SUBJECT = "(no subject)"
 
@@ -122,7 +122,7 @@ def lost(abandoned: AbandonedMessage) -> str:
     )
 
 
-def report(found: verify.Report) -> str:
+def report(found: read_ledger.Report) -> str:
     """Format a verification report as one line per agent, followed by totals."""
     lines = [
         f"{'ok ' if entry.ok else 'BAD'}  {entry.address or entry.id}  "
@@ -138,13 +138,13 @@ def report(found: verify.Report) -> str:
     return "\n".join([*lines, f"# {len(found.agents)} agent(s), {bad} damaged"])
 
 
-def agent_line(agent: agents.Agent) -> str:
+def agent_line(agent: address_book.Agent) -> str:
     """Format an agent's id, address and name on one line."""
     named = f"  {_line(agent.name)}" if agent.name else ""
     return f"{agent.known_id}  {agent.bus_address or '(retired)'}{named}"
 
 
-def agent_details(subject: agents.Subject) -> str:
+def agent_details(subject: address_book.Subject) -> str:
     """Format an agent's details, one field per line."""
     agent = subject.agent
     fields = {

@@ -11,7 +11,8 @@ import click
 
 from tessera.core.text.safe_text import visible
 from tessera.messages import Mail
-from tessera.wake import addressing, paths
+from tessera.wake import client as addressing
+from tessera.wake import paths
 from tessera.wake.client import Client
 from tessera.wake.errors import Unavailable, WakeError
 from tessera.wake.presence import Member, Presence

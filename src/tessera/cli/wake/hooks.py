@@ -76,7 +76,7 @@ def install_hooks(
     """
     from tessera.cli.common.agent_files import change
     from tessera.core.documents import agent_files
-    from tessera.wake.reporting.install_hooks import settings_path, with_hooks, without_hooks
+    from tessera.wake.hooks import settings_path, with_hooks, without_hooks
 
     path = path or settings_path(harness, os.environ)
     before = agent_files.json_object(path)

@@ -13,7 +13,8 @@ from tessera.cli.wake import common
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.text.safe_text import visible
 from tessera.core.text.text_decoding import NotText, TooLong, read
-from tessera.wake import addressing, delay_reasons
+from tessera.wake import client as addressing
+from tessera.wake import delay_reasons
 from tessera.wake.client import Client
 from tessera.wake.errors import BodyTooLarge, NoService, UnknownRepo
 from tessera.wake.gita.gita_registry import user_registry
@@ -276,7 +277,7 @@ def replay(client: Client, emit: Any, file: Any, dry_run: bool) -> None:
     Example:
       tessera wake replay ~/.local/state/tessera/wake/capture.jsonl --dry-run
     """
-    from tessera.wake.replay import lines_until_now, replay
+    from tessera.wake.capture_log import lines_until_now, replay
 
     totals: Counter[str] = Counter()
     for result in replay(client, lines_until_now(file), dry_run=dry_run):

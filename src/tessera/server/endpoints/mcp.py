@@ -120,11 +120,11 @@ class Mcp:
         errors: list[TesseraError | ClientDisconnected] = []
 
         async def run_tool(traceparent: str | None, tool: Tool, arguments: dict[str, Any]) -> Any:
-            from tessera.mcp import late_calls  # imported lazily, like the tools
+            from tessera.mcp import tool_catalog  # imported lazily, like the tools
 
             execute = partial(self._calls.run_tool, request, request_id, traceparent)
             try:
-                return await late_calls.run_or_reclaim(execute, tool, arguments)
+                return await tool_catalog.run_or_reclaim(execute, tool, arguments)
             except (TesseraError, ClientDisconnected) as error:
                 errors.append(error)
                 raise error if isinstance(error, TesseraError) else TesseraError() from None

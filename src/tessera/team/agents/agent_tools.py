@@ -41,7 +41,7 @@ from tessera.landing.lifecycle import agent_checkpoint
 from tessera.landing.lifecycle.agent_checkpoint import Report
 from tessera.landing.lifecycle.origin import ORIGIN
 from tessera.landing.lifecycle.tasks import is_held
-from tessera.mcp import held_tools, tool_server
+from tessera.mcp import tool_server
 from tessera.mcp.declarations import Caller, Declaration, Offer, Result, by_name, find, listing
 from tessera.mcp.tool_schemas import shortened
 from tessera.plans.identity import SOURCE
@@ -392,7 +392,7 @@ def _tools() -> dict[str, Declaration]:
             description=_DESCRIPTIONS.get(name, tool.description), omitted=_NOT_OFFERED, optional=_OPTIONAL
         )
         for name, tool in tool_server.tools("short").items()
-        if name not in held_tools.HIDDEN_TOOLS
+        if name not in tool_server.HIDDEN_TOOLS
     }
     del tools["split"].takes["properties"]["children"]["items"]["properties"]["kind"]
     searches = (
@@ -451,7 +451,7 @@ def _checked(lease: models.Lease, operation: str, request: Mapping[str, Any]) ->
 
     Raise `Forbidden` if the request sets a field that agents may not set.
     """
-    held_tools.check_held_call(operation, request)
+    tool_server.check_held_call(operation, request)
     filled, allowed = _OPERATIONS[operation]
     fields = {name: getattr(lease, name) for name in filled}
     for name, value in request.items():

@@ -39,9 +39,9 @@ from tessera.wake import paths, presence
 from tessera.wake.client import Client
 from tessera.wake.gita import gita_registry
 from tessera.wake.on_demand import ServiceStarter
+from tessera.wake.processes import program_name
 from tessera.wake.sessions import claude, running_programs
 from tessera.wake.sessions.session import Session
-from tessera.wake.system.program_names import program_name
 
 SEARCHES_MAX: Final = 15  # one per second; Claude Code may register itself after it has started its servers
 log = get_logger("tessera.wake")

@@ -26,7 +26,8 @@ from msgspec.structs import replace
 
 from tessera.core.documents import lenient
 from tessera.core.system.disk_writes import write_atomically
-from tessera.wake import addressing, paths, states
+from tessera.wake import client as addressing
+from tessera.wake import paths, states
 from tessera.wake.client import Client
 from tessera.wake.errors import NotFound
 from tessera.wake.presence import Member, Presence, Process, Stake

@@ -17,10 +17,10 @@ from tessera.library import Tessera
 from tessera.team.waking.events import EventWakes
 from tessera.team.waking.ready_work import ReadyWork
 from tessera.team.waking.rules import READY, Rule
+from tessera.wake import presence
 from tessera.wake.client import Client
 from tessera.wake.errors import WakeError
 from tessera.wake.presence import Presence, Route, RunningBridge, store_id, this_process
-from tessera.wake.reporting import bridge_problems
 
 log = get_logger("tessera.wake")
 POLL_SECONDS: Final = 1.0
@@ -58,9 +58,7 @@ class Bridge:
         ]
         has_events = any(rule.triggers - {READY} for rule in rules)
         self._events = EventWakes(store, client, rules, directory, from_start) if has_events else None
-        self._report = bridge_problems.problems_path(
-            directory, repr([source, *(rule.name for rule in rules)])
-        )
+        self._report = presence.problems_path(directory, repr([source, *(rule.name for rule in rules)]))
         self._problems: list[str] = []
         self._key_reminder = KeyReminder(store, runtime)
 
@@ -99,7 +97,7 @@ class Bridge:
         if problems != self._problems:
             self._on_problems(problems)
         self._problems = problems
-        bridge_problems.save_problems(self._report, problems)
+        presence.save_problems(self._report, problems)
 
 
 @contextmanager

@@ -10,7 +10,7 @@ import msgspec
 from tessera.core.documents.toml_documents import parse_toml
 from tessera.core.names import EVENT_TYPES
 from tessera.core.text.text_decoding import decoded
-from tessera.wake import addressing, states
+from tessera.wake import client, states
 from tessera.wake.errors import AmbiguousEndpoint, InvalidRequest, Unavailable
 from tessera.wake.limits import BODY_BYTES_MAX
 from tessera.wake.protocol import Name
@@ -95,7 +95,7 @@ def recipients(live: list[Endpoint], repo: str, wanted: str | None) -> list[Endp
     if wanted is None:
         found = [each for each in found if each["kind"] != states.FOUND_KIND] or found
     elif wanted != ANY:
-        found = addressing.endpoints_named(found, wanted)
+        found = client.endpoints_named(found, wanted)
     if not found:
         agent = "agent" if wanted in (None, ANY) else f"agent named {wanted}"
         raise Unavailable(f"no {agent} is running in the repository {repo} yet: start one there")

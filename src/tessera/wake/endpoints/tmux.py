@@ -22,7 +22,6 @@ import msgspec
 from tessera.core.runtime import Runtime
 from tessera.wake import states
 from tessera.wake.endpoints.protocol import ALIVE, Gate, Liveness
-from tessera.wake.endpoints.typing_attempt import Action, Snapshot, TypingAttempt
 from tessera.wake.limits import (
     ENTER_PAUSES_US,
     PLAIN_LINE_BYTES_MAX,
@@ -35,6 +34,7 @@ from tessera.wake.message_text import frame, one_line
 from tessera.wake.storage.deliveries import Delivery
 from tessera.wake.storage.rows import EndpointRow, MessageRow
 from tessera.wake.terminals import foreground, input_box
+from tessera.wake.terminals.input_box import Action, Snapshot, TypingAttempt
 
 _PANE_FORMAT: Final = (
     "seen #{pane_id} #{pane_pid} #{pid} #{start_time} #{pane_dead} #{pane_in_mode} #{pane_input_off} "

@@ -15,7 +15,7 @@ from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
 from tessera.core.system.asyncio_waits import cancel_all, wait_until_set
 from tessera.wake import protocol, states
-from tessera.wake.endpoints.pty import WrapperConnection
+from tessera.wake.endpoints.protocol import WrapperConnection
 from tessera.wake.errors import Busy, Internal, InvalidRequest, LineTooLong, ShuttingDown, TimedOut, WakeError
 from tessera.wake.gita.gita_registry import Registry
 from tessera.wake.limits import (

@@ -19,11 +19,18 @@ import msgspec
 from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
 from tessera.wake import states
-from tessera.wake.endpoints.file import FileEndpoint
-from tessera.wake.endpoints.hook import HookEndpoint, owner_liveness
-from tessera.wake.endpoints.protocol import ALIVE, Endpoint, Liveness
-from tessera.wake.endpoints.pty import PtyEndpoint, WrapperConnection
-from tessera.wake.endpoints.session import INTERRUPTING, SessionEndpoint
+from tessera.wake.endpoints.protocol import (
+    ALIVE,
+    INTERRUPTING,
+    Endpoint,
+    FileEndpoint,
+    HookEndpoint,
+    Liveness,
+    PtyEndpoint,
+    SessionEndpoint,
+    WrapperConnection,
+    owner_liveness,
+)
 from tessera.wake.endpoints.tmux import TmuxEndpoint
 from tessera.wake.errors import Storage
 from tessera.wake.limits import (

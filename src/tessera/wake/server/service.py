@@ -18,8 +18,7 @@ from tessera.core.names import VERSION
 from tessera.core.runtime import Runtime
 from tessera.wake import limits, protocol
 from tessera.wake.capture_log import PAGE, Capture, missing, newest_known
-from tessera.wake.endpoints.file import FileTarget
-from tessera.wake.endpoints.hook import HookTarget
+from tessera.wake.endpoints.protocol import FileTarget, HookTarget
 from tessera.wake.endpoints.tmux import TmuxTarget
 from tessera.wake.errors import InvalidRequest, NotFound, Unavailable, UnknownOp, WakeError
 from tessera.wake.gita.gita_registry import Registry
@@ -28,8 +27,8 @@ from tessera.wake.reporting import ack_files
 from tessera.wake.server.dispatch import Dispatcher
 from tessera.wake.sessions.live_sessions import LiveSessions
 from tessera.wake.storage import admission, deliveries, endpoint_registry, queries
-from tessera.wake.storage.old_task_texts import remove_task_texts
 from tessera.wake.storage.store import Store, Transaction
+from tessera.wake.storage.task_texts import remove_task_texts
 from tessera.wake.system.socket import peer_check
 
 log = get_logger("tessera.wake")

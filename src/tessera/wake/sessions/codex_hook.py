@@ -20,9 +20,8 @@ from tessera.core.system.processes import PROCESS_ERRORS
 from tessera.wake.client import Client
 from tessera.wake.gita import gita_registry
 from tessera.wake.limits import SESSION_ACK_SECONDS
-from tessera.wake.processes import started
+from tessera.wake.processes import program_name, started
 from tessera.wake.sessions import running_programs
-from tessera.wake.system.program_names import program_name
 from tessera.wake.terminals.foreground import SHELLS
 from tessera.wake.terminals.run_terminal import ENDPOINT_VARIABLE
 

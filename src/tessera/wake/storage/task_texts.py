@@ -8,14 +8,24 @@ idempotency key. If the text is gone, as after a restart, the stand-in says wher
 from __future__ import annotations
 
 import hashlib
-from typing import Final
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final
 
+import msgspec
 from msgspec.structs import replace
 
+from tessera.core.documents import lenient
+from tessera.core.loggers import get_logger
+from tessera.core.system.disk_writes import atomic_write
 from tessera.wake.protocol import MCP_CLIENT_ID
-from tessera.wake.storage.rows import MessageRow
+from tessera.wake.storage.rows import Body, MessageRow
+
+if TYPE_CHECKING:
+    from tessera.wake.capture_log import Capture
+    from tessera.wake.storage.store import Store, Transaction
 
 STAND_IN: Final = "Tessera has news for you. Call status and read_mail, and heartbeat if you hold a task."
+log = get_logger("tessera.wake")
 
 
 def stored_body(client_id: str, body: str) -> str:
@@ -54,3 +64,30 @@ class TaskTexts:
     def is_lost(self, row: MessageRow) -> bool:
         """Return True if the agent may have got the stand-in instead of the text."""
         return row.client_id == MCP_CLIENT_ID and row.message_id not in self._bodies
+
+
+def remove_task_texts(store: Store, capture: Capture) -> None:
+    """Replace such text with its stand-in. The database comes last, so the next start repeats a failure."""
+    rows = store.run(lambda tx: tx.all("bodies_unlike", client_id=MCP_CLIENT_ID, prefix=STAND_IN))
+    if not rows:
+        return
+    try:
+        with suppress(FileNotFoundError), capture.path.open("rb") as old, atomic_write(capture.path) as new:
+            new.writelines(map(_without_text, old))
+    except OSError as error:
+        log.warning("cannot remove the text of tasks from %s: %s", capture.path, error.strerror)
+        return
+    store.run(_replace_bodies, rows)
+    store.purge()
+
+
+def _without_text(line: bytes) -> bytes:
+    wake = lenient.decode(line, dict[str, Any]) or {}
+    if wake.get("client_id") != MCP_CLIENT_ID:
+        return line
+    return msgspec.json.encode(wake | {"body": stored_body(MCP_CLIENT_ID, str(wake.get("body")))}) + b"\n"
+
+
+def _replace_bodies(tx: Transaction, rows: list[Body]) -> None:
+    for row in rows:
+        tx.write("save_body", message_id=row.message_id, body=stored_body(MCP_CLIENT_ID, row.body))

@@ -23,8 +23,7 @@ from tessera.wake.errors import EndpointGone, Forbidden, NotFound, WakeError
 from tessera.wake.limits import HEARTBEAT_SECONDS
 from tessera.wake.processes import started
 from tessera.wake.terminals import foreground
-from tessera.wake.terminals.keyboard import Ended, Keyboard
-from tessera.wake.terminals.terminal_screen import Display
+from tessera.wake.terminals.keyboard import Display, Ended, Keyboard
 
 READ_BYTES: Final = 65_536
 TICK_SECONDS: Final = 0.02  # Poll interval while a wake is being typed.

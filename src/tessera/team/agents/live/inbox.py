@@ -24,7 +24,7 @@ from tessera.repository.transcript.tool_calls import text_of
 from tessera.team.agents.live.activity import Activity, ActivityReader, Events, JsonLinesTail, Screen
 from tessera.wake import states
 from tessera.wake.sessions import claude, codex, opencode, running_programs
-from tessera.wake.sessions.programs import PROGRAMS
+from tessera.wake.sessions.live_sessions import PROGRAMS
 from tessera.wake.sessions.session import Session, Status
 
 STATUS_LINE: Final = "status-line.json"

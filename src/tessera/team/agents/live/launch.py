@@ -28,7 +28,7 @@ from tessera.repository.sandbox.policy import Access
 from tessera.repository.workspace import agent_settings
 from tessera.team.agents.live import claude_hook
 from tessera.team.agents.live.inbox import STATUS_LINE
-from tessera.wake.sessions.opencode_server import SERVER_KEY
+from tessera.wake.sessions.opencode import SERVER_KEY
 
 GREETING: Final = (
     "I started this session with Tessera. It sends you my tasks as messages that begin with the words"

@@ -15,7 +15,7 @@ from tessera.core.credentials.redaction import redact
 from tessera.core.errors import Forbidden, InvalidState, NotFound, ScopeDenied, StaleLease, TesseraError
 from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import shortened
-from tessera.mcp import late_calls
+from tessera.mcp import tool_catalog
 from tessera.mcp.tool_catalog import Execute, Tool, WillBeWoken, internal
 from tessera.mcp.tool_server import Form
 from tessera.queue.models import Empty, Lease, TaskView
@@ -124,7 +124,7 @@ class AgentSession:
         else:
             chain = self._tokens.chain(task_id, token)
             current = {**arguments, "fencing_token": chain.current}
-            response = await late_calls.run_or_reclaim(self._execute, tool, current)
+            response = await tool_catalog.run_or_reclaim(self._execute, tool, current)
             if tool.row.name == "release":
                 await declines.note_release(self._execute, task_id, None, arguments.get("reason"))
             if not isinstance(response, Lease):

@@ -9,7 +9,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from tessera.core.errors import StaleLease
-from tessera.mcp import late_calls
+from tessera.mcp import tool_catalog
 from tessera.mcp.tool_catalog import Execute, Tool, internal
 from tessera.queue.models import Lease
 from tessera.team.joined.leases.lease_files import LeaseTokens, TokenChain
@@ -64,15 +64,15 @@ class HeldLease:
 
     async def _run(self, tool: Tool, arguments: dict[str, Any]) -> Any:
         try:
-            response = await late_calls.run_or_reclaim(self._execute, tool, self._with_token(arguments))
+            response = await tool_catalog.run_or_reclaim(self._execute, tool, self._with_token(arguments))
         except StaleLease:
             if not await self._follow_lost_renewal():
                 raise
-            response = await late_calls.run_or_reclaim(self._execute, tool, self._with_token(arguments))
+            response = await tool_catalog.run_or_reclaim(self._execute, tool, self._with_token(arguments))
         if isinstance(response, Lease):
             self.lease = response
             self._set(replace(self.chain, last=response.fencing_token))
-        self.has_ended |= tool.row.name in late_calls.ENDS_LEASE
+        self.has_ended |= tool.row.name in tool_catalog.ENDS_LEASE
         return response
 
     async def _follow_lost_renewal(self) -> bool:

@@ -13,7 +13,7 @@ from tessera.core.runtime import Runtime
 from tessera.team.joined.programs.agent import SINGLE_RUN, Activity, Agent
 from tessera.team.joined.programs.turns import Turn
 from tessera.wake.presence import Problem
-from tessera.wake.sessions import opencode, opencode_server, running_programs
+from tessera.wake.sessions import opencode, running_programs
 from tessera.wake.sessions.session import Session
 
 TURN_SECONDS: Final = 1  # for which the last turn is not read again
@@ -42,7 +42,7 @@ class Opencode(Agent):
             return next(({"": each} for each in here if each.trouble == "not_standalone"), {})
         found = opencode.in_process(home, self._process.pid)
         self._reachable = next((each for each in found if not each.trouble), None)
-        if self._reachable and opencode_server.is_version_2(self._reachable) and self._listener is None:
+        if self._reachable and opencode.is_version_2(self._reachable) and self._listener is None:
             self._listener = Thread(target=self._listen, args=[self._reachable], name="turns", daemon=True)
             self._listener.start()
         self._follow_conversation()
@@ -90,7 +90,7 @@ class Opencode(Agent):
 
     def _listen(self, session: Session) -> None:
         """Follow even the turns that are too short for polling, as a wake cannot start a conversation."""
-        for conversation in opencode_server.started_turns(session):
+        for conversation in opencode.started_turns(session):
             self._follow_conversation(conversation)
 
     def _follow_conversation(self, *just_started: str) -> None:
