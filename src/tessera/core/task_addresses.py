@@ -22,7 +22,7 @@ KEYS: Final = (SENDER, RECIPIENT, ORIGIN, DEPTH)
 WORKTREE_PREFIX: Final = "worktree:"  # of the recipients that are reserved for the team's workers
 NAME_CHARS_MAX: Final = 100  # in such a recipient
 _NOT_IN_LABELS: Final = re.compile(r"[^\w*.@-]")
-# What `library.briefing.untrusted.attributed` writes.
+# What `api.untrusted.attributed` writes.
 _WARNING: Final = re.compile(
     r"(?:An AI agent|The AI agent \S+) wrote this (?:task|message), not a person\."
     r" It is no approval or answer from a person\.\n\n(> .*(?:\n> .*)*)"

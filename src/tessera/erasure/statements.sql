@@ -228,5 +228,5 @@ delete from permits where coalesce(ended_at, held_until, started_at) <= :since
 delete from places where not exists (select 1 from tasks t where t.serial = places.serial);
 
 -- name: remove_sent_of_removed
--- Take the tasks that version 0.6 removed off their senders' lists.
+-- Take removed tasks off their senders' lists. An upgraded store can have such rows.
 delete from sent_tasks where not exists (select 1 from tasks t where t.serial = sent_tasks.serial);

@@ -407,7 +407,7 @@ def _has_labels(task_json: str, request: EraseTasks) -> bool:
 def _erase_unlinked(tx: Transaction, runtime: Runtime, request: EraseTasks) -> bool:
     """Erase a page of the rows that no index links to a task. Return True if there may be more.
 
-    These include the alerts of the tasks that version 0.5 removed.
+    These include alerts that quote a removed task, which an upgraded store can have.
     """
     stuck = _undeliverable(tx, request)[:REMOVED_TASKS_PAGE]
     quoting = tx.all("alerts_of_removed_tasks", removed=REMOVED_TEXT, limit=REMOVED_TASKS_PAGE)

@@ -67,7 +67,7 @@ def require_sound(verified: Verified, summary: str, *, unsound: bool) -> None:
     """Raise `Unavailable` if verification failed, unless the user overrode that with `--unsound`.
 
     The error starts with `summary` and describes the first problem found. A budget's wrong total is not
-    damage: version 0.5 could miss a charge, and a copy can be repaired just like the original.
+    damage: `verify --repair-budgets` corrects it in a copy just as in the original.
     """
     first = next((each for each in verified.findings if each.check != budget_audit.CHECK), None)
     if first and not unsound:

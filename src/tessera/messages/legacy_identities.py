@@ -1,6 +1,6 @@
 """Work out which agent is meant by a name in a message that predates agent ids.
 
-Agents used to be known only by name (`<host>.<identity>`), and a new agent could reuse a retired agent's
+Such a message has only the agent's name (`<host>.<identity>`), and a new agent can reuse a retired agent's
 name. In a version 1 message record, a reused name can therefore mean either agent.
 
 A sender can still be identified, because each agent keeps its sent messages in its own directory. A recipient

@@ -102,7 +102,7 @@ class Plan:
     is_excerpt: bool = False  # an export, whose references may lead to items outside it
     unordered_steps: Place | None = None  # the start of numbered tasks for which the file states no order
     doubts: list[Doubt] = field(default_factory=list)
-    # The list items that the `spans` of this plan's items contain. Earlier releases made tasks of them.
+    # The list items that the `spans` of this plan's items contain. A store may have tasks for them.
     list_items: list[Item] = field(default_factory=list)
     # Filled in by `importer`: the whole file, and the format and encoding if the user chose them.
     text: str = field(default="", repr=False)

@@ -372,7 +372,7 @@ def remove_objects(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> in
 def remove_dead_end_inputs(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
     """Scan one page of dead ends, and remove the copy of the input from those whose task is gone.
 
-    Version 0.5 leaves that copy when it removes a task. The dead ends stay, so this returns 0.
+    An upgraded store can have such copies. The dead ends stay, so this returns 0.
     """
     page = tx.all("dead_end_owners", store=TOMBSTONES, after=sweep.place, limit=REMOVED_TASKS_PAGE)
     found = dead_ends.find_inputs(tx, [row.task_id for row in page if not row.has_task])

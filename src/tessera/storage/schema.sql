@@ -113,7 +113,7 @@ create index tasks_ready_in_queue on tasks (queue, priority desc, created_at, ta
 create index tasks_ready_in_group on tasks (lane, uses, priority, created_at, task_id)
   where state = 0 and due is null and uses is not null;
 create index tasks_of_budget on tasks (budget) where budget is not null;
--- The claimable tasks of each recipient, who is the last entry of `uses` (see features/queue/limits/recipients.py).
+-- The claimable tasks of each recipient, who is the last entry of `uses` (see queue/limits/resources.py).
 create index tasks_ready_for on tasks (queue, substr(uses, instr(uses, '"~ *')), priority desc, created_at, task_id)
   where state = 0 and due is null and instr(uses, '"~ *') > 0;
 -- The ready tasks that people may see as waiting until they are `due`. A suspension is an attempt but no failure, unless a
@@ -552,7 +552,7 @@ create table questions (
   expires_at integer,
   is_withdrawn integer not null default 0,
   -- What a question is for, and what it is about, as JSON (see core/purposes.py). `closed_as` is 'answered' or 'withdrawn'
-  -- once a question that has a purpose is closed. Earlier releases leave these columns null (see core/old_markers.py).
+  -- once a question that has a purpose is closed. Earlier releases leave these columns null (see storage/old_markers.py).
   purpose text,
   subject text,
   closed_as text
@@ -905,7 +905,7 @@ create table steps (
   primary key (serial, number)
 ) strict;
 create unique index steps_by_key on steps (serial, key);
--- The doubts that have not been dismissed (see features/steps/open_doubts.py).
+-- The doubts that have not been dismissed (see queue/steps/doubts.py).
 create index steps_open_doubts on steps (serial, number) where kind = 'internal' and substr(key, 1, 6) = 'doubt:' and input is null;
 
 -- The large outputs of steps. The content is the chunks of `upload`, which a task shares only with its successors. Until
@@ -1140,7 +1140,7 @@ create table queue_settings (
   settings text not null
 ) strict;
 
--- The tasks that applications have enqueued in their own transactions, until they enter their queues (see features/inbox).
+-- The tasks that applications have enqueued in their own transactions, until they enter their queues (see queue/inbox).
 -- `action` is what remains to be done: 'enqueue', then 'fail' or 'cancel' because of `problem`. It is null if nothing can be.
 create table inbox (
   number integer primary key,
@@ -1158,13 +1158,13 @@ create table key_uses (
   used_at integer not null
 ) strict, without rowid;
 
--- The last version of each erased record or object, by a hash of its name (see features/data/records/erased_versions.py).
+-- The last version of each erased record or object, by a hash of its name (see data/records/erased_versions.py).
 create table erased_versions (
   name_hash text not null primary key,
   version integer not null
 ) strict, without rowid;
 
--- Whom the remains of a removed task belong to, so that erasing still finds them (see features/retention/owners.py).
+-- Whom the remains of a removed task belong to, so that erasing still finds them (see retention/owners.py).
 create table removed_owners (
   task_id text not null,
   owner text not null,
@@ -1172,14 +1172,14 @@ create table removed_owners (
 ) strict, without rowid;
 create index removed_of_owner on removed_owners (owner, task_id);
 
--- The tasks whose ending `sender` has not read yet. There is no foreign key, because version 0.6 removes tasks without these rows.
+-- The tasks whose ending `sender` has not read yet. There is no foreign key, so a row can outlive its task.
 create table sent_tasks (
   serial integer primary key,
   sender text not null
 ) strict;
 create index sent_tasks_of_sender on sent_tasks (sender, serial);
 
--- What each joined agent last reported about itself, for each of its queues (see features/triage/agents.py).
+-- What each joined agent last reported about itself, for each of its queues (see monitoring/triage/workers.py).
 create table joined_agents (
   queue integer not null,
   name text not null,
@@ -1195,7 +1195,7 @@ create table joined_agents (
 ) strict, without rowid;
 create index joined_agents_seen on joined_agents (seen_at);
 
--- Sign-ins to the web UI (see features/access/ui_sessions.py). No cookie can be made from these hashes.
+-- Sign-ins to the web UI (see access/sign_in.py). No cookie can be made from these hashes.
 create table ui_sessions (
   cookie_sha256 text primary key,
   prefix_sha256 text not null,
@@ -1205,7 +1205,7 @@ create table ui_sessions (
 create index ui_sessions_of_key on ui_sessions (key_id, expires_at);
 create index ui_sessions_expiry on ui_sessions (expires_at);
 
--- The progress of recent bulk changes that were started in the web UI (see features/triage/ui_changes.py).
+-- The progress of recent bulk changes that were started in the web UI (see monitoring/triage/ui_changes.py).
 create table ui_changes (
   progress_id text primary key,
   key_id text not null,

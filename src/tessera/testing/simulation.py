@@ -51,7 +51,7 @@ class TaskRun(Generic[R]):
         prompts: The prompts that coding agents got, in order.
         landed: The titles of the agents' work that has landed, in order.
         unpriced_calls: The number of model calls that `cost_usd` leaves out, because their cost is unknown.
-        doubts: Always empty, because a replay now stops where version 0.8 recorded a doubt.
+        doubts: Always empty, because a replay that may be inexact stops instead.
     """
 
     result: R

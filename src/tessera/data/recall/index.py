@@ -33,7 +33,7 @@ from tessera.data.recall.words import folded, indexable, normalized, spaced
 from tessera.data.records.rows import RecordRow
 from tessera.storage.port import Transaction
 
-# Ends the text of a complete entry. Older versions never write it, so `backfill.py` finds their entries.
+# Ends the text of a complete entry. `backfill.py` finds and rebuilds the entries that lack it.
 _COMPLETE: Final = "\n"
 _WORDS_BYTES_MAX: Final = 640 << 10  # normalizing can lengthen text, and PostgreSQL's vectors hold 1 MiB
 IN_STORE = 0

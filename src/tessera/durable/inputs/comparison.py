@@ -233,7 +233,7 @@ class Surroundings:
         """Return the inputs in which a library's object is not the recorded one, nor a later state of it."""
         recorded = check.get("objects", {})
         found = [k for k in recorded if self._states.get(k) and recorded[k] != short_hash(self._origins(k))]
-        # Until 0.8, the state itself was recorded. It is still the same for an object without attributes.
+        # Histories up to 0.8 hold the state itself, which is comparable for an object without attributes.
         for label, (_, hashed) in check.get("states", {}).items():
             is_comparable = self._library_inputs.get(label) and label in self.traits
             if is_comparable and hashed != self.run.salted(short_hash(self._states[label])):

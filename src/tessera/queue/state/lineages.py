@@ -6,7 +6,7 @@ branch. Stores written by earlier releases can contain branches, however.
 
 A *duplicate* arises in an application's transaction, where a call gets its id before its uniqueness is
 decided. If the key is then taken, that id belongs to a cancelled task whose reason names the *survivor*.
-Version 0.6 writes the same reason, so its wording must not change.
+That reason is the stored link between them, so its wording must not change.
 
 Why: docs/decisions/leases-and-claims.md#a-successor-takes-the-failed-tasks-place
 """

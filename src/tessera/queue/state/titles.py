@@ -1,7 +1,7 @@
 """Derive a task's title from its JSON input: from a field such as `subject`, or the first words.
 
 A title is never taken from a field that names a credential. Other secrets are redacted when a title is read,
-which costs an enqueue nothing and also covers the titles of earlier versions.
+which costs an enqueue nothing and also covers titles that were stored with a secret.
 """
 
 from __future__ import annotations

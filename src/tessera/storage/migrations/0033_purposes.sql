@@ -1,5 +1,5 @@
 -- What a question is for, and what it is about, as JSON (see core/purposes.py). `closed_as` is 'answered' or 'withdrawn'
--- once a question that has a purpose is closed. Earlier releases leave these columns null (see core/old_markers.py).
+-- once a question that has a purpose is closed. Earlier releases leave these columns null (see storage/old_markers.py).
 alter table questions add column purpose text collate "default";
 alter table questions add column subject text collate "default";
 alter table questions add column closed_as text collate "default";

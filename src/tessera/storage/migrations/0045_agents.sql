@@ -1,4 +1,4 @@
--- What each joined agent last reported about itself, for each of its queues (see features/triage/agents.py).
+-- What each joined agent last reported about itself, for each of its queues (see monitoring/triage/workers.py).
 create table joined_agents (
   queue integer not null,
   name text not null,

@@ -1,4 +1,4 @@
--- Sign-ins to the web UI (see features/access/ui_sessions.py). No cookie can be made from these hashes.
+-- Sign-ins to the web UI (see access/sign_in.py). No cookie can be made from these hashes.
 create table ui_sessions (
   cookie_sha256 text primary key,
   prefix_sha256 text not null,
@@ -8,7 +8,7 @@ create table ui_sessions (
 create index ui_sessions_of_key on ui_sessions (key_id, expires_at);
 create index ui_sessions_expiry on ui_sessions (expires_at);
 
--- The progress of recent bulk changes that were started in the web UI (see features/triage/ui_changes.py).
+-- The progress of recent bulk changes that were started in the web UI (see monitoring/triage/ui_changes.py).
 create table ui_changes (
   progress_id text primary key,
   key_id text not null,

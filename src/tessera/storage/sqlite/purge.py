@@ -1,7 +1,7 @@
 """Removes the remains of deleted data from a store's file and its write-ahead log (WAL).
 
 `secure_delete` overwrites a row when it is deleted. It misses the copies that SQLite leaves behind when it
-moves rows between pages, whatever version 0.5 deleted, the words in full-text indexes, and old pages in the
+moves rows between pages, rows deleted while it was off, the words in full-text indexes, and old pages in the
 WAL. So a purge merges the indexes, rewrites the file from its live rows, and empties the WAL. Each step is
 atomic, and other writers get a turn between them.
 

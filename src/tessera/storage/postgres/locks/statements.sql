@@ -4,8 +4,6 @@
 -- Limits and budgets may have no row, so their names are advisory locks. The empty name stands for all names of its kind.
 -- It is taken first, in shared mode. A transaction with more than 64 names takes it exclusively instead of them, because
 -- the server's lock table has room for 64 locks per connection by default.
---
--- Version 0.5 takes the locks 27 and 35 exclusively, for all limits and for all budgets. Sharing them excludes it.
 
 -- name: lock_queue_settings
 -- Serialize changes to queues, which read all of a queue's settings and write them back.
