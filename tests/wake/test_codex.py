@@ -13,11 +13,11 @@ from pathlib import Path
 import pytest
 
 from tessera.wake import states
+from tessera.wake.client import ENDPOINT_VARIABLE
 from tessera.wake.message_text import frame
 from tessera.wake.sessions import codex
 from tessera.wake.sessions.session import Session
 from tessera.wake.states import Result
-from tessera.wake.terminals.run_terminal import ENDPOINT_VARIABLE
 from tests.wake.codex_stand_in import Codex
 from tests.wake.conftest import Daemon
 

@@ -6,7 +6,7 @@ import json
 import socket
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from msgspec import Struct, convert
 
@@ -24,6 +24,9 @@ from tessera.wake.paths import socket_path
 from tessera.wake.protocol import PROTOCOL, REQUIRED
 
 CLIENT_ID = "coordination-engine"
+
+# `tessera wake run` passes the id of the endpoint to its agent in this variable.
+ENDPOINT_VARIABLE: Final = "TESSERA_WAKE_ENDPOINT"
 
 
 class Client:

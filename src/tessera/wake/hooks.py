@@ -17,12 +17,11 @@ from typing import Any, Final
 
 from tessera.agent_programs import PROGRAMS
 from tessera.core.runtime import Runtime
-from tessera.wake.client import Client
+from tessera.wake.client import ENDPOINT_VARIABLE, Client
 from tessera.wake.errors import InvalidRequest, NotFound
 from tessera.wake.limits import PAGE_MAX
 from tessera.wake.message_text import mentioned
 from tessera.wake.sessions.transcripts import delivered_ids
-from tessera.wake.terminals.run_terminal import ENDPOINT_VARIABLE
 
 EVENTS: Final = {
     "SessionStart": "session_start", "UserPromptSubmit": "prompt", "PermissionRequest": "permission",

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tessera.wake.sessions import recorded_modes
+from tessera.wake.sessions import claude, codex
 
 CALL = {
     "message": {"role": "assistant", "content": [{"type": "tool_use", "id": "c", "name": "mcp__t__tell"}]}
@@ -44,8 +44,8 @@ def append(path, *entries):
 def test_claude_codes_latest_mode_counts(tmp_path, entries, expected):
     append(tmp_path / "projects/api/s.jsonl", *entries, CALL)
 
-    assert recorded_modes.claude_is_planning(tmp_path, "s", pytest.fail) is expected
-    assert not recorded_modes.claude_is_planning(tmp_path, "other", pytest.fail)
+    assert claude.is_planning(tmp_path, "s", pytest.fail) is expected
+    assert not claude.is_planning(tmp_path, "other", pytest.fail)
 
 
 def test_claude_codes_transcript_is_read_once_it_has_the_call(tmp_path):
@@ -55,7 +55,7 @@ def test_claude_codes_transcript_is_read_once_it_has_the_call(tmp_path):
     def sleep(seconds):
         append(path, notice("plan_mode_exit"), CALL)
 
-    assert not recorded_modes.claude_is_planning(tmp_path, "s", sleep)
+    assert not claude.is_planning(tmp_path, "s", sleep)
 
 
 @pytest.mark.parametrize(
@@ -73,5 +73,5 @@ def test_codexs_latest_settings_count(tmp_path, latest, expected):
     for thread, entry in (("turn", {"type": "turn_context", "payload": latest}), ("switch", switch)):
         append(tmp_path / f"sessions/2027/01/04/rollout-1-{thread}.jsonl", earlier, entry)
 
-        assert recorded_modes.codex_is_read_only(tmp_path, thread) is expected
-    assert not recorded_modes.codex_is_read_only(tmp_path, "other")
+        assert codex.is_read_only(tmp_path, thread) is expected
+    assert not codex.is_read_only(tmp_path, "other")

@@ -10,8 +10,7 @@ from tessera.cli.common.options import opened
 from tessera.core.locations.store_urls import resolve_store_url
 from tessera.monitoring.triage.agent_list import AgentList, only_name
 from tessera.team.joined import known_agents
-from tessera.wake import client as addressing
-from tessera.wake.client import Client
+from tessera.wake.client import Client, endpoint_id_of, find_endpoint
 from tessera.wake.paths import state_directory
 from tessera.wake.presence import Presence, store_id
 
@@ -42,11 +41,11 @@ def endpoint(client: Client, name: str) -> str:
     """Return the name of the wake endpoint that `name` stands for in this team. An exact name or id wins."""
     return (
         name
-        if addressing.find_endpoint(client, name)
+        if find_endpoint(client, name)
         else only_name(name, of_team().matching(name) or {name}, "endpoint")
     )
 
 
 def endpoint_id(client: Client, name: str | None) -> str | None:
     """Return the id of the live endpoint that `name` stands for, or else `name`."""
-    return addressing.endpoint_id_of(client, name and endpoint(client, name))
+    return endpoint_id_of(client, name and endpoint(client, name))

@@ -14,10 +14,12 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final, cast
 import click
 
 from tessera.core.errors import InvalidRequest
+from tessera.core.progress import ignore_progress
 from tessera.core.system.disk_writes import atomic_write
 
 if TYPE_CHECKING:
     from tessera import models
+    from tessera.core.progress import ProgressCallback
 
 STANDARD: Final = "-"
 _DIGITS: Final = re.compile("[0-9]{0,18}")
@@ -154,3 +156,25 @@ def size_of(file: BinaryIO) -> int | None:
     except OSError:
         return None
     return status.st_size if stat.S_ISREG(status.st_mode) else None
+
+
+@contextmanager
+def progress() -> Iterator[ProgressCallback]:
+    """Yield a callback that updates a progress bar. The bar is shown only if standard error is a terminal."""
+    if not (sys.stderr.isatty() or os.environ.keys() & {"FORCE_COLOR", "TTY_COMPATIBLE"}):
+        yield ignore_progress  # importing rich would take longer than many of these commands
+        return
+    from rich.console import Console
+    from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn
+
+    columns = TextColumn("{task.description}"), BarColumn(), TaskProgressColumn()
+    console = Console(stderr=True)
+    with Progress(
+        *columns,
+        console=console,
+        transient=True,
+        disable=not console.is_terminal,
+        redirect_stdout=sys.stdout.isatty(),  # print above the bar, unless stdout is redirected
+    ) as bars:
+        bar = bars.add_task("", total=None)
+        yield lambda step, done, total: bars.update(bar, description=step, completed=done, total=total)

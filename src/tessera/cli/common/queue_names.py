@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from tessera.library import Tessera
 
 EXAMPLE_QUEUE: Final = "jobs"
+ADD_A_TASK: Final = 'Add a task: tessera enqueue jobs "Say hello"'
 _UNKNOWN: Final = re.compile(r"queue (\S+?)(?: does not exist)?(: define it first)")
 
 

@@ -26,7 +26,7 @@ def blobs() -> None:
     """
 
 
-@blobs.command()
+@blobs.command("put")
 @byte_streams.source
 @options.prints
 @options.makes_store
@@ -45,7 +45,7 @@ def put(store: Tessera, emit: Any, file: BinaryIO) -> None:
     emit(store.blob_meta(stored))
 
 
-@blobs.command()
+@blobs.command("get")
 @sha256
 @byte_streams.part
 @byte_streams.target
@@ -65,7 +65,7 @@ def get(store: Tessera, emit: Any, sha256: str, part: Any, target: str) -> None:
     byte_streams.write(store.blob_content(sha256, *(part or ())), target, emit)
 
 
-@blobs.command()
+@blobs.command("show")
 @sha256
 @options.prints
 @options.takes_store
@@ -79,7 +79,7 @@ def show(store: Tessera, emit: Any, sha256: str) -> None:
     emit(store.blob_meta(sha256))
 
 
-@blobs.command()
+@blobs.command("erase")
 @sha256
 @erasing.flags
 @options.prints

@@ -46,7 +46,7 @@ def run(
     no_purge: bool,
 ) -> None:
     """Preview an erasure, ask for confirmation, and run it. `describe` names what a response covers."""
-    from tessera.cli.maintenance.commands import progress
+    from tessera.cli.common.byte_streams import progress
 
     if dry_run:
         preview = erase(dry_run=True)

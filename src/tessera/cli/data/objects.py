@@ -69,7 +69,7 @@ def objects() -> None:
     """
 
 
-@objects.command()
+@objects.command("put")
 @bucket
 @key
 @byte_streams.source
@@ -96,7 +96,7 @@ def put(store: Tessera, emit: Any, bucket: str, key: str, file: BinaryIO, **fiel
     emit(stored)
 
 
-@objects.command()
+@objects.command("get")
 @bucket
 @key
 @options.version
@@ -121,7 +121,7 @@ def get(
     byte_streams.write(store.object_content(bucket, key, version, start=start, stop=stop), target, emit)
 
 
-@objects.command()
+@objects.command("show")
 @bucket
 @key
 @options.version

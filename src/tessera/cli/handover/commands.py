@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import os
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from tessera import models
-from tessera.changes import steering
-from tessera.changes.rounds import Round
 from tessera.cli.common import answers, options
 from tessera.core.errors import InvalidState
 from tessera.core.system.user_name import user_name
-from tessera.library import Tessera
+
+if TYPE_CHECKING:
+    from tessera.library import Tessera
 
 _QUESTION = click.argument("question_id", metavar="QUESTION")
 _TEXT = click.argument("text", type=options.TEXT)
@@ -61,6 +61,9 @@ def add(store: Tessera, emit: Any, text: str, task_id: str, queue: str | None, w
     Example:
       tessera notes add "Skip the vendored files." --queue review --worker ann
     """
+    from tessera.changes import steering
+    from tessera.changes.rounds import Round
+
     is_message = task_id and "TESSERA_TASK_ID" not in os.environ and steering.is_coding_task(store, task_id)
     author = (worker or user_name()) if is_message else worker
     emit(store.note(text, task_id, queue=queue, worker=author, kind="message" if is_message else None))

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from tessera.cli.common import options
-from tessera.cli.maintenance.commands import progress
+from tessera.cli.common.byte_streams import progress
 from tessera.core.limits import PAGE_MAX
 from tessera.core.paging import all_items
 

@@ -15,36 +15,13 @@ import click
 
 import tessera
 from tessera.cli.common import new_stores, options
+from tessera.cli.common.byte_streams import progress
 from tessera.core.locations.store_paths import is_file
-from tessera.core.progress import ignore_progress
 from tessera.core.text.safe_text import visible
 from tessera.core.text.text_decoding import decoded_with_replacements
 
 if TYPE_CHECKING:
-    from tessera.core.progress import ProgressCallback
     from tessera.library import Tessera
-
-
-@contextmanager
-def progress() -> Iterator[ProgressCallback]:
-    """Yield a callback that updates a progress bar. The bar is shown only if standard error is a terminal."""
-    if not (sys.stderr.isatty() or os.environ.keys() & {"FORCE_COLOR", "TTY_COMPATIBLE"}):
-        yield ignore_progress  # importing rich would take longer than many of these commands
-        return
-    from rich.console import Console
-    from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn
-
-    columns = TextColumn("{task.description}"), BarColumn(), TaskProgressColumn()
-    console = Console(stderr=True)
-    with Progress(
-        *columns,
-        console=console,
-        transient=True,
-        disable=not console.is_terminal,
-        redirect_stdout=sys.stdout.isatty(),  # print above the bar, unless stdout is redirected
-    ) as bars:
-        bar = bars.add_task("", total=None)
-        yield lambda step, done, total: bars.update(bar, description=step, completed=done, total=total)
 
 
 @contextmanager

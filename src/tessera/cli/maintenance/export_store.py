@@ -9,8 +9,8 @@ import click
 import msgspec
 
 from tessera.cli.common import byte_streams, command_lines, options
+from tessera.cli.common.byte_streams import progress
 from tessera.cli.common.queue_names import EXAMPLE_QUEUE
-from tessera.cli.maintenance.commands import progress
 from tessera.cli.tasks.file_options import TASK_FILES
 from tessera.core.canonical_json import strict_json
 from tessera.core.text.safe_text import visible

@@ -9,7 +9,7 @@ import click
 
 import tessera
 from tessera.cli.common import new_stores, options
-from tessera.cli.maintenance.commands import progress
+from tessera.cli.common.byte_streams import progress
 from tessera.core.locations.store_paths import is_file
 
 

@@ -11,9 +11,8 @@ import click
 
 from tessera.core.text.safe_text import visible
 from tessera.messages import Mail
-from tessera.wake import client as addressing
 from tessera.wake import paths
-from tessera.wake.client import Client
+from tessera.wake.client import Client, find_endpoint
 from tessera.wake.errors import Unavailable, WakeError
 from tessera.wake.presence import Member, Presence
 
@@ -30,7 +29,7 @@ def announce(mail: Mail, recipient: str, filename: str) -> None:
     about = f": {message.subject}" if message.subject else ""
     try:
         client = Client()
-        endpoint = addressing.find_endpoint(client, address)
+        endpoint = find_endpoint(client, address)
         if endpoint is None:
             raise Unavailable(
                 f"no running agent is named {address}: run `tessera wake alias {address}` in its repository"

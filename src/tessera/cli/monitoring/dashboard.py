@@ -22,12 +22,12 @@ from tessera.changes.names import (
 )
 from tessera.changes.problems import Kind, kind_of
 from tessera.cli.common import started_agents, text_layout
+from tessera.cli.common.queue_names import ADD_A_TASK
 from tessera.cli.common.table_fitting import wrapped
 from tessera.cli.common.text_layout import NATURAL_WIDTH, STYLES, Group, Renderable, Text, view
 from tessera.cli.monitoring import job_rows
 from tessera.cli.monitoring.agents import Agents
 from tessera.cli.monitoring.rows import PULL_REQUESTS, ROWS_MAX, OwnNames, Row, Section, TeamState
-from tessera.cli.queues.views import ADD_A_TASK
 from tessera.core.credentials.redaction import redact
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.locations.default_catalog import default_catalog

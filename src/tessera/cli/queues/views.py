@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from tessera import models
 from tessera.cli.common import text_layout
+from tessera.cli.common.queue_names import ADD_A_TASK
 from tessera.cli.common.text_layout import Renderable, view
-
-ADD_A_TASK: Final = 'Add a task: tessera enqueue jobs "Say hello"'
 
 
 @view

@@ -13,8 +13,7 @@ from typing import Any, ClassVar, Final
 import click
 
 from tessera.cli.common import command_lines, options, queue_names
-from tessera.cli.common.byte_streams import size_of
-from tessera.cli.maintenance.commands import progress
+from tessera.cli.common.byte_streams import progress, size_of
 from tessera.cli.tasks import retries
 from tessera.cli.tasks.file_options import Reading
 from tessera.core.canonical_json import strict_json

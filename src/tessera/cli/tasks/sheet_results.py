@@ -15,7 +15,7 @@ import msgspec
 from tessera.api import results
 from tessera.api.results import TaskResult
 from tessera.cli.common import options
-from tessera.cli.maintenance.commands import progress
+from tessera.cli.common.byte_streams import progress
 from tessera.cli.tasks import result_formats, retries
 from tessera.cli.tasks.file_options import Reading
 from tessera.core.limits import PAGE_MAX

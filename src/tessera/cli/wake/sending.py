@@ -13,9 +13,8 @@ from tessera.cli.wake import common
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.text.safe_text import visible
 from tessera.core.text.text_decoding import NotText, TooLong, read
-from tessera.wake import client as addressing
 from tessera.wake import delay_reasons
-from tessera.wake.client import Client
+from tessera.wake.client import Client, find_endpoint
 from tessera.wake.errors import BodyTooLarge, NoService, UnknownRepo
 from tessera.wake.gita.gita_registry import user_registry
 from tessera.wake.limits import BODY_BYTES_MAX
@@ -115,9 +114,7 @@ def _send_to(client: Client, name: str, endpoint: str | None, **fields: Any) -> 
         )
     except UnknownRepo as error:
         may_be_agent = endpoint is None and error.extra.get("repo") == name
-        if not (
-            found := may_be_agent and addressing.find_endpoint(client, agent_names.endpoint(client, name))
-        ):
+        if not (found := may_be_agent and find_endpoint(client, agent_names.endpoint(client, name))):
             raise
     return client.call("send", target_repo=found["repos"][0], endpoint_id=found["endpoint_id"], **fields)
 
@@ -277,10 +274,10 @@ def replay(client: Client, emit: Any, file: Any, dry_run: bool) -> None:
     Example:
       tessera wake replay ~/.local/state/tessera/wake/capture.jsonl --dry-run
     """
-    from tessera.wake.capture_log import lines_until_now, replay
+    from tessera.wake import capture_log
 
     totals: Counter[str] = Counter()
-    for result in replay(client, lines_until_now(file), dry_run=dry_run):
+    for result in capture_log.replay(client, capture_log.lines_until_now(file), dry_run=dry_run):
         totals[result.outcome] += 1
         if result.outcome == "refused":
             click.echo(f"line {result.line}: {result.detail}", err=True)

@@ -26,9 +26,8 @@ from msgspec.structs import replace
 
 from tessera.core.documents import lenient
 from tessera.core.system.disk_writes import write_atomically
-from tessera.wake import client as addressing
 from tessera.wake import paths, states
-from tessera.wake.client import Client
+from tessera.wake.client import Client, find_endpoint
 from tessera.wake.errors import NotFound
 from tessera.wake.presence import Member, Presence, Process, Stake
 from tessera.wake.protocol import PROTOCOL
@@ -99,7 +98,7 @@ class Membership:
 
 def detach(client: Client, name: str, reason: str | None) -> dict[str, Any]:
     """Unregister an endpoint. If it has joined a queue, its terminal's next conversation gets only mail."""
-    endpoint = addressing.find_endpoint(client, name)
+    endpoint = find_endpoint(client, name)
     response = client.call("detach", endpoint_id=endpoint["endpoint_id"] if endpoint else name, reason=reason)
     _set_mail_only(name, endpoint, is_mail_only=True)
     return response
@@ -107,7 +106,7 @@ def detach(client: Client, name: str, reason: str | None) -> dict[str, Any]:
 
 def switch_tasks(client: Client, name: str, *, is_on: bool) -> dict[str, Any]:
     """Turn a joined session's tasks on or off. Raise `NotFound` unless it can be woken."""
-    endpoint = addressing.find_endpoint(client, name)
+    endpoint = find_endpoint(client, name)
     if not _set_mail_only(name, endpoint, is_mail_only=not is_on):
         raise NotFound(f"no running agent has joined a queue as {name}: see `tessera status`")
     if endpoint is None:

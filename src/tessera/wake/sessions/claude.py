@@ -15,17 +15,18 @@ import os
 import re
 import socket
 import stat
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
 from tessera.agent_programs.claude import CLAUDE
+from tessera.agent_programs.record import table
 from tessera.wake import states
 from tessera.wake.errors import Forbidden
 from tessera.wake.limits import SOCKET_SECONDS_MAX
 from tessera.wake.processes import started
 from tessera.wake.sessions.session import Place, Session, Status
-from tessera.wake.sessions.transcripts import delivered_ids, last_lines
+from tessera.wake.sessions.transcripts import delivered_ids, last_lines, matching_entries
 from tessera.wake.system.socket import check_peer
 
 PROGRAM: Final = CLAUDE.name
@@ -33,6 +34,12 @@ home_of: Final = CLAUDE.config_directory
 _STATUS: Final[dict[str, Status]] = {"idle": "idle", "busy": "busy", "waiting": "blocked"}
 _PLACES: Final[dict[str, Place]] = {"interactive": "terminal", "bg": "background"}
 _HELD: Final = re.compile(r'"content":"Held peer message.*Tessera wake m_')
+FLUSH_POLL_SECONDS: Final = 0.05
+FLUSH_POLLS_MAX: Final = 40
+_MESSAGE: Final = re.compile(r'"role":"(?:user|assistant)"')
+_MCP_CALL: Final = re.compile(r'"type":"tool_use","id":"[^"]*","name":"mcp__')
+_MODE: Final = re.compile(r'"permissionMode":|"type":"plan_mode')
+_NOTICES: Final = {"plan_mode": True, "plan_mode_reentry": True, "plan_mode_exit": False}
 HOLDS_WAKE: Final = (
     "holds each wake for your approval, as Claude Code does when it bypasses permissions. Approve it in the "
     'terminal, or set "crossSessionInbound": "accept" in its settings, which lets any of your processes '
@@ -212,3 +219,32 @@ def transcripts(session: Session) -> Iterable[Path]:
 def transcripts_of(home: Path, session_id: str) -> Iterable[Path]:
     """Return the transcript files of a conversation, which need not be in a live session."""
     return (home / "projects").glob(f"*/{session_id}.jsonl")
+
+
+def is_planning(home: Path, session_id: str, sleep: Callable[[float], None]) -> bool:
+    """Return True if Claude Code was in plan mode when its model made the MCP call that is running.
+
+    Each prompt records the mode. A later switch is recorded with the next request to the model.
+    """
+    planning = False
+    for path in transcripts_of(home, session_id):
+        _wait_for_call(path, sleep)
+        for entry in matching_entries(path, _MODE):
+            planning = plans_after(entry, planning)
+    return planning
+
+
+def plans_after(entry: Mapping[str, Any], was_planning: bool) -> bool:
+    """Return True if Claude Code is in plan mode after an entry of its transcript."""
+    if entry.get("type") == "user" and "permissionMode" in entry:
+        return bool(entry["permissionMode"] == "plan")
+    return _NOTICES.get(str(table(entry, "attachment").get("type")), was_planning)
+
+
+def _wait_for_call(path: Path, sleep: Callable[[float], None]) -> None:
+    """Wait until a transcript ends with an MCP call, because Claude Code writes it with a delay."""
+    for _ in range(FLUSH_POLLS_MAX):
+        last = next(filter(_MESSAGE.search, reversed(list(last_lines(path)))), "")
+        if _MCP_CALL.search(last):
+            return
+        sleep(FLUSH_POLL_SECONDS)

@@ -21,6 +21,7 @@ from typing import Any, Final
 import psutil
 
 from tessera.agent_programs.codex import CODEX
+from tessera.agent_programs.record import table
 from tessera.core.limits import SECOND_US
 from tessera.core.times.timestamps import instant_us
 from tessera.wake import states
@@ -30,7 +31,7 @@ from tessera.wake.processes import started
 from tessera.wake.sessions import codex_server, running_programs
 from tessera.wake.sessions.codex_server import NoServer, RpcError, ServerError, Thread, connected
 from tessera.wake.sessions.session import Session, Status
-from tessera.wake.sessions.transcripts import delivered_ids, last_lines
+from tessera.wake.sessions.transcripts import delivered_ids, last_lines, matching_entries
 from tessera.wake.states import Result
 
 PROGRAM: Final = CODEX.name
@@ -38,6 +39,7 @@ home_of: Final = CODEX.config_directory
 HELD_SECONDS: Final = 1.0  # A message queued this long in an idle conversation is considered held.
 LOCKS: Final = "thread-writer-locks"  # One ID.lock per open conversation, held by its runner.
 _NO_TERMINAL: Final = frozenset({"exec", "e", "app-server", "exec-server", "mcp-server"})
+_SETTINGS: Final = re.compile(r'"type":"(?:turn_context|thread_settings_applied)"')
 _TURN_EVENT: Final = re.compile(
     r'\{[^{]*"type":"event_msg","payload":\{"type":"(task_started|task_complete|turn_aborted)"'
 )
@@ -190,6 +192,21 @@ def recorded_status(home: Path, thread_id: str, since: float = 0) -> Status:
     if not events:
         return "busy"
     return "idle" if events[-1][1] != "task_started" or _predates(events[-1].string, since) else "busy"
+
+
+def is_read_only(home: Path, thread_id: str) -> bool:
+    """Return True if a Codex conversation is in plan mode, or if its sandbox allows no writes."""
+    path = transcript(home, thread_id)
+    settings = table({})
+    for entry in matching_entries(path, _SETTINGS) if path else ():
+        payload = table(entry, "payload")
+        settings = (
+            payload if entry.get("type") == "turn_context" else table(payload, "thread_settings") or settings
+        )
+    files = table(settings, "permission_profile", "file_system")
+    may_write = any(table(each).get("access") == "write" for each in files.get("entries", ()))
+    is_confined = files.get("type") == "restricted" and not may_write
+    return is_confined or table(settings, "collaboration_mode").get("mode") == "plan"
 
 
 def _predates(line: str, since: float) -> bool:

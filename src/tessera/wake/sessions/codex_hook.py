@@ -17,13 +17,12 @@ import psutil
 from tessera.agent_programs.codex import CODEX
 from tessera.core.runtime import Runtime
 from tessera.core.system.processes import PROCESS_ERRORS
-from tessera.wake.client import Client
+from tessera.wake.client import ENDPOINT_VARIABLE, Client
 from tessera.wake.gita import gita_registry
 from tessera.wake.limits import SESSION_ACK_SECONDS
 from tessera.wake.processes import program_name, started
 from tessera.wake.sessions import running_programs
 from tessera.wake.terminals.foreground import SHELLS
-from tessera.wake.terminals.run_terminal import ENDPOINT_VARIABLE
 
 PATH_CHARS_MAX: Final = 2_000  # Keeps the registration within its size limit.
 _ONE_RUN: Final = frozenset({"exec", "e"})  # Codex drops messages queued for these subcommands.

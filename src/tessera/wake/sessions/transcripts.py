@@ -1,14 +1,16 @@
-"""Search an agent session's transcript for the wake-up prompts that the agent has received."""
+"""Search an agent session's transcript, such as for the wake-up prompts that the agent has received."""
 
 from __future__ import annotations
 
 import json
 import os
+import re
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from tessera.agent_programs.record import table
 from tessera.wake.limits import TRANSCRIPT_BYTES_MAX
 from tessera.wake.message_text import mentioned
 
@@ -41,3 +43,11 @@ def _kind(line: str) -> str | None:
     except (ValueError, RecursionError):
         return None
     return str(entry.get("type")) if isinstance(entry, dict) else None
+
+
+def matching_entries(path: Path, pattern: re.Pattern[str]) -> Iterator[dict[str, Any]]:
+    """Yield the complete entries that match a pattern. A long turn's mode is far from the end of the file."""
+    with suppress(OSError), path.open(encoding="utf-8", errors="replace") as file:
+        for line in filter(pattern.search, file):
+            with suppress(ValueError, RecursionError):
+                yield dict(table(json.loads(line)))

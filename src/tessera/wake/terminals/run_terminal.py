@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from tessera.core.runtime import Runtime
 from tessera.wake import protocol
-from tessera.wake.client import Client, request_line
+from tessera.wake.client import ENDPOINT_VARIABLE, Client, request_line
 from tessera.wake.errors import EndpointGone, Forbidden, NotFound, WakeError
 from tessera.wake.limits import HEARTBEAT_SECONDS
 from tessera.wake.processes import started
@@ -29,7 +29,6 @@ READ_BYTES: Final = 65_536
 TICK_SECONDS: Final = 0.02  # Poll interval while a wake is being typed.
 IDLE_SECONDS: Final = 1.0
 RECONNECT_US: Final = 2_000_000  # Delay between connection attempts.
-ENDPOINT_VARIABLE: Final = "TESSERA_WAKE_ENDPOINT"
 
 
 class ServiceConnection:

@@ -13,7 +13,7 @@ from tessera.core.runtime import Runtime
 from tessera.team.joined.programs.agent import SINGLE_RUN, Activity, Agent, unrecognized
 from tessera.team.joined.programs.turns import ClaudeTurns, Turn
 from tessera.wake.presence import Problem
-from tessera.wake.sessions import claude, recorded_modes, running_programs
+from tessera.wake.sessions import claude, running_programs
 from tessera.wake.sessions.session import Session
 
 _ACTIVITY: Final[dict[str, Activity]] = {
@@ -78,7 +78,7 @@ class Claude(Agent):
         return self._turns.setdefault(conversation, turns).last()
 
     def is_read_only(self, thread: str, runtime: Runtime) -> bool:
-        return recorded_modes.claude_is_planning(self._home, self.conversation(thread), runtime.sleep)
+        return claude.is_planning(self._home, self.conversation(thread), runtime.sleep)
 
     def terminal_environment(self, thread: str) -> Mapping[str, str]:
         """Claude Code hides its login from MCP servers. Its other private variables concern only itself."""

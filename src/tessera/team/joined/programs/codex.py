@@ -15,7 +15,7 @@ from tessera.core.system.processes import PROCESS_ERRORS
 from tessera.team.joined.programs.agent import SINGLE_RUN, Activity, Agent, unrecognized
 from tessera.team.joined.programs.turns import CodexTurns, Turn
 from tessera.wake.presence import Problem
-from tessera.wake.sessions import codex, recorded_modes, running_programs
+from tessera.wake.sessions import codex, running_programs
 from tessera.wake.sessions.codex_server import ServerError, connected
 from tessera.wake.sessions.session import Session
 
@@ -81,7 +81,7 @@ class Codex(Agent):
 
     def is_read_only(self, thread: str, runtime: Runtime) -> bool:
         threads = {thread, self._root(thread)}  # a subagent is bound by its user's mode
-        return any(recorded_modes.codex_is_read_only(self._home, each) for each in threads)
+        return any(codex.is_read_only(self._home, each) for each in threads)
 
     def terminal_variable(self, thread: str, name: str) -> str | None:
         is_configured = os.environ.get(name) != self._inherited.get(name)  # or deliberately not passed on

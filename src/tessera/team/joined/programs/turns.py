@@ -14,7 +14,7 @@ from tessera.agent_programs.record import Settings, table
 from tessera.core.account_errors import is_limit
 from tessera.core.limits import SECOND_US
 from tessera.core.times.timestamps import instant_us
-from tessera.wake.sessions import recorded_modes
+from tessera.wake.sessions import claude
 
 _CLAUDE_INTERRUPTIONS: Final = ("[Request interrupted by user]", "[Request interrupted by user for tool use]")
 _MALFORMED: Final = (ValueError, LookupError, TypeError, AttributeError, RecursionError)
@@ -92,7 +92,7 @@ class ClaudeTurns(Turns):
     def _after(self, turn: Turn, entry: Settings) -> Turn:
         if entry.get("isSidechain"):
             return turn
-        turn = turn._replace(is_planning=recorded_modes.claude_plans_after(entry, turn.is_planning))
+        turn = turn._replace(is_planning=claude.plans_after(entry, turn.is_planning))
         if entry["type"] not in ("user", "assistant"):
             return turn
         at_us = instant_us(entry["timestamp"])
