@@ -103,9 +103,9 @@ COMMANDS: Final[Headings] = {
         "records": ("data.records", "Store versioned JSON documents by key."),
         "feeds": ("data.feeds", "Append JSON documents to named streams and follow them."),
         "blobs": ("data.blobs", "Store and fetch files by their hash."),
-        "buckets": ("data.objects", "Create and list the buckets that `objects` stores files in."),
-        "objects": ("data.objects", "Store versioned files in buckets."),
-        "documents": ("data.documents", "Search the text of all stored documents and files."),
+        "buckets": ("data.files", "Create and list the buckets that `objects` stores files in."),
+        "objects": ("data.files", "Store versioned files in buckets."),
+        "documents": ("data.search", "Search the text of all stored documents and files."),
         "reflex": ("data.reflex", "Save solutions to known problems, for agents to look up."),
     },
     "Server and access": {
@@ -121,8 +121,8 @@ COMMANDS: Final[Headings] = {
         "verify": ("maintenance.commands", "Verify the integrity of stored data or signed git commits."),
         "backup": ("maintenance.commands", "Back up the store (but not mail) while it is in use."),
         "restore": ("maintenance.commands", "Restore a store from a backup."),
-        "export": ("maintenance.export_store", "Export the store or some of its queues as JSON Lines."),
-        "import": ("maintenance.export_store", "Import a file written by `export`."),
+        "export": ("maintenance.transfer", "Export the store or some of its queues as JSON Lines."),
+        "import": ("maintenance.transfer", "Import a file written by `export`."),
         "migrate-store": (
             "maintenance.migrate_store",
             "Move a store between SQLite, PostgreSQL and Cloudflare D1.",

@@ -8,13 +8,13 @@ from tessera.cli.common.text_layout import Group, Renderable, Text, view
 
 
 @view
-def grant(response: models.KeyGrant) -> Renderable:
+def _render_grant(response: models.KeyGrant) -> Renderable:
     """Render one API key as a table."""
-    return keys(models.Keys([response], next=None))
+    return _render_keys(models.Keys([response], next=None))
 
 
 @view
-def keys(response: models.Keys) -> Renderable:
+def _render_keys(response: models.Keys) -> Renderable:
     """Render API keys as a table."""
     rows = (
         (
@@ -35,18 +35,18 @@ def keys(response: models.Keys) -> Renderable:
 
 
 @view
-def issued(response: models.IssuedKey) -> Renderable:
+def _render_issued(response: models.IssuedKey) -> Renderable:
     """Render a new API key's secret on its own line, followed by the key's permissions."""
-    return Group(Text(response.key, "bold"), grant(response.grant))
+    return Group(Text(response.key, "bold"), _render_grant(response.grant))
 
 
 @view
-def approval(response: models.Approval) -> Renderable:
+def _render_approval(response: models.Approval) -> Renderable:
     """Render the single-use token printed by `tessera key-approvals issue`, and its expiry time."""
     return Group(Text(response.approval, "bold"), Text(f"Valid for one key until {response.expires_at}."))
 
 
 @view
-def expiring(response: models.ExpiringKeys) -> Renderable:
+def _render_expiring(response: models.ExpiringKeys) -> Renderable:
     """Render a warning for each API key that expires soon."""
     return Text("\n".join(key.warning for key in response.keys) or "No API key in use expires soon.")

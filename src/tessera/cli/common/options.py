@@ -111,7 +111,7 @@ def _with_store(body: Body, *, makes: bool, retries: int | None = None, of_agent
             try:
                 body(store, *args, **options)
             except NotFound as error:  # nothing has changed, so the command can run again with full ids
-                from tessera.cli.common.task_ids import expand_params
+                from tessera.cli.common.unknown_names import expand_params
 
                 expanded = expand_params(store, options, TASK_ID)
                 if not expanded:

@@ -22,7 +22,7 @@ PROSE_WIDTH_PREFERRED: Final = 50  # details get only the room that is left afte
 PADDING_MAX: Final = 200  # so that one huge cell does not widen every row
 
 
-class Column:
+class _Column:
     """A column's name, marks and cells. `cells[0]` is the heading."""
 
     def __init__(self, marked_name: str, cells: Sequence[str]) -> None:
@@ -34,7 +34,7 @@ class Column:
         self.least_width = min(self.width, PROSE_WIDTH_MIN) if self.is_prose else self.width
 
 
-class Layout:
+class _TableLayout:
     """The lines of a table that is at most `width` wide. If `width` is None, every cell is whole.
 
     Attributes:
@@ -42,7 +42,7 @@ class Layout:
         is_cut: True if any text was shortened or left out.
     """
 
-    def __init__(self, columns: Sequence[Column], width: int | None) -> None:
+    def __init__(self, columns: Sequence[_Column], width: int | None) -> None:
         widths = {each: each.width for each in columns} if width is None else _allot(columns, width)
         inline = {each: widths[each] for each in columns if each in widths}
         others = [each for each in columns if each not in widths]
@@ -54,7 +54,7 @@ class Layout:
             if row and width:
                 self.lines += ([INDENT + line] for line in self._continued(below, row, width - len(INDENT)))
 
-    def _aligned(self, widths: dict[Column, int], row: int) -> Iterator[list[str]]:
+    def _aligned(self, widths: dict[_Column, int], row: int) -> Iterator[list[str]]:
         cells = (column.cells[row].split("\n") for column in widths)
         for texts in zip_longest(*cells, fillvalue=""):
             line = [
@@ -65,7 +65,7 @@ class Layout:
                 line.pop()
             yield [*line[:-1], line[-1].rstrip()]
 
-    def _continued(self, columns: Sequence[Column], row: int, width: int) -> list[str]:
+    def _continued(self, columns: Sequence[_Column], row: int, width: int) -> list[str]:
         """Return a row's cells as `name: value`, with as many on each line as fit."""
         lines: list[str] = []
         for column in columns:
@@ -105,7 +105,7 @@ def wrapped(text: str, width: int) -> Iterator[str]:
         yield line
 
 
-def _allot(columns: Sequence[Column], width: int) -> dict[Column, int]:
+def _allot(columns: Sequence[_Column], width: int) -> dict[_Column, int]:
     """Choose the columns that stand side by side, and return their widths."""
     first, *others = columns
     widths = {first: first.least_width}
@@ -113,7 +113,7 @@ def _allot(columns: Sequence[Column], width: int) -> dict[Column, int]:
     def room() -> int:
         return max(0, width - sum(widths.values()) - len(GAP) * (len(widths) - 1))
 
-    def add(candidates: Sequence[Column]) -> None:
+    def add(candidates: Sequence[_Column]) -> None:
         for column in candidates:
             if len(GAP) + column.least_width <= room():
                 widths[column] = column.least_width

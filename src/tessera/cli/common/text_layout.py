@@ -119,10 +119,10 @@ class Table:
         return self._fitted().drawn()
 
     def _fitted(self) -> Group:
-        from tessera.cli.common.table_fitting import Column, Layout
+        from tessera.cli.common.table_fitting import _Column, _TableLayout
 
-        columns = [Column(name, cells) for name, *cells in zip(self._columns, *self._rows, strict=True)]
-        layout = Layout(columns, terminal_width())
+        columns = [_Column(name, cells) for name, *cells in zip(self._columns, *self._rows, strict=True)]
+        layout = _TableLayout(columns, terminal_width())
         heading, *lines = layout.lines
         texts = [Text.assemble(*((cell, STYLES.get(cell.rstrip(), "")) for cell in line)) for line in lines]
         if layout.is_cut:

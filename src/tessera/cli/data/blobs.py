@@ -30,7 +30,7 @@ def blobs() -> None:
 @byte_streams.source
 @options.prints
 @options.makes_store
-def put(store: Tessera, emit: Any, file: BinaryIO) -> None:
+def put_blob(store: Tessera, emit: Any, file: BinaryIO) -> None:
     """Store a file of up to 16 MiB and print its SHA-256 hash.
 
     Use - as FILE to read from standard input.
@@ -51,7 +51,7 @@ def put(store: Tessera, emit: Any, file: BinaryIO) -> None:
 @byte_streams.target
 @options.prints
 @options.takes_store
-def get(store: Tessera, emit: Any, sha256: str, part: Any, target: str) -> None:
+def get_blob(store: Tessera, emit: Any, sha256: str, part: Any, target: str) -> None:
     """Write a blob to a file or standard output.
 
     The whole blob is verified against its hash first, even with --range.
@@ -69,7 +69,7 @@ def get(store: Tessera, emit: Any, sha256: str, part: Any, target: str) -> None:
 @sha256
 @options.prints
 @options.takes_store
-def show(store: Tessera, emit: Any, sha256: str) -> None:
+def show_blob(store: Tessera, emit: Any, sha256: str) -> None:
     """Check that a blob exists. With --json, also print its size.
 
     \b
@@ -84,7 +84,7 @@ def show(store: Tessera, emit: Any, sha256: str) -> None:
 @erasing.flags
 @options.prints
 @options.takes_store
-def erase(store: Tessera, emit: Any, sha256: str, **flags: bool) -> None:
+def erase_blob(store: Tessera, emit: Any, sha256: str, **flags: bool) -> None:
     """Permanently erase a blob.
 
     If objects or tasks have the same content, it stays until they are erased too.

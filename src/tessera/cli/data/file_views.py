@@ -10,13 +10,13 @@ from tessera.cli.common.text_layout import Renderable, Text, view
 
 
 @view
-def blob(response: models.Blob) -> Renderable:
+def _render_blob(response: models.Blob) -> Renderable:
     """Render only a blob's hash, for use in shell scripts."""
     return Text(response.sha256)
 
 
 @view
-def content(response: models.Content) -> Renderable:
+def _render_content(response: models.Content) -> Renderable:
     """Render a summary of a finished download."""
     part = (
         f" ({response.first} to {response.first + response.length - 1} of {response.size:,})"
@@ -27,13 +27,13 @@ def content(response: models.Content) -> Renderable:
 
 
 @view
-def bucket(response: models.BucketInfo) -> Renderable:
+def _render_bucket(response: models.BucketInfo) -> Renderable:
     """Render one bucket as a table."""
-    return buckets(models.Buckets([response], next=None))
+    return _render_buckets(models.Buckets([response], next=None))
 
 
 @view
-def buckets(response: models.Buckets) -> Renderable:
+def _render_buckets(response: models.Buckets) -> Renderable:
     """Render buckets as a table."""
     rows = (
         (info.name, info.objects, f"{info.bytes:,}", text_layout.moment(info.created_at), info.description)
@@ -43,19 +43,19 @@ def buckets(response: models.Buckets) -> Renderable:
 
 
 @view
-def version(response: models.ObjectMeta) -> Renderable:
+def _render_version(response: models.ObjectMeta) -> Renderable:
     """Render one object version as a table."""
     return _versions([response])
 
 
 @view
-def objects(response: models.Objects) -> Renderable:
+def _render_objects(response: models.Objects) -> Renderable:
     """Render objects as a table."""
     return _versions(response.objects)
 
 
 @view
-def versions(response: models.Versions) -> Renderable:
+def _render_versions(response: models.Versions) -> Renderable:
     """Render an object's versions as a table."""
     return _versions(response.versions)
 

@@ -9,7 +9,7 @@ from tessera.core.text.safe_text import one_line
 
 
 @view
-def hits(response: models.SearchHits) -> Renderable:
+def _render_hits(response: models.SearchHits) -> Renderable:
     """Render each hit with its summary, and the command that reads it."""
     return Group(*map(_hit, response.hits)) if response.hits else Text("No matches.")
 

@@ -21,7 +21,7 @@ class DatedMatches(Struct, frozen=True):
 
 
 @view
-def nouns(response: models.Nouns) -> Renderable:
+def _render_nouns(response: models.Nouns) -> Renderable:
     """Render the documents and files that a search found, each with a summary."""
     if not response.nouns:
         return Text("No matches.")
@@ -29,7 +29,7 @@ def nouns(response: models.Nouns) -> Renderable:
 
 
 @view
-def noun(response: models.Noun) -> Renderable:
+def _render_noun(response: models.Noun) -> Renderable:
     """Render a record's or object's metadata and recent versions."""
     facts: dict[str, str | None] = {
         "title": response.title,
@@ -51,13 +51,13 @@ def noun(response: models.Noun) -> Renderable:
 
 
 @view
-def text(response: models.NounText) -> Renderable:
+def _render_text(response: models.NounText) -> Renderable:
     """Render the text of a record or object, without metadata and with control characters escaped."""
     return Text(visible(response.text))
 
 
 @view
-def recalled(dated: DatedMatches) -> Renderable:
+def _render_recalled(dated: DatedMatches) -> Renderable:
     """Render the saved procedures (reflexes) that match a query, as a table.
 
     If similar tasks have failed, a second table lists them as a warning.

@@ -18,12 +18,12 @@ from tessera.queue.parking.input_schema import is_absent
 
 
 @view
-def _note(answer: models.Note) -> Renderable:
-    return _notes(models.Notes([answer], next=None))
+def _render_note(answer: models.Note) -> Renderable:
+    return _render_notes(models.Notes([answer], next=None))
 
 
 @view
-def _notes(answer: models.Notes) -> Renderable:
+def _render_notes(answer: models.Notes) -> Renderable:
     rows = (
         (note.note_id, text_layout.moment(note.created_at), _author(note), note.text) for note in answer.notes
     )
@@ -31,7 +31,7 @@ def _notes(answer: models.Notes) -> Renderable:
 
 
 @view
-def _question(answer: models.Question) -> Renderable:
+def _render_question(answer: models.Question) -> Renderable:
     waits = "not answered yet" + ("; the park has timed out" if answer.timed_out else "")
     if answer.awaited is False:
         waits = "not answered, and the task no longer waits for it"
@@ -60,7 +60,7 @@ def _by(who: str | None, at: str | None) -> str | None:
 
 
 @view
-def _questions(answer: models.Questions) -> Renderable:
+def _render_questions(answer: models.Questions) -> Renderable:
     rows = (
         (
             question.question_id,
@@ -91,21 +91,23 @@ class Revocation:
 
 
 @view
-def _revocation(answer: Revocation) -> Renderable:
+def _render_revocation(answer: Revocation) -> Renderable:
     outcome = "is revoked: later tasks will ask again" if answer.was_in_effect else "was already revoked"
     return Text(f'The answer "always" to {answer.question_id} {outcome}.')
 
 
 @view
-def _instructions(answer: models.Instructions) -> Renderable:
+def _render_instructions(answer: models.Instructions) -> Renderable:
     title = f"{answer.queue}, {answer.kind or 'every kind'}, version {answer.version}"
     return Group(Text(title, "bold"), Text(visible(answer.text or "(removed)")))
 
 
 @view
-def _queue_instructions(answer: models.QueueInstructions) -> Renderable:
+def _render_queue_instructions(answer: models.QueueInstructions) -> Renderable:
     return (
-        Group(*map(_instructions, answer.instructions)) if answer.instructions else Text("No instructions.")
+        Group(*map(_render_instructions, answer.instructions))
+        if answer.instructions
+        else Text("No instructions.")
     )
 
 
@@ -137,13 +139,13 @@ def facts(answer: models.Handover) -> dict[str, str | None]:
 
 
 @view
-def _handover(answer: models.Handover) -> Renderable:
+def _render_handover(answer: models.Handover) -> Renderable:
     found = facts(answer)
     return text_layout.Facts(answer.title, found if any(found.values()) else {"notes": "nothing yet"}, "")
 
 
 @view
-def _overview(answer: models.Overview) -> Renderable:
+def _render_overview(answer: models.Overview) -> Renderable:
     rows = (
         (
             task.task_id,

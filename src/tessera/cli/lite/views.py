@@ -11,13 +11,13 @@ NO_WORKSPACES = "No workspaces. Create one: tessera lite workspace define WS --n
 
 
 @view
-def workspace(response: models.Workspace) -> Renderable:
+def _render_workspace(response: models.Workspace) -> Renderable:
     """Render one workspace as a table."""
-    return workspaces(models.Workspaces([response], next=None))
+    return _render_workspaces(models.Workspaces([response], next=None))
 
 
 @view
-def workspaces(response: models.Workspaces) -> Renderable:
+def _render_workspaces(response: models.Workspaces) -> Renderable:
     """Render workspaces as a table."""
     rows = (
         (entry.workspace_id, entry.name, text_layout.moment(entry.created_at))
@@ -27,10 +27,10 @@ def workspaces(response: models.Workspaces) -> Renderable:
 
 
 @view
-def workspace_view(response: models.WorkspaceView) -> Renderable:
+def _render_workspace_view(response: models.WorkspaceView) -> Renderable:
     """Render a workspace with its roles, queues and agents."""
     return Group(
-        workspace(models.Workspace(response.workspace_id, response.name, response.created_at)),
+        _render_workspace(models.Workspace(response.workspace_id, response.name, response.created_at)),
         _roles(response.roles),
         text_layout.table("queue", ((name,) for name in response.queues), none="No queues."),
         _agents(response.agents),
@@ -38,25 +38,25 @@ def workspace_view(response: models.WorkspaceView) -> Renderable:
 
 
 @view
-def role(response: models.Role) -> Renderable:
+def _render_role(response: models.Role) -> Renderable:
     """Render one role as a table."""
     return _roles([response])
 
 
 @view
-def queue(response: models.WorkspaceQueue) -> Renderable:
+def _render_queue(response: models.WorkspaceQueue) -> Renderable:
     """Render a table that shows which workspace a queue belongs to."""
     return text_layout.table("queue, workspace", [(response.queue_id, response.workspace_id)], none="")
 
 
 @view
-def agent(response: models.Agent) -> Renderable:
+def _render_agent(response: models.Agent) -> Renderable:
     """Render one agent as a table."""
     return _agents([response])
 
 
 @view
-def claimed(response: models.Claimed) -> Renderable:
+def _render_claimed(response: models.Claimed) -> Renderable:
     """Render a claimed task, its lease, the proof of the claim, and the command that submits a result."""
     facts: dict[str, str | None] = {
         "title": response.title,
@@ -71,27 +71,27 @@ def claimed(response: models.Claimed) -> Renderable:
 
 
 @view
-def no_tasks(response: models.NoTasks) -> Renderable:
+def _render_no_tasks(response: models.NoTasks) -> Renderable:
     """Report that no task is available, and when to retry."""
     hint = f"Try again in {response.retry_after_seconds} s."
     return Text(f"No tasks for {response.agent_id} in {response.queue_id}. {hint}")
 
 
 @view
-def missed(response: models.Missed) -> Renderable:
+def _render_missed(response: models.Missed) -> Renderable:
     """Report that the requested task is unavailable, and say how long to wait before retrying."""
     return Text(f"{response.task_id} is not available. Try again in {response.retry_after_seconds} s.")
 
 
 @view
-def rejected(response: models.Rejected) -> Renderable:
+def _render_rejected(response: models.Rejected) -> Renderable:
     """Report why a claim was rejected, and whether a retry could succeed."""
     advice = "A retry may succeed." if response.retryable else "Retrying will not help."
     return Text(f"Rejected: {response.reason}. {response.detail or advice}")
 
 
 @view
-def claims(response: models.Claims) -> Renderable:
+def _render_claims(response: models.Claims) -> Renderable:
     """Render claims as a table."""
     rows = (
         (
@@ -113,14 +113,14 @@ def claims(response: models.Claims) -> Renderable:
 
 
 @view
-def recovered(response: models.Recovered) -> Renderable:
+def _render_recovered(response: models.Recovered) -> Renderable:
     """Render the totals of `tessera lite recover`, which finishes interrupted attempts to claim tasks."""
     ended = f"{response.claimed} claimed, {response.missed} missed, {response.void} void"
     return Text(f"{ended}; {response.verified} proofs verified")
 
 
 @view
-def topics_verified(response: models.TopicsVerified) -> Renderable:
+def _render_topics_verified(response: models.TopicsVerified) -> Renderable:
     """Render a table that shows whether each topic (a log of claims) is valid.
 
     The first problem found in each topic is listed below the table.
@@ -156,13 +156,13 @@ def topics_verified(response: models.TopicsVerified) -> Renderable:
 
 
 @view
-def secret(response: models.WorkspaceSecret) -> Renderable:
+def _render_secret(response: models.WorkspaceSecret) -> Renderable:
     """Render only a workspace's secret, so that the output can be redirected to a file."""
     return Text(response.secret)
 
 
 @view
-def made_topic(response: models.MadeTopic) -> Renderable:
+def _render_made_topic(response: models.MadeTopic) -> Renderable:
     """Render the id of a new log on the Hedera public ledger, and the command to start using it."""
     topic_id = response.topic_id
     return Text(f"Created topic {topic_id}. To use it: tessera lite role define … --topic {topic_id}")

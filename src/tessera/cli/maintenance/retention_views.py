@@ -9,7 +9,7 @@ from tessera.core.text.safe_text import visible
 
 
 @view
-def retention(response: models.Retention) -> Renderable:
+def _render_retention(response: models.Retention) -> Renderable:
     """Show a table of retention periods, and the number of receipts kept for removed tasks."""
     periods = (*response.terms, *response.transcript_terms)
     rows = ((period.what, period.name, _days(period.days), period.removed) for period in periods)
@@ -27,27 +27,27 @@ def retention(response: models.Retention) -> Renderable:
 
 
 @view
-def term(response: models.Term) -> Renderable:
+def _render_term(response: models.Term) -> Renderable:
     """Show one retention period."""
     period = "forever" if response.days is None else f"for {_days(response.days)}"
     return Text(visible(f"{response.what} of {response.name} are kept {period}."))
 
 
 @view
-def expired(response: models.Expired) -> Renderable:
+def _render_expired(response: models.Expired) -> Renderable:
     """Show how much existing data a retention period would remove."""
     oldest = "" if response.oldest_at is None else f" (oldest: {text_layout.moment(response.oldest_at)})"
     return Text(visible(f"{response.number:,} {response.what} of {response.name} would be removed{oldest}."))
 
 
 @view
-def removed(response: models.Removed) -> Renderable:
+def _render_removed(response: models.Removed) -> Renderable:
     """Show how many items were removed."""
     return Text(f"{response.removed:,} removed.")
 
 
 @view
-def removed_task(response: models.RemovedTaskView) -> Renderable:
+def _render_removed_task(response: models.RemovedTaskView) -> Renderable:
     """Show a deleted task and the receipts (result hashes) that were kept for it."""
     rows = (
         (receipt.fencing_token, receipt.state, text_layout.moment(receipt.at), receipt.sha256, receipt.leaf)

@@ -17,7 +17,7 @@ REPAIR_HINT: Final = (
 
 
 @view
-def verified(response: models.Verified) -> Renderable:
+def _render_verified(response: models.Verified) -> Renderable:
     """Show the result of `tessera verify`: a table of checks, followed by the problems found."""
     rows = ((check.name, check.looked_at, check.wrong) for check in response.checks)
     table = text_layout.table("check, checked, problems", rows, none="Nothing was checked.")
@@ -30,7 +30,7 @@ def verified(response: models.Verified) -> Renderable:
 
 
 @view
-def backed_up(response: models.BackedUp) -> Renderable:
+def _render_backed_up(response: models.BackedUp) -> Renderable:
     """Show the backup's path, size and last event."""
     extent = (
         "no events"
@@ -47,7 +47,7 @@ def _verdict(result: models.Verified) -> str:
 
 
 @view
-def restored(response: models.Restored) -> Renderable:
+def _render_restored(response: models.Restored) -> Renderable:
     """Show what a restore changed and what the user should check next."""
     instant = response.epoch.last_event_at or "the store's creation"
     lines = [
@@ -67,7 +67,7 @@ def restored(response: models.Restored) -> Renderable:
 
 
 @view
-def epoch(response: models.Epoch) -> Renderable:
+def _render_epoch(response: models.Epoch) -> Renderable:
     """Show the result of `tessera new-epoch`, which invalidates all leases and fencing tokens."""
     return Text(visible("\n".join(_epoch_lines(response))))
 
@@ -82,7 +82,7 @@ def _epoch_lines(epoch: models.Epoch) -> list[str]:
 
 
 @view
-def moved(response: models.Moved) -> Renderable:
+def _render_moved(response: models.Moved) -> Renderable:
     """Show the result of a migration and the next step."""
     lines = [
         f"Copied and compared {response.rows:,} rows from {response.source} to {response.target}: "
@@ -94,7 +94,7 @@ def moved(response: models.Moved) -> Renderable:
 
 
 @view
-def imported(response: models.Imported) -> Renderable:
+def _render_imported(response: models.Imported) -> Renderable:
     """Show the import's totals and the reason for each skipped entry."""
     lines = [f"{response.imported} imported, {response.known} already present."]
     lines += [f"skipped: {name}: {reason}" for name, reason in response.passed_over.items()]
@@ -102,7 +102,7 @@ def imported(response: models.Imported) -> Renderable:
 
 
 @view
-def diagnosis(response: models.Diagnosis) -> Renderable:
+def _render_diagnosis(response: models.Diagnosis) -> Renderable:
     """Show one line per check, with the suggested fix under each problem."""
     lines = []
     for advice in response.advice:

@@ -16,7 +16,7 @@ def _subject(limit: models.QueueLimit | models.InUse | models.PausedStarts) -> s
 
 
 @view
-def _limit(answer: models.QueueLimit) -> Renderable:
+def _render_limit(answer: models.QueueLimit) -> Renderable:
     if answer.at_once is answer.per_minute is None:
         return Text(visible(f"{answer.queue}: no limit for {_subject(answer)}."))
     return text_layout.table(
@@ -64,22 +64,22 @@ def _used_table(answer: models.Limits | models.SharedLimits) -> Renderable:
 
 
 @view
-def _shared_limit(answer: models.SharedLimit) -> Renderable:
+def _render_shared_limit(answer: models.SharedLimit) -> Renderable:
     return _shared_table([answer])
 
 
 @view
-def _removed_shared_limit(answer: models.RemovedSharedLimit) -> Renderable:
+def _render_removed_shared_limit(answer: models.RemovedSharedLimit) -> Renderable:
     return Text(visible(f"Removed the shared limit on {answer.resource}."))
 
 
 @view
-def _shared_limits(answer: models.SharedLimits) -> Renderable:
+def _render_shared_limits(answer: models.SharedLimits) -> Renderable:
     return Group(_shared_table(answer.limits), Text(), _used_table(answer))
 
 
 @view
-def _limits(answer: models.Limits) -> Renderable:
+def _render_limits(answer: models.Limits) -> Renderable:
     limits = ((_subject(limit), limit.at_once, limit.per_minute) for limit in answer.limits)
     count = answer.held_back + sum(each.waiting for each in answer.steps)
     none = "No limits of its own." if answer.shared or answer.steps else "No limits."
@@ -94,7 +94,7 @@ def _limits(answer: models.Limits) -> Renderable:
 
 
 @view
-def _paused(answer: models.PausedStarts) -> Renderable:
+def _render_paused(answer: models.PausedStarts) -> Renderable:
     scope = "All queues" if answer.all_queues else answer.queue
     if answer.paused_until is None:
         return Text(visible(f"{scope}: {_subject(answer)} is not paused."))
@@ -103,7 +103,7 @@ def _paused(answer: models.PausedStarts) -> Renderable:
 
 
 @view
-def _budget_rule(answer: models.BudgetRule) -> Renderable:
+def _render_budget_rule(answer: models.BudgetRule) -> Renderable:
     return _rules([answer] if answer.usd or answer.tokens else [], "The amounts were removed.")
 
 
@@ -117,7 +117,7 @@ def _usd(amount: float | None) -> str | None:
 
 
 @view
-def _budgets(answer: models.Budgets) -> Renderable:
+def _render_budgets(answer: models.Budgets) -> Renderable:
     rules = _rules(answer.rules, "No budgets. Declare one: tessera limits budget tenant --usd 50")
     rows = [
         (

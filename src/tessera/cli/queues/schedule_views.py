@@ -9,13 +9,13 @@ from tessera.queue.schedules.slots import described
 
 
 @view
-def schedule(answer: models.Schedule) -> Renderable:
+def _render_schedule(answer: models.Schedule) -> Renderable:
     """Render one schedule as a table."""
-    return schedules(models.Schedules([answer], next=None))
+    return _render_schedules(models.Schedules([answer], next=None))
 
 
 @view
-def schedules(answer: models.Schedules) -> Renderable:
+def _render_schedules(answer: models.Schedules) -> Renderable:
     """Render a row for each schedule."""
     rows = (
         (

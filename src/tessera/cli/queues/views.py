@@ -9,12 +9,12 @@ from tessera.cli.common.text_layout import Renderable, view
 
 
 @view
-def _queue(answer: models.QueueConfig) -> Renderable:
-    return _queues(models.Queues([answer], next=None))
+def _render_queue(answer: models.QueueConfig) -> Renderable:
+    return _render_queues(models.Queues([answer], next=None))
 
 
 @view
-def _backlog(answer: models.Backlog) -> Renderable:
+def _render_backlog(answer: models.Backlog) -> Renderable:
     ready = answer.ready - answer.suspended
     waiting = answer.waiting + answer.suspended
     row = (answer.queue, ready, answer.leased, waiting, answer.parked, answer.held_back)
@@ -32,7 +32,7 @@ def _state(queue: models.QueueConfig) -> str:
 
 
 @view
-def _queues(answer: models.Queues) -> Renderable:
+def _render_queues(answer: models.Queues) -> Renderable:
     rows = (
         (
             queue.name,

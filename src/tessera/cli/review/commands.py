@@ -97,7 +97,7 @@ def show(store: Tessera, emit: Any, task_id: str, whole: bool) -> None:
     from tessera.cli.review import lookup, views
 
     pending = lookup.of_task(store, task_id)
-    emit(replace(pending, shows_whole=whole), wire=views.document(pending))
+    emit(replace(pending, shows_whole=whole), wire=views.json_document(pending))
 
 
 @review.command()

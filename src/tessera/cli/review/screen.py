@@ -89,7 +89,9 @@ class ReviewScreen:
     def _lay_out(self) -> None:
         width = max(1, self._console.width - len(_CURSOR))
         self._lines = []
-        for row in views.rows(self.pending.review, list(self._drafts.values()), whole=self._shows_whole):
+        for row in views.display_rows(
+            self.pending.review, list(self._drafts.values()), whole=self._shows_whole
+        ):
             text = Text.assemble(*row.parts)
             pieces = [text] if text.cell_len <= width else text.wrap(self._console, width, overflow="fold")
             self._lines += [(piece, row) for piece in pieces]

@@ -32,7 +32,7 @@ class Row(NamedTuple):
     starts_file: bool = False
 
 
-def rows(review: Review, drafts: Sequence[Comment] = (), *, whole: bool = False) -> Iterator[Row]:
+def display_rows(review: Review, drafts: Sequence[Comment] = (), *, whole: bool = False) -> Iterator[Row]:
     """Yield the lines that display `review`. `drafts` are the user's unsent line comments.
 
     Unless `whole` is set, the diff has only the changes since a person's last review, if these are known.
@@ -73,7 +73,7 @@ def rows(review: Review, drafts: Sequence[Comment] = (), *, whole: bool = False)
         yield from (Row(()), *_text(warning, "bold yellow"))
 
 
-def document(pending: Pending) -> dict[str, Any]:
+def json_document(pending: Pending) -> dict[str, Any]:
     """Return the output of `tessera review show --json`."""
     review = pending.review
     revision = pending.review.revision
@@ -151,7 +151,7 @@ def _parts(text: str, style: str) -> Iterator[tuple[str, str]]:
 
 
 @view
-def _pending(pending: Pending) -> Renderable:
+def _render_pending(pending: Pending) -> Renderable:
     task = shlex.quote(pending.task_id)
     commit = f"--commit {pending.review.short_commit}"
     commands = (
@@ -162,13 +162,15 @@ def _pending(pending: Pending) -> Renderable:
     if pending.review.revision and not pending.shows_whole:
         commands += f"\nTo see the whole diff: tessera review show {task} --whole"
     parts = [
-        part for row in rows(pending.review, whole=pending.shows_whole) for part in (*row.parts, ("\n", ""))
+        part
+        for row in display_rows(pending.review, whole=pending.shows_whole)
+        for part in (*row.parts, ("\n", ""))
     ]
     return Text.assemble(*parts, (commands, ""))
 
 
 @view
-def _entries(entries: Entries) -> Renderable:
+def _render_entries(entries: Entries) -> Renderable:
     cells = (
         (each.task_id, each.queue, text_layout.moment(each.asked_at), each.summary)
         for each in entries.reviews
@@ -177,7 +179,7 @@ def _entries(entries: Entries) -> Renderable:
 
 
 @view
-def _decided(decided: Decided) -> Renderable:
+def _render_decided(decided: Decided) -> Renderable:
     verdict = decided.verdict
     title = display.one_line(decided.title)
     return Text(f"{verdict.verb.capitalize()}: {title} ({decided.commit[:12]}). {_EFFECTS[verdict.decision]}")

@@ -66,7 +66,7 @@ def answer(
             decision = click.Choice(get_args(Decision)).convert(answers.text_or_json(given[0]), None, None)
             emit(reviews.decide(store, pending, decision, worker=worker, **verdict))
         else:
-            emit(pending, wire=views.document(pending))
+            emit(pending, wire=views.json_document(pending))
     elif given:
         from tessera.cli.common.user_decisions import require_right_to_answer
         from tessera.team.joined.calling_agent import calling_agent

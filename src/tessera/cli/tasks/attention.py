@@ -97,11 +97,11 @@ def doubts(
     """
     import msgspec
 
-    from tessera.cli.common.task_ids import expand
+    from tessera.cli.common.unknown_names import expand_task_id
     from tessera.monitoring.doubts import all_doubted, dismiss_all
 
     now = store.counts().as_of
-    named = {store.task(expand(store, each), follow=True).task_id for each in task_ids}
+    named = {store.task(expand_task_id(store, each), follow=True).task_id for each in task_ids}
     tasks = [task for task in all_doubted(store, cause) if not named or task.task_id in named]
     if dismiss:
         dismissed = dismiss_all(store, tasks, cause, now)

@@ -12,7 +12,7 @@ import click
 from tessera.cli.common import options
 from tessera.cli.common.command_lines import command
 from tessera.cli.common.queue_names import queue_hint
-from tessera.cli.common.task_ids import expand, is_unknown
+from tessera.cli.common.unknown_names import expand_task_id, is_unknown_task
 from tessera.cli.tasks import handled_failures, next_steps, retries
 from tessera.cli.tasks.next_steps import hint_at_children
 from tessera.cli.tasks.search import filter_options, worker_named
@@ -296,7 +296,7 @@ def edit(store: Tessera, emit: Any, to_queue: str | None, words: str | None, **s
 
     def apply(task_ids: Sequence[str], change_id: str | None) -> Any:
         json_tasks = [
-            each for each in task_ids if words and not (is_unknown(store, each) or _is_text(store, each))
+            each for each in task_ids if words and not (is_unknown_task(store, each) or _is_text(store, each))
         ]
         result = store.edit_tasks(
             [each for each in task_ids if each not in json_tasks], change_id=change_id, **edits
@@ -394,7 +394,7 @@ def _change(
             ):
                 options.hint(step)
         if result.passed_over and click.get_current_context().info_name == "retry":
-            if may_be_queue and is_unknown(store, task_ids[0]):
+            if may_be_queue and is_unknown_task(store, task_ids[0]):
                 raise NotFound(f"no task or queue is named {task_ids[0]!r}{queue_hint(store, task_ids[0])}")
             raise click.exceptions.Exit(1)
         _exit_if_skipped(result.passed_over, _ALREADY.get(action, ()))
@@ -450,7 +450,7 @@ def _take_prefixes(store: Tessera, skipped: dict[str, str]) -> list[str]:
     task_ids = []
     for prefix in list(skipped):
         try:
-            task_id = expand(store, prefix)
+            task_id = expand_task_id(store, prefix)
             if task_id != prefix:
                 task_ids.append(task_id)
                 del skipped[prefix]
@@ -460,7 +460,7 @@ def _take_prefixes(store: Tessera, skipped: dict[str, str]) -> list[str]:
 
 
 def _is_queue(store: Tessera, name: str) -> bool:
-    return is_unknown(store, name) and any(queue.name == name for queue in store.queues())
+    return is_unknown_task(store, name) and any(queue.name == name for queue in store.queues())
 
 
 def _continued_matches(

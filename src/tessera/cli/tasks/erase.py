@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from tessera.cli.common import options
-from tessera.cli.common.task_ids import expand
+from tessera.cli.common.unknown_names import expand_task_id
 from tessera.cli.data import erasing
 
 if TYPE_CHECKING:
@@ -43,7 +43,7 @@ def erase(
     if bool(task_ids) == bool(labels):
         raise click.UsageError("Specify either task ids or --label.")
     if not flags["yes"]:
-        task_ids = [expand(store, task_id) for task_id in task_ids]
+        task_ids = [expand_task_id(store, task_id) for task_id in task_ids]
     erasing.run(emit, partial(store.erase_tasks, task_ids or None, labels=labels or None), _describe, **flags)
 
 

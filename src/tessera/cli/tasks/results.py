@@ -13,7 +13,7 @@ import click
 
 from tessera.cli.common import byte_streams, options
 from tessera.cli.common.command_lines import command, flags_of
-from tessera.cli.common.task_ids import expand, is_unknown
+from tessera.cli.common.unknown_names import expand_task_id, is_unknown_task
 from tessera.cli.tasks import file_options, retries
 from tessera.cli.tasks.waiting_hints import start_command
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, TesseraError
@@ -186,8 +186,8 @@ def _named_task(store: Tessera, name: str) -> TaskView | None:
         store.tasks(name, limit=1)
     except (NotFound, Forbidden, InvalidRequest):
         # Only generated ids can be abbreviated, so that a mistyped queue never selects a task.
-        task_id = expand(store, name) if name.startswith("t_") or name.lstrip("#").isdigit() else name
-        if is_unknown(store, task_id) and not name.startswith("t_"):
+        task_id = expand_task_id(store, name) if name.startswith("t_") or name.lstrip("#").isdigit() else name
+        if is_unknown_task(store, task_id) and not name.startswith("t_"):
             raise
         return retries.current(store, store.task(task_id))
     return None

@@ -32,13 +32,17 @@ def expand_params(store: Tessera, values: dict[str, Any], id_type: object) -> di
     expanded: dict[str, Any] = {}
     for param in click.get_current_context().command.params:
         if param.type is id_type and param.name and (value := values.get(param.name)):
-            full = expand(store, value) if isinstance(value, str) else tuple(expand(store, v) for v in value)
+            full = (
+                expand_task_id(store, value)
+                if isinstance(value, str)
+                else tuple(expand_task_id(store, v) for v in value)
+            )
             if full != value:
                 expanded[param.name] = full
     return expanded
 
 
-def expand(store: Tessera, prefix: str) -> str:
+def expand_task_id(store: Tessera, prefix: str) -> str:
     """Expand an abbreviated task id to the full id.
 
     Return `prefix` unchanged if it is already a full id, or is neither the start of an id nor a plan item.
@@ -46,7 +50,7 @@ def expand(store: Tessera, prefix: str) -> str:
     Raise `NotFound`, listing the candidates, if `prefix` is ambiguous. For ids that users chose, that
     includes a prefix that ends in the middle of a number, so `job-1` never expands to `job-10`.
     """
-    if not is_unknown(store, prefix):
+    if not is_unknown_task(store, prefix):
         return prefix
     try:
         page = store.find_tasks(limit=_CANDIDATES_MAX, id_prefix=prefix)
@@ -85,7 +89,7 @@ def _plan_items(store: Tessera, key: str) -> list[FoundTask]:
         return []
 
 
-def is_unknown(store: Tessera, task_id: str) -> bool:
+def is_unknown_task(store: Tessera, task_id: str) -> bool:
     """Return True if no task has this exact id. A task that retention has removed still counts as known."""
     return _is_not_found(store.task, task_id) and _is_not_found(store.removed_task, task_id)
 

@@ -79,7 +79,7 @@ def objects() -> None:
 )
 @options.prints
 @options.makes_store
-def put(store: Tessera, emit: Any, bucket: str, key: str, file: BinaryIO, **fields: Any) -> None:
+def put_object(store: Tessera, emit: Any, bucket: str, key: str, file: BinaryIO, **fields: Any) -> None:
     """Store a file as a new version of an object.
 
     The bucket must exist. KEY has up to 256 letters, digits or . _ : - (no slashes) and starts with a letter
@@ -104,7 +104,7 @@ def put(store: Tessera, emit: Any, bucket: str, key: str, file: BinaryIO, **fiel
 @byte_streams.target
 @options.prints
 @options.takes_store
-def get(
+def get_object(
     store: Tessera, emit: Any, bucket: str, key: str, version: int | None, part: Any, target: str
 ) -> None:
     """Write an object to a file or standard output.
@@ -127,7 +127,7 @@ def get(
 @options.version
 @options.prints
 @options.takes_store
-def show(store: Tessera, emit: Any, bucket: str, key: str, version: int | None) -> None:
+def show_object(store: Tessera, emit: Any, bucket: str, key: str, version: int | None) -> None:
     """Show an object's hash, size, media type and creation time.
 
     \b
