@@ -33,6 +33,6 @@ def test_documented_imports_work(program: str) -> None:
 def test_a_command_on_a_file_loads_no_http() -> None:
     """The output views, which every command imports, do not import the slow HTTP client."""
     program = (
-        "import sys, tessera.cli.queues.views; sys.exit(bool({'httpx', 'tomllib'} & sys.modules.keys()))"
+        "import sys, tessera.cli.queues.commands; sys.exit(bool({'httpx', 'tomllib'} & sys.modules.keys()))"
     )
     subprocess.run([sys.executable, "-c", program], check=True)

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 import tessera
-from tessera.cli.lite.views import _log_position
+from tessera.cli.lite.claims import _log_position
 from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.library import Tessera
 from tessera.testing import World

@@ -104,7 +104,7 @@ def test_export_includes_every_page(
     set_up_workspace(store, "ws_b", "letters")
     put(store, "ws_b", "letters")
     won(store, "letters")
-    monkeypatch.setattr("tessera.cli.lite.verify.PAGE_MAX", 2)
+    monkeypatch.setattr("tessera.cli.lite.claims.PAGE_MAX", 2)
     export = ("lite", "export", ROLE, "--workspace", "ws_a")
     printed = [cli(*export, *more).stdout for more in ((), ("--claims",))]
     rows, claims = ([json.loads(line) for line in text.splitlines()] for text in printed)

@@ -13,9 +13,8 @@ from typing import Any, Final
 
 import click
 
-from tessera.cli.command_table import TYPED_WORDS, Headings, Table
+from tessera.cli.command_table import STORE_SYNONYMS, TYPED_WORDS, Headings, Table, resolved
 from tessera.cli.common import environment
-from tessera.cli.usage.words import STORE_SYNONYMS, resolved
 from tessera.core.errors import TesseraError
 from tessera.core.names import VERSION
 
@@ -102,16 +101,16 @@ COMMANDS: Final[Headings] = {
     "Documents and files": {
         "records": ("data.records", "Store versioned JSON documents by key."),
         "feeds": ("data.feeds", "Append JSON documents to named streams and follow them."),
-        "blobs": ("data.blobs", "Store and fetch files by their hash."),
+        "blobs": ("data.files", "Store and fetch files by their hash."),
         "buckets": ("data.files", "Create and list the buckets that `objects` stores files in."),
         "objects": ("data.files", "Store versioned files in buckets."),
         "documents": ("data.search", "Search the text of all stored documents and files."),
-        "reflex": ("data.reflex", "Save solutions to known problems, for agents to look up."),
+        "reflex": ("data.search", "Save solutions to known problems, for agents to look up."),
     },
     "Server and access": {
         "serve": ("service.serve", "Start the web UI and the HTTP API, and print a sign-in link."),
-        "sign-in": ("access.sign_in", "Print a link that signs you in to the web UI."),
-        "openapi": ("service.openapi", "Print the OpenAPI description of the HTTP API."),
+        "sign-in": ("access.keys", "Print a link that signs you in to the web UI."),
+        "openapi": ("service.serve", "Print the OpenAPI description of the HTTP API."),
         "mcp": ("mcp.commands", "Lower-level `team`: give one program Tessera's tools."),
         "keys": ("access.keys", "Issue, list and revoke API keys."),
         "key-approvals": ("access.keys", "Approve the creation of a high-risk API key."),
@@ -124,12 +123,12 @@ COMMANDS: Final[Headings] = {
         "export": ("maintenance.transfer", "Export the store or some of its queues as JSON Lines."),
         "import": ("maintenance.transfer", "Import a file written by `export`."),
         "migrate-store": (
-            "maintenance.migrate_store",
+            "maintenance.transfer",
             "Move a store between SQLite, PostgreSQL and Cloudflare D1.",
         ),
         "upgrade-store": ("maintenance.commands", "Upgrade the store's tables to this version."),
         "retention": ("maintenance.retention", "Set how long data is kept, and delete old data."),
-        "purge": ("maintenance.purge", "Clear the remains of deleted data in a SQLite file."),
+        "purge": ("maintenance.commands", "Clear the remains of deleted data in a SQLite file."),
         "reap": ("monitoring.commands", "Recover tasks whose leases expired, and apply timeouts."),
         "new-epoch": ("maintenance.commands", "Invalidate all leases. Run this after pg_restore or similar."),
     },
@@ -194,7 +193,7 @@ class Commands(Table):
         if "_TESSERA_COMPLETE" in os.environ:
             from click.shell_completion import add_completion_class
 
-            from tessera.cli.common.bash_completion import WholeWords
+            from tessera.cli.common.completion import WholeWords
 
             add_completion_class(WholeWords)
         return super().main(*args, **options)

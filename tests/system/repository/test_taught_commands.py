@@ -32,7 +32,7 @@ SOURCE_EXCEPTIONS = {
     # Patterns for permission rules, which are not hints.
     "team/setup/permission_rules.py": {"accept", "resume", "review"},
     # The next step after a low-level command.
-    "cli/lite/views.py": {"submit"},
+    "cli/lite/claims.py": {"submit"},
     "cli/tasks/commands.py": {"cancel"},
     "cli/tasks/views.py": {"heartbeat", "submit"},
     "data/files/objects.py": {"buckets"},

@@ -1,4 +1,4 @@
-"""The `tessera keys` and `tessera key-approvals` commands. A key's secret is never an argument."""
+"""The commands that grant access to a store: `keys`, `key-approvals` and `sign-in`."""
 
 from __future__ import annotations
 
@@ -6,7 +6,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from tessera.cli.common import options
+from tessera import models
+from tessera.cli.common import options, text_layout
+from tessera.cli.common.text_layout import Group, Renderable, Text, view
+from tessera.core.errors import InvalidRequest
+from tessera.core.limits import SIGN_IN_LINK_SECONDS
 from tessera.core.names import ALL
 
 if TYPE_CHECKING:
@@ -139,3 +143,92 @@ def issue_approval(store: Tessera, emit: Any, **grant: Any) -> None:
       tessera keys issue --queue releases --effect public --approval TOKEN
     """
     emit(store.issue_approval(**options.given(**grant)))
+
+
+@click.command()
+@click.argument("page", default="/")
+@click.option("--url", "address", metavar="URL", help="The web UI's address. Default: that of the service.")
+@click.option("--any-user", is_flag=True, help="Let another user of this machine open the link.")
+@options.prints
+@options.takes_url
+def sign_in(url: str, emit: options.Body, page: str, address: str | None, any_user: bool) -> None:
+    """Print a link that signs you in to the web UI as an admin.
+
+    The link works once, expires after 10 minutes, and opens PAGE (a path such as /work). --store must name
+    the store's file or database, not the URL of a service.
+
+    \b
+    Example:
+      tessera sign-in
+      tessera sign-in /work --url https://tessera.example.com
+    """
+    from tessera.access.sign_in import current_user, is_page, link
+    from tessera.core.locations import service_address
+    from tessera.core.locations.store_urls import is_service
+    from tessera.opening import LocalTransport
+
+    if is_service(url):
+        raise InvalidRequest(
+            "cannot create a sign-in link through a service URL: set --store to the store's file or database"
+        )
+    page = "/" + page.lstrip("/")
+    if not is_page(page):
+        raise InvalidRequest("PAGE must be a path of the web UI, such as /work or /admin/tasks")
+    if address is not None and not is_service(address):
+        raise InvalidRequest("--url must start with http:// or https://")
+    with options.opened(url, None, makes=False) as store:
+        address = address or service_address.find(url)
+        if address is None:
+            raise InvalidRequest(
+                "found no running service for this store: start `tessera serve` or `tessera up`, "
+                "or pass the web UI's address with --url"
+            )
+        assert isinstance(store.door, LocalTransport)
+        token = store.door.sign_in_token(current_user(address, any_user=any_user))
+    sign_in_url = link(address, token, page)
+    options.report(emit, {"link": sign_in_url, "expires_in_seconds": SIGN_IN_LINK_SECONDS}, sign_in_url)
+
+
+@view
+def _render_grant(response: models.KeyGrant) -> Renderable:
+    """Render one API key as a table."""
+    return _render_keys(models.Keys([response], next=None))
+
+
+@view
+def _render_keys(response: models.Keys) -> Renderable:
+    """Render API keys as a table."""
+    rows = (
+        (
+            key.key_id,
+            "revoked" if key.revoked_at else "issued",
+            key.name,
+            ", ".join(key.queues),
+            ", ".join(key.kinds),
+            ", ".join(key.effect_classes),
+            ", ".join(key.scopes),
+            key.workspace_id,
+            text_layout.moment(key.expires_at),
+        )
+        for key in response.keys
+    )
+    columns = "key, state, name, queues, kinds, effects, scopes, workspace, expires"
+    return text_layout.table(columns, rows, none="No API keys. Create one: tessera keys issue --name NAME")
+
+
+@view
+def _render_issued(response: models.IssuedKey) -> Renderable:
+    """Render a new API key's secret on its own line, followed by the key's permissions."""
+    return Group(Text(response.key, "bold"), _render_grant(response.grant))
+
+
+@view
+def _render_approval(response: models.Approval) -> Renderable:
+    """Render the single-use token printed by `tessera key-approvals issue`, and its expiry time."""
+    return Group(Text(response.approval, "bold"), Text(f"Valid for one key until {response.expires_at}."))
+
+
+@view
+def _render_expiring(response: models.ExpiringKeys) -> Renderable:
+    """Render a warning for each API key that expires soon."""
+    return Text("\n".join(key.warning for key in response.keys) or "No API key in use expires soon.")

@@ -12,7 +12,7 @@ import click
 from tessera.cli.command_table import TYPED_WORDS
 
 if TYPE_CHECKING:
-    from tessera.cli.usage.words import CommandLine
+    from tessera.cli.command_table import CommandLine
 
 _STORE_FLAGS: Final = {"url": "--store", "key_file": "--key-file", "catalog": "--catalog"}
 _DATABASE_URL: Final = r"\bpostgres(ql)?(\+\w+)?://.*"

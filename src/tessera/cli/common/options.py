@@ -97,8 +97,8 @@ def _with_store(body: Body, *, makes: bool, retries: int | None = None, of_agent
         creates_file: bool = False,
         **options: Any,
     ) -> None:
-        from tessera.cli.common.queue_names import suggesting_queues
         from tessera.cli.common.started_agents import Watch
+        from tessera.cli.common.unknown_names import suggesting_queues
         from tessera.core.locations.store_urls import is_file
 
         creates = makes or (creates_file and is_file(url))
@@ -178,7 +178,7 @@ def _require_store(url: str, *, of_agents: bool) -> None:
         directory, name = os.path.split(path)
         is_beside_team = name == "tessera.db" and os.path.exists(os.path.join(directory, "swarm.toml"))
         if not (is_beside_team or of_agents):
-            from tessera.cli.common.queue_names import naming_the_queue
+            from tessera.cli.common.unknown_names import naming_the_queue
 
             raise naming_the_queue(error) from None
         how = "tessera up" if is_beside_team else "tessera team"

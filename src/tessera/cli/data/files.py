@@ -1,20 +1,104 @@
-"""The `tessera buckets` and `tessera objects` commands."""
+"""The commands that store files: `tessera blobs`, `buckets` and `objects`."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Any, BinaryIO
 
 import click
 
-from tessera.cli.common import byte_streams, options
+from tessera import models
+from tessera.cli.common import byte_streams, options, text_layout
+from tessera.cli.common.text_layout import Renderable, Text, view
 from tessera.cli.data import erasing
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
 
+sha256 = click.argument("sha256", metavar="SHA256")
 bucket = click.argument("bucket")
 key = click.argument("key")
+
+
+@click.group()
+def blobs() -> None:
+    """Store and download files by their SHA-256 hash.
+
+    \b
+    Example:
+      tessera blobs put report.pdf
+    """
+
+
+@blobs.command("put")
+@byte_streams.source
+@options.prints
+@options.makes_store
+def put_blob(store: Tessera, emit: Any, file: BinaryIO) -> None:
+    """Store a file of up to 16 MiB and print its SHA-256 hash.
+
+    Use - as FILE to read from standard input.
+
+    \b
+    Example:
+      tessera blobs put report.pdf
+      make-report | tessera blobs put -
+    """
+    with byte_streams.counted(file, "storing") as source:
+        stored = store.put_blob(source)
+    emit(store.blob_meta(stored))
+
+
+@blobs.command("get")
+@sha256
+@byte_streams.part
+@byte_streams.target
+@options.prints
+@options.takes_store
+def get_blob(store: Tessera, emit: Any, sha256: str, part: Any, target: str) -> None:
+    """Write a blob to a file or standard output.
+
+    The whole blob is verified against its hash first, even with --range.
+
+    \b
+    Example:
+      tessera blobs get 9f86d081… --output report.pdf
+      tessera blobs get 9f86d081… --range 0-1023 | head
+    """
+    byte_streams.check_output_target(target)
+    byte_streams.write(store.blob_content(sha256, *(part or ())), target, emit)
+
+
+@blobs.command("show")
+@sha256
+@options.prints
+@options.takes_store
+def show_blob(store: Tessera, emit: Any, sha256: str) -> None:
+    """Check that a blob exists. With --json, also print its size.
+
+    \b
+    Example:
+      tessera blobs show 9f86d081…
+    """
+    emit(store.blob_meta(sha256))
+
+
+@blobs.command("erase")
+@sha256
+@erasing.flags
+@options.prints
+@options.takes_store
+def erase_blob(store: Tessera, emit: Any, sha256: str, **flags: bool) -> None:
+    """Permanently erase a blob.
+
+    If objects or tasks have the same content, it stays until they are erased too.
+
+    \b
+    Example:
+      tessera blobs erase 9f86d081… --dry-run
+    """
+    erasing.run(emit, partial(store.erase_blob, sha256), erasing.describe_blob, **flags)
 
 
 @click.group()
@@ -188,3 +272,69 @@ def erase(
     """
     operation = partial(store.erase_objects, bucket, **erasing.selection(key, prefix, all_keys))
     erasing.run(emit, operation, partial(erasing.describe_keys, "object"), **flags)
+
+
+@view
+def _render_blob(response: models.Blob) -> Renderable:
+    """Render only a blob's hash, for use in shell scripts."""
+    return Text(response.sha256)
+
+
+@view
+def _render_content(response: models.Content) -> Renderable:
+    """Render a summary of a finished download."""
+    part = (
+        f" ({response.first} to {response.first + response.length - 1} of {response.size:,})"
+        if response.partial
+        else ""
+    )
+    return Text(f"wrote {response.length:,} bytes{part}, verified against {response.sha256}")
+
+
+@view
+def _render_bucket(response: models.BucketInfo) -> Renderable:
+    """Render one bucket as a table."""
+    return _render_buckets(models.Buckets([response], next=None))
+
+
+@view
+def _render_buckets(response: models.Buckets) -> Renderable:
+    """Render buckets as a table."""
+    rows = (
+        (info.name, info.objects, f"{info.bytes:,}", text_layout.moment(info.created_at), info.description)
+        for info in response.buckets
+    )
+    return text_layout.table("bucket, objects, bytes, created, description", rows, none="No buckets.")
+
+
+@view
+def _render_version(response: models.ObjectMeta) -> Renderable:
+    """Render one object version as a table."""
+    return _versions([response])
+
+
+@view
+def _render_objects(response: models.Objects) -> Renderable:
+    """Render objects as a table."""
+    return _versions(response.objects)
+
+
+@view
+def _render_versions(response: models.Versions) -> Renderable:
+    """Render an object's versions as a table."""
+    return _versions(response.versions)
+
+
+def _versions(metas: Iterable[models.ObjectMeta]) -> Renderable:
+    rows = (
+        (
+            meta.key,
+            meta.version,
+            f"{meta.size:,}",
+            meta.content_type,
+            text_layout.moment(meta.created_at),
+            meta.sha256,
+        )
+        for meta in metas
+    )
+    return text_layout.table("key, version, bytes, type, stored, sha256-", rows, none="No objects found.")

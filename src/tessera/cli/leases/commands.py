@@ -103,7 +103,7 @@ def _explain_empty(store: Tessera, queues: Sequence[str]) -> None:
     A ready task may be blocked by a concurrency or rate limit. It may also need a permission that the API key
     lacks, such as `write-repo`.
     """
-    from tessera.cli.queues.limit_views import held_back
+    from tessera.cli.queues.limits import held_back
 
     for queue in queues:
         try:

@@ -22,9 +22,8 @@ from tessera.changes.names import (
 )
 from tessera.changes.problems import Kind, kind_of
 from tessera.cli.common import started_agents, text_layout
-from tessera.cli.common.queue_names import ADD_A_TASK
-from tessera.cli.common.table_fitting import wrapped
-from tessera.cli.common.text_layout import NATURAL_WIDTH, STYLES, Group, Renderable, Text, view
+from tessera.cli.common.text_layout import NATURAL_WIDTH, STYLES, Group, Renderable, Text, view, wrapped
+from tessera.cli.common.unknown_names import ADD_A_TASK
 from tessera.cli.monitoring import job_rows
 from tessera.cli.monitoring.agents import Agents
 from tessera.cli.monitoring.rows import PULL_REQUESTS, ROWS_MAX, OwnNames, Row, Section, TeamState

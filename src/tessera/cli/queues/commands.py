@@ -7,8 +7,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from tessera.cli.common import options
+from tessera import models
+from tessera.cli.common import options, text_layout
 from tessera.cli.common.model_options import queue_settings
+from tessera.cli.common.text_layout import Renderable, view
+from tessera.cli.common.unknown_names import ADD_A_TASK
 from tessera.cli.data import erasing
 
 if TYPE_CHECKING:
@@ -135,3 +138,45 @@ def remove(store: Tessera, emit: Any, name: str, **flags: bool) -> None:
 
 def _report_state(emit: Any, queue: Any) -> None:
     options.report(emit, queue, f"{'Paused' if queue.paused else 'Resumed'} queue {queue.name}.")
+
+
+@view
+def _render_queue(answer: models.QueueConfig) -> Renderable:
+    return _render_queues(models.Queues([answer], next=None))
+
+
+@view
+def _render_backlog(answer: models.Backlog) -> Renderable:
+    ready = answer.ready - answer.suspended
+    waiting = answer.waiting + answer.suspended
+    row = (answer.queue, ready, answer.leased, waiting, answer.parked, answer.held_back)
+    return text_layout.table(
+        "queue, queued, running, waiting, to answer or paused, held back", [row], none=""
+    )
+
+
+def _state(queue: models.QueueConfig) -> str:
+    from tessera.queue.state import queue_settings  # imported lazily, because it loads `storage`
+
+    state = "paused" if queue.paused else "open"
+    settings = (f"{name} {value}" for name, value in queue_settings.for_display(queue).items())
+    return ", ".join([state, *settings])
+
+
+@view
+def _render_queues(answer: models.Queues) -> Renderable:
+    rows = (
+        (
+            queue.name,
+            _state(queue),
+            f"{queue.heartbeat_seconds} s",
+            queue.miss_limit,
+            f"{queue.lease_seconds} s",
+            queue.max_attempts,
+            f"{queue.backoff_base_seconds} to {queue.backoff_cap_seconds} s",
+            queue.weight,
+        )
+        for queue in answer.queues
+    )
+    columns = "queue, state, heartbeat, misses, lease, attempts, backoff, weight"
+    return text_layout.table(columns, rows, none=f"No queues yet. {ADD_A_TASK}")

@@ -7,10 +7,12 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from tessera import models
-from tessera.cli.common import options, queue_names
+from tessera.cli.common import options, text_layout, unknown_names
 from tessera.cli.common.model_options import SCHEDULE_HELP, TASK_HELP
+from tessera.cli.common.text_layout import Renderable, view
 from tessera.core import text_tasks
 from tessera.core.limits import REAP_SECONDS_MAX, SECOND_US
+from tessera.queue.schedules.slots import described
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -109,7 +111,7 @@ def _completed(store: Tessera, name: str, task: dict[str, Any], words: str | Non
     if words is None and "brief" not in task:
         words = text_tasks.words_of(before.get("brief"), before.get("labels"))
     elif words is not None and "queue" in task:
-        queue_names.create_if_missing(store, task["queue"])
+        unknown_names.create_if_missing(store, task["queue"])
     if words is not None:
         task = task | text_tasks.fields(words, task.get("labels", before.get("labels")))
     if not before and "brief" not in task:
@@ -200,3 +202,36 @@ def remove(store: Tessera, emit: Any, name: str) -> None:
     """
     emit(store.remove_schedule(name))
     options.hint(f"Removed schedule {name}. Its existing tasks are kept.")
+
+
+@view
+def _render_schedule(answer: models.Schedule) -> Renderable:
+    """Render one schedule as a table."""
+    return _render_schedules(models.Schedules([answer], next=None))
+
+
+@view
+def _render_schedules(answer: models.Schedules) -> Renderable:
+    """Render a row for each schedule."""
+    rows = (
+        (
+            entry.name,
+            described(entry),
+            entry.task["queue"],
+            entry.task["kind"],
+            _next(entry),
+            entry.last_task_id,
+        )
+        for entry in answer.schedules
+    )
+    columns = "schedule, when, queue, kind, next (UTC), latest task"
+    return text_layout.table(
+        columns, rows, none="No schedules yet. Create one: tessera schedules define --help"
+    )
+
+
+def _next(entry: models.Schedule) -> str:
+    """Return the time of a schedule's next run, or "paused" or "never"."""
+    if entry.paused:
+        return "paused"
+    return "never" if entry.next_at is None else text_layout.moment(entry.next_at)

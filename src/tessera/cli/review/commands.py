@@ -94,10 +94,10 @@ def show(store: Tessera, emit: Any, task_id: str, whole: bool) -> None:
     Example:
       FORCE_COLOR=1 tessera review show fix-parser | less -R
     """
-    from tessera.cli.review import lookup, views
+    from tessera.cli.review import lookup
 
     pending = lookup.of_task(store, task_id)
-    emit(replace(pending, shows_whole=whole), wire=views.json_document(pending))
+    emit(replace(pending, shows_whole=whole), wire=lookup.json_document(pending))
 
 
 @review.command()

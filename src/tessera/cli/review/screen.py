@@ -15,7 +15,7 @@ from tessera.changes.reviews.verdicts import APPROVE, REJECT, REQUEST_CHANGES, C
 from tessera.cli.common import render
 from tessera.cli.monitoring.terminal_keys import Keys
 from tessera.cli.monitoring.top_screen import Window
-from tessera.cli.review import views
+from tessera.cli.review import lookup
 from tessera.cli.review.lookup import Pending
 from tessera.core.errors import TesseraError
 from tessera.core.text.safe_text import visible
@@ -35,7 +35,7 @@ class ReviewScreen:
         self._console = console
         self._window = Window()
         self._drafts: dict[tuple[str, int], Comment] = {}
-        self._lines: list[tuple[Text, views.Row]] = []  # a long row is wrapped, so that nothing is hidden
+        self._lines: list[tuple[Text, lookup.Row]] = []  # a long row is wrapped, so that nothing is hidden
         self._cursor = self._first = 0
         self._message = ""
         self._shows_whole = False
@@ -83,13 +83,13 @@ class ReviewScreen:
                 self._move(key)
 
     @property
-    def _row(self) -> views.Row:
+    def _row(self) -> lookup.Row:
         return self._lines[self._cursor][1]
 
     def _lay_out(self) -> None:
         width = max(1, self._console.width - len(_CURSOR))
         self._lines = []
-        for row in views.display_rows(
+        for row in lookup.display_rows(
             self.pending.review, list(self._drafts.values()), whole=self._shows_whole
         ):
             text = Text.assemble(*row.parts)

@@ -1,4 +1,4 @@
-"""The `tessera serve` command."""
+"""`tessera serve`, which serves a store over HTTP, and `tessera openapi`, which describes that API."""
 
 from __future__ import annotations
 
@@ -100,3 +100,18 @@ def serve(
 def _show_link(link: str) -> None:
     heading = click.style("Open the web UI with this link", bold=True)
     click.echo(f"{heading} (works once, for 10 minutes; `tessera sign-in` prints another):\n  {link}")
+
+
+@click.command()
+def openapi() -> None:
+    """Print the OpenAPI 3.1 description of the HTTP API as JSON.
+
+    A running service also serves it at /openapi.json, and as a web page at /docs.
+
+    \b
+    Example:
+      tessera openapi > openapi.json
+    """
+    from tessera.server.openapi import document
+
+    click.echo(document.text(), nl=False)

@@ -10,7 +10,7 @@ import click
 from tessera.changes.reviews.verdicts import Decision
 from tessera.cli.common import answers, options, text_layout
 from tessera.cli.review import commands as reviews
-from tessera.cli.review import lookup, views
+from tessera.cli.review import lookup
 from tessera.cli.tasks.coding_queues import coding_queues
 from tessera.core.errors import InvalidState, NotFound
 from tessera.core.text.safe_text import shortened, visible
@@ -66,7 +66,7 @@ def answer(
             decision = click.Choice(get_args(Decision)).convert(answers.text_or_json(given[0]), None, None)
             emit(reviews.decide(store, pending, decision, worker=worker, **verdict))
         else:
-            emit(pending, wire=views.json_document(pending))
+            emit(pending, wire=lookup.json_document(pending))
     elif given:
         from tessera.cli.common.user_decisions import require_right_to_answer
         from tessera.team.joined.calling_agent import calling_agent

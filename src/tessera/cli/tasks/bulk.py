@@ -11,8 +11,7 @@ import click
 
 from tessera.cli.common import options
 from tessera.cli.common.command_lines import command
-from tessera.cli.common.queue_names import queue_hint
-from tessera.cli.common.unknown_names import expand_task_id, is_unknown_task
+from tessera.cli.common.unknown_names import expand_task_id, is_unknown_task, queue_hint
 from tessera.cli.tasks import handled_failures, next_steps, retries
 from tessera.cli.tasks.next_steps import hint_at_children
 from tessera.cli.tasks.search import filter_options, worker_named

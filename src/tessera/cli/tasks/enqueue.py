@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from tessera import models
-from tessera.cli.common import command_lines, options, queue_names
+from tessera.cli.common import command_lines, options, unknown_names
 from tessera.cli.common.model_options import TASK_HELP
-from tessera.cli.common.queue_names import EXAMPLE_QUEUE, valid_name
+from tessera.cli.common.unknown_names import EXAMPLE_QUEUE, valid_name
 from tessera.cli.tasks.file_options import TASK_FILES, Reading, file_options
 from tessera.cli.tasks.waiting_hints import (
     agents_of,
@@ -244,7 +244,7 @@ def _add(store: Tessera, fields: dict[str, Any], *, creates_queue: bool) -> str:
     except NotFound:
         if not creates_queue:
             raise
-        queue_names.create_if_missing(store, fields["queue"])
+        unknown_names.create_if_missing(store, fields["queue"])
         result = store.door.call("enqueue", request)
     if result.task_id == fields.get("task_id"):
         _require_same(store, fields, has_other_input=isinstance(result, models.EnqueuedElsewise))

@@ -12,7 +12,7 @@ from typing import Any, ClassVar, Final
 
 import click
 
-from tessera.cli.common import command_lines, options, queue_names
+from tessera.cli.common import command_lines, options, unknown_names
 from tessera.cli.common.byte_streams import progress, size_of
 from tessera.cli.tasks import retries
 from tessera.cli.tasks.file_options import Reading
@@ -230,7 +230,7 @@ class QueueImport(FileImport):
 
     def _create_queue(self) -> None:
         if not self._reading.dry_run:
-            queue_names.create_if_missing(self._store, self._queue)
+            unknown_names.create_if_missing(self._store, self._queue)
 
     def _report(self, batches: Iterable[list[str]]) -> None:
         """Print the ids for a program, and only their number for a person."""

@@ -11,7 +11,7 @@ from typing import Final
 
 import click
 
-from tessera.cli.usage.words import STORE_SYNONYMS, CommandLine, resolved
+from tessera.cli.command_table import STORE_SYNONYMS, CommandLine, resolved
 from tessera.core.errors import InvalidRequest
 from tessera.core.locations.store_urls import is_file, is_service
 from tessera.core.runtime import real_runtime
