@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import click
 
 from generators.writing import NOTE, table
+from tessera.cli.help_pages import help_page
 from tessera.cli.main import COMMANDS, REFERENCE, main
-from tessera.cli.usage.help_pages import help_page
 
 _WIDTH = 78  # as in a terminal of 80 columns
 

@@ -9,8 +9,8 @@ import click
 import pytest
 
 from tessera.cli.command_table import SYNONYMS, resolved
+from tessera.cli.help_pages import examples
 from tessera.cli.main import main
-from tessera.cli.usage.help_pages import examples
 from tessera.library import Tessera
 from tests.cli.command_tree import commands
 from tests.cli.conftest import Cli

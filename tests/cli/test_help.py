@@ -13,8 +13,8 @@ import pytest
 
 from tessera.api.operations import SURFACE
 from tessera.cli.command_table import Table
+from tessera.cli.help_pages import AGENT_OPTIONS, COMMON_OPTIONS
 from tessera.cli.main import COMMANDS, MAIN_COMMANDS, SHOWN_AS, main
-from tessera.cli.usage.help_pages import AGENT_OPTIONS, COMMON_OPTIONS
 from tessera.core.limits import PAGE_DEFAULT
 from tests.cli.command_tree import commands
 

@@ -21,8 +21,8 @@ REQUEST_BYTES_MAX = 1 << 18
 MODULES = (
     "tessera.opening",
     "tessera.cli.message.commands",
-    "tessera.cli.service.serve",
-    "tessera.cli.service.wake_metrics",
+    "tessera.cli.service",
+    "tessera.cli.wake.metrics",
     "tessera.cli.workers.apps",
     "tessera.cli.workers.work",
     "tessera.client",

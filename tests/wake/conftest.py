@@ -20,7 +20,7 @@ import pytest
 
 from tessera.testing import World
 from tessera.wake.client import Client
-from tessera.wake.gita.gita_registry import Registry
+from tessera.wake.gita import Registry
 from tessera.wake.server.service import Service
 from tessera.wake.terminals.keyboard import Display, Ended, Keyboard
 from tests.support import preloaded

@@ -15,10 +15,9 @@ import pytest
 
 from tessera.core.documents import agent_files
 from tessera.core.errors import TesseraError
-from tessera.wake import hooks
+from tessera.wake import ack_files, hooks
 from tessera.wake.errors import InvalidRequest, NotFound
 from tessera.wake.message_text import frame
-from tessera.wake.reporting import ack_files
 from tests.wake.conftest import Daemon, Tmux, WakeHarness, until
 from tests.wake.tmux_panes import attach, body_of
 

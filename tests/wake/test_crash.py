@@ -16,7 +16,7 @@ import pytest
 
 import tessera
 from tessera.testing import DEATH, World
-from tessera.wake.endpoints.tmux import target_of
+from tessera.wake.terminals.tmux import target_of
 from tests.system.crash.points import named_in
 from tests.wake.conftest import Tmux, WakeHarness, until
 

@@ -12,7 +12,7 @@ import pytest
 from tessera.core.runtime import real_runtime
 from tessera.testing import World
 from tessera.wake.errors import AmbiguousRepo, InvalidRequest, UnknownRepo
-from tessera.wake.gita.gita_registry import Registry, registry_path
+from tessera.wake.gita import Registry, registry_path
 from tests.support.git_repositories import git, new_repository, new_submodule, new_worktree
 from tests.wake.conftest import WakeHarness, repositories
 from tests.wake.gita_repositories import git_repository

@@ -11,7 +11,7 @@ import pytest
 
 from tessera.core.runtime import real_runtime
 from tessera.wake.errors import InvalidRequest
-from tessera.wake.gita.gita_registry import Registry, with_repository, without_repository
+from tessera.wake.gita import Registry, with_repository, without_repository
 from tests.wake.gita_repositories import git_repository
 
 

@@ -5,7 +5,7 @@ from unittest.mock import AsyncMock
 import psutil
 
 from tessera.wake import states
-from tessera.wake.endpoints.protocol import FileEndpoint
+from tessera.wake.endpoints import FileEndpoint
 from tessera.wake.limits import IDLE_SECONDS
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tessera.wake.endpoints.protocol import WrapperConnection
+from tessera.wake.endpoints import WrapperConnection
 from tests.wake.conftest import Agent, WakeHarness
 
 

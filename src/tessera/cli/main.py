@@ -37,8 +37,8 @@ COMMANDS: Final[Headings] = {
         "rerun": ("tasks.steps", "Run any task again as a new task, optionally from a step."),
         "cancel": ("tasks.commands", "Cancel a task and its unfinished child tasks."),
         "results": ("tasks.results", "List or export the results of a queue."),
-        "questions": ("handover.commands", "List and answer workers' questions, or ask one."),
-        "notes": ("handover.commands", "Add and read notes on tasks and queues."),
+        "questions": ("handover", "List and answer workers' questions, or ask one."),
+        "notes": ("handover", "Add and read notes on tasks and queues."),
     },
     "Monitoring": {
         "status": ("monitoring.status", "Show what needs attention or is running."),
@@ -61,7 +61,7 @@ COMMANDS: Final[Headings] = {
         "unpause": ("queues.commands:resume", "Resume a paused queue."),
         "limits": ("queues.limits", "Set concurrency limits and rate limits."),
         "schedules": ("queues.schedules", "Schedule recurring tasks by cron or interval."),
-        "instructions": ("handover.commands", "Set instructions for the workers of a queue."),
+        "instructions": ("handover", "Set instructions for the workers of a queue."),
     },
     "Coding agents": {
         "init": ("team.init", "Lower-level `team`: only write `swarm.toml`."),
@@ -71,8 +71,8 @@ COMMANDS: Final[Headings] = {
         "redo": ("workers.steering", "Have an agent do a finished task again, with your comment."),
         "take-over": ("workers.steering", "Stop a task's agent, and finish its branch yourself."),
         "try": ("workers.steering", "Prepare a directory in which you can run a task's change."),
-        "review": ("review.commands", "Review agents' branches: approve, reject or request changes."),
-        "accept": ("review.commands", "Accept a coding task that changed nothing."),
+        "review": ("review", "Review agents' branches: approve, reject or request changes."),
+        "accept": ("review", "Accept a coding task that changed nothing."),
         "signing-key": (
             "maintenance.provenance",
             "Print the public key for checking Tessera's signed merges.",
@@ -82,21 +82,21 @@ COMMANDS: Final[Headings] = {
     "Workers": {
         "work": ("workers.work", "Run a command or Python app for each task."),
         "replay": ("workers.replay", "Check unfinished Python tasks against new code."),
-        "claim": ("leases.commands", "Take the next task and lease (reserve) it for a while."),
-        "heartbeat": ("leases.commands", "Extend a task's lease and report progress."),
+        "claim": ("leases", "Take the next task and lease (reserve) it for a while."),
+        "heartbeat": ("leases", "Extend a task's lease and report progress."),
         "heartbeat-batch": ("tasks.batches", "Extend the leases of many tasks."),
-        "read-lease": ("leases.commands", "Read a claimed task's input in chunks, if it is large."),
-        "submit": ("leases.commands", "Submit a task's result."),
+        "read-lease": ("leases", "Read a claimed task's input in chunks, if it is large."),
+        "submit": ("leases", "Submit a task's result."),
         "submit-batch": ("tasks.batches", "Submit the results of many tasks."),
-        "split": ("leases.commands", "Split a task into up to 100 child tasks."),
-        "fan-out": ("leases.commands", "Like `split`, but for up to 10,000 child tasks."),
-        "park": ("leases.commands", "Suspend a task until someone answers its question."),
-        "resume": ("leases.commands", "Answer a waiting task's question so that it continues."),
-        "release": ("leases.commands", "Return a task to its queue without counting a failure."),
-        "jobs": ("leases.jobs", "Record and list a task's LLM calls and their costs."),
+        "split": ("leases", "Split a task into up to 100 child tasks."),
+        "fan-out": ("leases", "Like `split`, but for up to 10,000 child tasks."),
+        "park": ("leases", "Suspend a task until someone answers its question."),
+        "resume": ("leases", "Answer a waiting task's question so that it continues."),
+        "release": ("leases", "Return a task to its queue without counting a failure."),
+        "jobs": ("jobs", "Record and list a task's LLM calls and their costs."),
         "lite": ("lite", "Claim tasks with a verifiable proof."),
         "wake": ("wake", "Wake idle agents when they have work or mail."),
-        "guide": ("leases.guide", "Print a one-page guide to working on tasks, for agents."),
+        "guide": ("guide", "Print a one-page guide to working on tasks, for agents."),
     },
     "Documents and files": {
         "records": ("data.records", "Store versioned JSON documents by key."),
@@ -108,12 +108,12 @@ COMMANDS: Final[Headings] = {
         "reflex": ("data.search", "Save solutions to known problems, for agents to look up."),
     },
     "Server and access": {
-        "serve": ("service.serve", "Start the web UI and the HTTP API, and print a sign-in link."),
-        "sign-in": ("access.keys", "Print a link that signs you in to the web UI."),
-        "openapi": ("service.serve", "Print the OpenAPI description of the HTTP API."),
+        "serve": ("service", "Start the web UI and the HTTP API, and print a sign-in link."),
+        "sign-in": ("access", "Print a link that signs you in to the web UI."),
+        "openapi": ("service", "Print the OpenAPI description of the HTTP API."),
         "mcp": ("mcp.commands", "Lower-level `team`: give one program Tessera's tools."),
-        "keys": ("access.keys", "Issue, list and revoke API keys."),
-        "key-approvals": ("access.keys", "Approve the creation of a high-risk API key."),
+        "keys": ("access", "Issue, list and revoke API keys."),
+        "key-approvals": ("access", "Approve the creation of a high-risk API key."),
     },
     "Maintenance": {
         "doctor": ("maintenance.commands", "Diagnose problems with the store."),
@@ -217,7 +217,7 @@ class Commands(Table):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the options before the command, after replacing the synonyms of `--store`."""
         if any(word.partition("=")[0] in STORE_SYNONYMS for word in args):
-            from tessera.cli.usage import store_synonyms
+            from tessera.cli import store_synonyms
 
             args = store_synonyms.replaced(ctx, args)
         return super().parse_args(ctx, args)
@@ -244,7 +244,7 @@ class Commands(Table):
         try:
             return super().invoke(ctx)
         except click.UsageError as error:
-            from tessera.cli.usage.help_pages import with_examples
+            from tessera.cli.help_pages import with_examples
 
             raise with_examples(error) from None
         except TesseraError as error:
@@ -282,7 +282,7 @@ def help_(ctx: click.Context, words: tuple[str, ...], list_all: bool) -> None:
     Example:
       tessera help tasks list
     """
-    from tessera.cli.usage.help_pages import help_page
+    from tessera.cli.help_pages import help_page
 
     ctx = ctx.find_root()
     if list_all and not words:

@@ -14,10 +14,9 @@ from typing import Any, Final
 from tessera.agent_programs import PROGRAMS
 from tessera.core.runtime import Runtime
 from tessera.storage import disk_checks
-from tessera.wake import delay_reasons, on_demand, presence, states
+from tessera.wake import delay_reasons, gita, on_demand, presence, states
 from tessera.wake.client import Client
 from tessera.wake.errors import NoService, WakeError
-from tessera.wake.gita import gita_registry
 from tessera.wake.limits import SECOND_MS
 from tessera.wake.paths import state_directory
 from tessera.wake.sessions import claude, codex
@@ -64,7 +63,7 @@ def _service(client: Client, is_on_demand: bool) -> Iterator[Finding]:
     try:
         info = client.ping()
         yield Finding("service", True, f"listening on {client.path}, process {info['pid']}")
-        local_path = str(gita_registry.registry_path())
+        local_path = str(gita.registry_path())
         service_path = info["gita"]["path"]
         if local_path != service_path:
             yield Finding(
@@ -148,7 +147,7 @@ def _codex() -> Iterator[Finding]:
 
 
 def _registry(runtime: Runtime) -> Iterator[Finding]:
-    registry = gita_registry.user_registry(runtime)
+    registry = gita.user_registry(runtime)
     count = registry.count()
     detail = (
         f"{count} repositories in {registry.path}" if count else f"{registry.path} is empty: gita add PATH"

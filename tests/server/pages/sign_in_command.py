@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from click.testing import CliRunner, Result
 
-from tessera.cli.access.keys import sign_in
+from tessera.cli.access import sign_in
 from tests.server.running import HOST, RunningService
 
 

@@ -14,7 +14,7 @@ from click.testing import CliRunner
 
 import tessera
 from tessera.access.sign_in import Recipient, Redemption, redeem_link
-from tessera.cli.access.keys import sign_in
+from tessera.cli.access import sign_in
 from tessera.core.errors import Forbidden, ScopeDenied, Unauthorized
 from tessera.core.limits import SIGN_IN_LINK_SECONDS
 from tessera.core.locations import service_address

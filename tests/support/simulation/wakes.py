@@ -11,9 +11,9 @@ from typing import Any
 from tessera.team.waking.bridge import Bridge
 from tessera.team.waking.rules import Rule, queue_rule
 from tessera.wake import states
-from tessera.wake.endpoints.protocol import ALIVE, Liveness
+from tessera.wake.endpoints import ALIVE, Liveness
 from tessera.wake.errors import NoService
-from tessera.wake.gita.gita_registry import Registry
+from tessera.wake.gita import Registry
 from tessera.wake.server.service import Service
 from tests.support.simulation.cluster import Cluster, Node
 from tests.support.simulation.scheduler import Process, unsimulated

@@ -8,10 +8,10 @@ import msgspec
 import pytest
 
 from tessera.core.runtime import real_runtime
-from tessera.wake.endpoints.tmux import TmuxEndpoint, target_of
 from tessera.wake.errors import InvalidRequest
 from tessera.wake.message_text import sanitise
 from tessera.wake.storage import deliveries
+from tessera.wake.terminals.tmux import TmuxEndpoint, target_of
 from tests.wake.conftest import HERE, Daemon, Log, Tmux, WakeHarness, until
 from tests.wake.tmux_panes import attach, body_of, until_deferred
 

@@ -23,8 +23,8 @@ from click.testing import CliRunner
 
 import tessera
 from tessera.changes.reviews.verdicts import REQUEST_CHANGES, Verdict
+from tessera.cli import pending_reviews
 from tessera.cli.main import main
-from tessera.cli.review import lookup
 from tessera.repository.git.checkout import GIT_VERSION_MIN
 from tessera.team.demo import scratch
 from tessera.team.demo.story import Story
@@ -273,8 +273,10 @@ def test_a_user_requests_changes_elsewhere_and_then_rejects(tmp_path: Path, home
     with in_terminal(repository.parent, home) as terminal:
         terminal.expect(PROMPT)
         with tessera.open(path) as store:
-            (entry,) = lookup.waiting(store).reviews
-            lookup.of_task(store, entry.task_id).decide(store, Verdict(REQUEST_CHANGES, "Shorter.", ()))
+            (entry,) = pending_reviews.waiting(store).reviews
+            pending_reviews.of_task(store, entry.task_id).decide(
+                store, Verdict(REQUEST_CHANGES, "Shorter.", ())
+            )
         terminal.expect("(answered elsewhere)")
         terminal.answer(PROMPT, "no")
         terminal.expect('- "Estimate reading time" is commit')

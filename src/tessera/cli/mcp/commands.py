@@ -113,7 +113,7 @@ def install(
       tessera mcp install claude --skill
     """
     from tessera.cli.common.agent_files import change
-    from tessera.cli.leases.guide import change_skill
+    from tessera.cli.guide import change_skill
     from tessera.cli.mcp import registration
     from tessera.team.setup import mcp_config
 

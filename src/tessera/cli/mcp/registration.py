@@ -28,7 +28,7 @@ from tessera.core.models import decode
 from tessera.team.setup import mcp_config, permission_rules, set_up_record
 from tessera.team.setup.mcp_config import installed_programs, start_command
 from tessera.team.setup.set_up_record import Installed
-from tessera.wake.gita import gita_registry
+from tessera.wake import gita
 
 _NEXT: Final = """\
 This repository is set up. Start or restart an agent in it, and add a task from another terminal:
@@ -228,8 +228,8 @@ def _plan_installation(
     url = _store_to_record(repository, url)
     key = key_file and options.read_key(key_file)
     before = set_up_record.read(repository)
-    registry = gita_registry.registry_path()
-    registration = _edit(registry, lambda: gita_registry.with_repository(registry, repository.main)[0])
+    registry = gita.registry_path()
+    registration = _edit(registry, lambda: gita.with_repository(registry, repository.main)[0])
     changes = [*_store_changes(repository, url, key, queues), *registration]
 
     earlier = before.server(client, name) or Installed(client, name, queues, [])
@@ -295,8 +295,8 @@ def _plan_removal(repository: Repository, installed: Installed) -> Plan:
     if _may_have_added_file(installed) and not is_shared:
         changes += _exclusion(client, repository, excludes=False)
     if before.registered and not others:
-        registry = gita_registry.registry_path()
-        changes += _edit(registry, partial(gita_registry.without_repository, registry, repository.main))
+        registry = gita.registry_path()
+        changes += _edit(registry, partial(gita.without_repository, registry, repository.main))
 
     def apply() -> None:
         _run(changes)

@@ -92,7 +92,7 @@ class Agents(AgentReasons):
         """Report a missing bridge, if the repository is in gita and an agent has the tools."""
         if self._repository is None:
             return None
-        from tessera.wake.gita.gita_registry import user_registry
+        from tessera.wake.gita import user_registry
 
         if user_registry(real_runtime()).name_of(self._repository.root) is None:
             return None

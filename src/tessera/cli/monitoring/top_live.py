@@ -16,6 +16,7 @@ from rich.text import Text
 
 from tessera.changes import steering
 from tessera.changes.names import with_landings
+from tessera.cli import pending_reviews
 from tessera.cli.common import render, text_layout
 from tessera.cli.common.text_layout import Group, Renderable
 from tessera.cli.common.user_decisions import require_right_to_answer
@@ -23,8 +24,7 @@ from tessera.cli.monitoring.dashboard import Dashboard, read_dashboard
 from tessera.cli.monitoring.rows import Row
 from tessera.cli.monitoring.terminal_keys import Keys
 from tessera.cli.monitoring.top_screen import Window, body
-from tessera.cli.review import lookup
-from tessera.cli.review.screen import ReviewScreen
+from tessera.cli.review_screen import ReviewScreen
 from tessera.cli.workers.steering import person
 from tessera.core.documents.exact_json import document
 from tessera.core.errors import TesseraError
@@ -236,7 +236,7 @@ class LiveView:
         question_id = self._row.question_id
         screen = self._review_screen
         if screen is None or screen.pending.question.question_id != question_id:
-            pending = lookup.of_question(self._store, self._store.question(question_id))
+            pending = pending_reviews.of_question(self._store, self._store.question(question_id))
             screen = self._review_screen = ReviewScreen(self._store, pending, self._console)
         self._message = screen.run()
         self._user_selected = not self._message

@@ -8,9 +8,9 @@ from typing import Any, get_args
 import click
 
 from tessera.changes.reviews.verdicts import Decision
+from tessera.cli import pending_reviews
+from tessera.cli import review as reviews
 from tessera.cli.common import answers, options, text_layout
-from tessera.cli.review import commands as reviews
-from tessera.cli.review import lookup
 from tessera.cli.tasks.coding_queues import coding_queues
 from tessera.core.errors import InvalidState, NotFound
 from tessera.core.text.safe_text import shortened, visible
@@ -61,12 +61,12 @@ def answer(
     if any(verdict.values()) and not (given and asked.purpose == "review"):
         raise click.UsageError("--commit, --message and --comment apply only to the verdict of a review")
     if asked.purpose == "review":
-        pending = lookup.of_question(store, asked)
+        pending = pending_reviews.of_question(store, asked)
         if given:
             decision = click.Choice(get_args(Decision)).convert(answers.text_or_json(given[0]), None, None)
             emit(reviews.decide(store, pending, decision, worker=worker, **verdict))
         else:
-            emit(pending, wire=lookup.json_document(pending))
+            emit(pending, wire=pending_reviews.json_document(pending))
     elif given:
         from tessera.cli.common.user_decisions import require_right_to_answer
         from tessera.team.joined.calling_agent import calling_agent
@@ -92,7 +92,7 @@ def _question(store: Tessera, name: str) -> Question:
     """Return the question with the id `name`, or else the only one that the task `name` waits for."""
     with suppress(NotFound):
         return store.question(name)
-    found = lookup.questions_about(store, name)
+    found = pending_reviews.questions_about(store, name)
     if not found:
         task = store.task(name, follow=True)
         advice = f"tessera tell {name} TEXT" if task.wait_reason == "messages" else f"tessera logs {name}"

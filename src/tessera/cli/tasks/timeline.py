@@ -20,7 +20,7 @@ from tessera.changes import lookups
 from tessera.changes.lookups import REQUEUES_MAX
 from tessera.cli.common import answer_text, text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, moment, view
-from tessera.cli.handover.commands import progress_text
+from tessera.cli.handover import progress_text
 from tessera.cli.tasks import step_views
 from tessera.cli.tasks.views import shown_state
 from tessera.core.canonical_json import json_text

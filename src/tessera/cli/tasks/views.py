@@ -227,7 +227,7 @@ def _handover_fields(lease: models.Lease) -> dict[str, str | None]:
     """
     if not isinstance(lease.handover, models.Handover):
         return {}
-    from tessera.cli.handover.commands import facts
+    from tessera.cli.handover import facts
 
     return facts(lease.handover)
 

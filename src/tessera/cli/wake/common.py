@@ -84,7 +84,7 @@ def current_repo(runtime: Runtime, alternative: str = "--repo") -> str:
 
     `gita` is a third-party command-line tool that keeps a list of the user's repositories.
     """
-    from tessera.wake.gita.gita_registry import user_registry
+    from tessera.wake.gita import user_registry
 
     name = user_registry(runtime).name_of(Path.cwd())
     if name is None:

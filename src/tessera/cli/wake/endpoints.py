@@ -85,7 +85,7 @@ def _warn_of_unknown(repos: list[str], runtime: Runtime) -> None:
     The wake service only accepts repositories that gita knows. Without this warning, `tessera wake run` would
     keep trying to register and the user would not know why no prompts arrive.
     """
-    from tessera.wake.gita.gita_registry import user_registry
+    from tessera.wake.gita import user_registry
 
     registry = user_registry(runtime)
     for name in repos:
@@ -163,7 +163,7 @@ def _pane(options: dict[str, Any]) -> tuple[str, dict[str, Any], str]:
 
     import msgspec
 
-    from tessera.wake.endpoints import tmux
+    from tessera.wake.terminals import tmux
 
     socket = options["tmux_socket"] or os.environ.get("TMUX", "").split(",")[0]
     pane = options["pane"] or os.environ.get("TMUX_PANE")

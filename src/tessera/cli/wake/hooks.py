@@ -96,6 +96,6 @@ def mcp(client: Client) -> None:
     Example:
       claude mcp add tessera-wake -- tessera wake mcp
     """
-    from tessera.wake.reporting.mcp_server import serve
+    from tessera.wake.mcp_server import serve
 
     serve(client)

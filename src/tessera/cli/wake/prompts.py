@@ -17,7 +17,7 @@ from tessera.wake import delay_reasons
 from tessera.wake.client import Client, find_endpoint
 from tessera.wake.delay_reasons import SENTENCES, explained, why, word
 from tessera.wake.errors import BodyTooLarge, NoService, UnknownRepo
-from tessera.wake.gita.gita_registry import user_registry
+from tessera.wake.gita import user_registry
 from tessera.wake.limits import BODY_BYTES_MAX
 
 REACHED: Final = {
@@ -198,7 +198,7 @@ def ack(client: Client, emit: Any, message_ids: tuple[str, ...], note: str | Non
     Example:
       tessera wake ack m_0123456789abcdef
     """
-    from tessera.wake.reporting import ack_files
+    from tessera.wake import ack_files
 
     for message_id in message_ids:
         try:

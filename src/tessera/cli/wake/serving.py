@@ -35,8 +35,7 @@ def serve(until_unused: bool) -> None:
     import logging
 
     from tessera.core.runtime import real_runtime
-    from tessera.wake import on_demand
-    from tessera.wake.gita import gita_registry
+    from tessera.wake import gita, on_demand
     from tessera.wake.paths import run_directory, state_directory
     from tessera.wake.server import daemon
 
@@ -46,7 +45,7 @@ def serve(until_unused: bool) -> None:
     code = daemon.serve(
         run_directory(),
         state_directory(),
-        gita_registry.registry_path(),
+        gita.registry_path(),
         real_runtime(),
         lambda path: click.echo(f"listening on {path}"),
         until_unused=until_unused,

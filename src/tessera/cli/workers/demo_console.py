@@ -18,7 +18,7 @@ from typing import Final
 import click
 
 from tessera.changes.reviews.verdicts import APPROVE, REJECT, Decision, Verdict
-from tessera.cli.review import lookup
+from tessera.cli import pending_reviews
 from tessera.core.errors import InvalidState, NotFound
 from tessera.queue.models import Question
 from tessera.team.agents.launching.programs import TESSERA
@@ -81,7 +81,7 @@ def _invite(place: scratch.Scratch, story: Story) -> None:
 def _decide(story: Story, asked: Question) -> None:
     """Show the changed lines that are not blank, and record the user's verdict unless it comes elsewhere."""
     with suppress(InvalidState, NotFound):  # it has just been answered in the web UI
-        pending = lookup.of_question(story.store, asked)
+        pending = pending_reviews.of_question(story.store, asked)
         for file in pending.review.diff.files:
             click.echo(labelled("", file.path))
             for sign, code in re.findall(r"^([+-])(.+)", file.patch, re.MULTILINE):

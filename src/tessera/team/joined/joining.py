@@ -35,9 +35,8 @@ from tessera.team.joined.programs.agent import SINGLE_RUN, Agent
 from tessera.team.joined.programs.claude import Claude
 from tessera.team.joined.programs.codex import Codex
 from tessera.team.joined.programs.opencode import Opencode
-from tessera.wake import paths, presence
+from tessera.wake import gita, paths, presence
 from tessera.wake.client import Client
-from tessera.wake.gita import gita_registry
 from tessera.wake.on_demand import ServiceStarter
 from tessera.wake.processes import program_name
 from tessera.wake.sessions import claude, running_programs
@@ -115,7 +114,7 @@ class OwnSessions:
     def _team(self, agent: Agent) -> Team:
         url = self._launch.url
         here = Path.cwd()
-        registry = gita_registry.Registry(gita_registry.registry_path(agent.environ), self._runtime)
+        registry = gita.Registry(gita.registry_path(agent.environ), self._runtime)
 
         def open_store(thread: str) -> Tessera:
             if not is_service(url):

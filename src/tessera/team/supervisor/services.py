@@ -27,8 +27,7 @@ from tessera.repository.config import TeamConfig
 from tessera.repository.git import state_directory
 from tessera.repository.git.checkout import CONTROL_DIRECTORY, Checkout
 from tessera.team.agents.launching.programs import TESSERA
-from tessera.wake import Client, WakeError
-from tessera.wake.gita import gita_registry
+from tessera.wake import Client, WakeError, gita
 
 KEY_FILE: Final = "key"
 RENEW_DAYS: Final = 7  # before expiry. The old key stays valid until then, so its sessions continue.
@@ -69,7 +68,7 @@ def needs_wake_service(settings: TeamConfig, root: Path, env: Mapping[str, str],
     - No wake service is running yet.
     - The repository is registered with gita, the multi-repository tool whose list the service uses.
     """
-    registry = gita_registry.Registry(gita_registry.registry_path(env), runtime)
+    registry = gita.Registry(gita.registry_path(env), runtime)
     if any(block.live for block in settings.agents) and registry.name_of(root) is not None:
         try:
             Client().ping()

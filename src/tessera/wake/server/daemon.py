@@ -15,9 +15,9 @@ from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
 from tessera.core.system.asyncio_waits import cancel_all, wait_until_set
 from tessera.wake import protocol, states
-from tessera.wake.endpoints.protocol import WrapperConnection
+from tessera.wake.endpoints import WrapperConnection
 from tessera.wake.errors import Busy, Internal, InvalidRequest, LineTooLong, ShuttingDown, TimedOut, WakeError
-from tessera.wake.gita.gita_registry import Registry
+from tessera.wake.gita import Registry
 from tessera.wake.limits import (
     CONNECTIONS_MAX,
     DELIVERIES_MAX,
@@ -30,8 +30,8 @@ from tessera.wake.limits import (
 )
 from tessera.wake.paths import make_private
 from tessera.wake.server.service import Service
+from tessera.wake.server.socket import Listener, check_peer, listen
 from tessera.wake.storage import endpoint_registry, queries
-from tessera.wake.system.socket import Listener, check_peer, listen
 
 log = get_logger("tessera.wake")
 REPLACED_EXIT: Final = 3  # The socket was removed or replaced, so a supervisor should restart us.

@@ -19,7 +19,7 @@ import msgspec
 from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
 from tessera.wake import states
-from tessera.wake.endpoints.protocol import (
+from tessera.wake.endpoints import (
     ALIVE,
     INTERRUPTING,
     Endpoint,
@@ -31,7 +31,6 @@ from tessera.wake.endpoints.protocol import (
     WrapperConnection,
     owner_liveness,
 )
-from tessera.wake.endpoints.tmux import TmuxEndpoint
 from tessera.wake.errors import Storage
 from tessera.wake.limits import (
     BLOCKED_US,
@@ -52,6 +51,7 @@ from tessera.wake.sessions.live_sessions import LiveSessions
 from tessera.wake.storage import deliveries, endpoint_registry
 from tessera.wake.storage.rows import EndpointRow, MessageRow
 from tessera.wake.storage.store import Transaction
+from tessera.wake.terminals.tmux import TmuxEndpoint
 
 log = get_logger("tessera.wake")
 Run = Callable[..., Awaitable[Any]]

@@ -16,20 +16,19 @@ from msgspec.structs import replace
 from tessera.core.loggers import get_logger
 from tessera.core.names import VERSION
 from tessera.core.runtime import Runtime
-from tessera.wake import limits, protocol
+from tessera.wake import ack_files, limits, protocol
 from tessera.wake.capture_log import PAGE, Capture, missing, newest_known
-from tessera.wake.endpoints.protocol import FileTarget, HookTarget
-from tessera.wake.endpoints.tmux import TmuxTarget
+from tessera.wake.endpoints import FileTarget, HookTarget
 from tessera.wake.errors import InvalidRequest, NotFound, Unavailable, UnknownOp, WakeError
-from tessera.wake.gita.gita_registry import Registry
+from tessera.wake.gita import Registry
 from tessera.wake.presence import Presence
-from tessera.wake.reporting import ack_files
 from tessera.wake.server.dispatch import Dispatcher
+from tessera.wake.server.socket import peer_check
 from tessera.wake.sessions.live_sessions import LiveSessions
 from tessera.wake.storage import admission, deliveries, endpoint_registry, queries
 from tessera.wake.storage.store import Store, Transaction
 from tessera.wake.storage.task_texts import remove_task_texts
-from tessera.wake.system.socket import peer_check
+from tessera.wake.terminals.tmux import TmuxTarget
 
 log = get_logger("tessera.wake")
 T = TypeVar("T")

@@ -25,9 +25,9 @@ from tessera.wake import states
 from tessera.wake.errors import Forbidden
 from tessera.wake.limits import SOCKET_SECONDS_MAX
 from tessera.wake.processes import started
+from tessera.wake.server.socket import check_peer
 from tessera.wake.sessions.session import Place, Session, Status
 from tessera.wake.sessions.transcripts import delivered_ids, last_lines, matching_entries
-from tessera.wake.system.socket import check_peer
 
 PROGRAM: Final = CLAUDE.name
 home_of: Final = CLAUDE.config_directory

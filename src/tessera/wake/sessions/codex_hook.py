@@ -17,8 +17,8 @@ import psutil
 from tessera.agent_programs.codex import CODEX
 from tessera.core.runtime import Runtime
 from tessera.core.system.processes import PROCESS_ERRORS
+from tessera.wake import gita
 from tessera.wake.client import ENDPOINT_VARIABLE, Client
-from tessera.wake.gita import gita_registry
 from tessera.wake.limits import SESSION_ACK_SECONDS
 from tessera.wake.processes import program_name, started
 from tessera.wake.sessions import running_programs
@@ -59,7 +59,7 @@ def register(
     folder = payload.get("cwd")
     if not isinstance(session, str) or not isinstance(folder, str):
         return None
-    repo = gita_registry.user_registry(runtime).name_of(Path(folder))
+    repo = gita.user_registry(runtime).name_of(Path(folder))
     agent = _agent()
     if (
         repo is None

@@ -19,8 +19,8 @@ import msgspec
 from tessera.core.names import VERSION
 from tessera.wake.errors import Forbidden
 from tessera.wake.limits import SOCKET_SECONDS_MAX
+from tessera.wake.server.socket import check_peer
 from tessera.wake.sessions.session import Status
-from tessera.wake.system.socket import check_peer
 
 if TYPE_CHECKING:  # Imported lazily, because it would account for a fifth of the service's start-up time.
     from websockets.sync.client import ClientConnection

@@ -21,7 +21,7 @@ from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
 from tessera.wake import states
 from tessera.wake.delay_reasons import explained
-from tessera.wake.gita.gita_registry import Registry
+from tessera.wake.gita import Registry
 from tessera.wake.limits import ATTEMPTS_DEFAULT, SECOND_MS, SESSION_ACK_SECONDS
 from tessera.wake.presence import Member, Presence
 from tessera.wake.processes import is_running

@@ -12,11 +12,11 @@ from rich.text import Text
 
 from tessera.changes.reviews import display
 from tessera.changes.reviews.verdicts import APPROVE, REJECT, REQUEST_CHANGES, Comment, Decision, Verdict
+from tessera.cli import pending_reviews
 from tessera.cli.common import render
 from tessera.cli.monitoring.terminal_keys import Keys
 from tessera.cli.monitoring.top_screen import Window
-from tessera.cli.review import lookup
-from tessera.cli.review.lookup import Pending
+from tessera.cli.pending_reviews import Pending
 from tessera.core.errors import TesseraError
 from tessera.core.text.safe_text import visible
 from tessera.library import Tessera
@@ -35,7 +35,9 @@ class ReviewScreen:
         self._console = console
         self._window = Window()
         self._drafts: dict[tuple[str, int], Comment] = {}
-        self._lines: list[tuple[Text, lookup.Row]] = []  # a long row is wrapped, so that nothing is hidden
+        self._lines: list[
+            tuple[Text, pending_reviews.Row]
+        ] = []  # a long row is wrapped, so that nothing is hidden
         self._cursor = self._first = 0
         self._message = ""
         self._shows_whole = False
@@ -83,13 +85,13 @@ class ReviewScreen:
                 self._move(key)
 
     @property
-    def _row(self) -> lookup.Row:
+    def _row(self) -> pending_reviews.Row:
         return self._lines[self._cursor][1]
 
     def _lay_out(self) -> None:
         width = max(1, self._console.width - len(_CURSOR))
         self._lines = []
-        for row in lookup.display_rows(
+        for row in pending_reviews.display_rows(
             self.pending.review, list(self._drafts.values()), whole=self._shows_whole
         ):
             text = Text.assemble(*row.parts)

@@ -13,7 +13,7 @@ from tessera.cli.common import options
 
 if TYPE_CHECKING:
     from tessera.changes.reviews.verdicts import Decision
-    from tessera.cli.review.lookup import Decided, Pending
+    from tessera.cli.pending_reviews import Decided, Pending
     from tessera.library import Tessera
 
 _LINE_COMMENT: Final = re.compile(r"(.+?):(-?[1-9][0-9]{0,8}):\s*(\S.*)", re.DOTALL)
@@ -75,9 +75,9 @@ def list_reviews(store: Tessera, emit: Any, queue: str | None) -> None:
     Example:
       tessera review list --json | jq -r '.reviews[].task_id'
     """
-    from tessera.cli.review import lookup
+    from tessera.cli import pending_reviews
 
-    emit(lookup.waiting(store, queue))
+    emit(pending_reviews.waiting(store, queue))
 
 
 @review.command()
@@ -94,10 +94,10 @@ def show(store: Tessera, emit: Any, task_id: str, whole: bool) -> None:
     Example:
       FORCE_COLOR=1 tessera review show fix-parser | less -R
     """
-    from tessera.cli.review import lookup
+    from tessera.cli import pending_reviews
 
-    pending = lookup.of_task(store, task_id)
-    emit(replace(pending, shows_whole=whole), wire=lookup.json_document(pending))
+    pending = pending_reviews.of_task(store, task_id)
+    emit(replace(pending, shows_whole=whole), wire=pending_reviews.json_document(pending))
 
 
 @review.command()
@@ -146,9 +146,9 @@ def reject(store: Tessera, emit: Any, **given: Any) -> None:
 
 
 def _decide(store: Tessera, emit: Any, decision: Decision, *, task_id: str, **given: Any) -> None:
-    from tessera.cli.review import lookup
+    from tessera.cli import pending_reviews
 
-    emit(decide(store, lookup.of_task(store, task_id), decision, **given))
+    emit(decide(store, pending_reviews.of_task(store, task_id), decision, **given))
 
 
 def decide(
@@ -186,9 +186,9 @@ def accept(store: Tessera, emit: Any, task_id: str, refuse: bool) -> None:
       tessera accept fix-parser
     """
     from tessera.changes.acceptance import ACCEPT, REFUSE
+    from tessera.cli import pending_reviews
     from tessera.cli.common.user_decisions import require_right_to_answer
-    from tessera.cli.review import lookup
 
-    question_id = lookup.acceptance_of(store, task_id).question_id
+    question_id = pending_reviews.acceptance_of(store, task_id).question_id
     require_right_to_answer(store, question_id)
     emit(store.answer(question_id, REFUSE if refuse else ACCEPT))

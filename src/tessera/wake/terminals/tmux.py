@@ -21,7 +21,7 @@ import msgspec
 
 from tessera.core.runtime import Runtime
 from tessera.wake import states
-from tessera.wake.endpoints.protocol import ALIVE, Gate, Liveness
+from tessera.wake.endpoints import ALIVE, Gate, Liveness
 from tessera.wake.limits import (
     ENTER_PAUSES_US,
     PLAIN_LINE_BYTES_MAX,

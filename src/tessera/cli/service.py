@@ -72,7 +72,7 @@ def serve(
       TESSERA_LOG                     log format: text or json (text)
       TESSERA_LOG_REQUESTS            requests to log: all or errors (all)
     """
-    from tessera.cli.service.wake_metrics import wake_gauges
+    from tessera.cli.wake.metrics import wake_gauges
     from tessera.core.locations.store_urls import resolve_store_url
     from tessera.server import entry_points
     from tessera.team.joined import user_address

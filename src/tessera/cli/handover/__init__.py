@@ -1,1 +1,0 @@
-"""Commands for notes, questions and queue instructions."""

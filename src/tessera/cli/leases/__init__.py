@@ -1,1 +1,0 @@
-"""Commands that a worker runs while it holds a lease."""

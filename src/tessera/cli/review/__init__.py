@@ -1,1 +1,0 @@
-"""`tessera review`, and the review screen of `tessera top`."""

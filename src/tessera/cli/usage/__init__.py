@@ -1,1 +1,0 @@
-"""Synonyms, help pages and the next step after a mistake, for all commands."""

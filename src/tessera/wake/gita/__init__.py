@@ -1,1 +1,0 @@
-"""Read and edit the registry of repositories that the `gita` tool keeps."""

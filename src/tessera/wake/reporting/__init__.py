@@ -1,1 +1,0 @@
-"""How agents and bridges report their activity, and acknowledge wake-up prompts."""

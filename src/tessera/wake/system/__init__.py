@@ -1,1 +1,0 @@
-"""What the operating system knows about processes and their terminals."""
