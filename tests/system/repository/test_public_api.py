@@ -15,6 +15,7 @@ import griffe
 import pytest
 
 import tessera
+from tessera.durable.stored import classes
 from tests.support.last_release import released_source
 
 pytestmark = pytest.mark.costly
@@ -29,10 +30,12 @@ ACCEPTED = {
     "tessera.client.asynchronous.AsyncClient.__getattr__",
     "tessera.client.asynchronous.AsyncTessera.__getattr__",
     "tessera.client.synchronous.Client.__getattr__",
-    "tessera.search.models.SearchHits.coverage",
-    "tessera.maintenance.models.Exported.format_needed",
+    "tessera.features.search.models.SearchHits.coverage",
+    "tessera.features.upkeep.models.Exported.format_needed",
     "tessera.api.maintenance.ExportMethods.export_entries",
-    "tessera.api.tessera.Tessera.__getattr__",
+    "tessera.library.tessera.Tessera.__getattr__",
+    "tessera.durable.coding_agents.CodingAgent.__init__",  # its default is the same, under another name
+    "tessera.worker.context.Context.__init__",  # internal: only a worker creates a context
 }
 IMPORT = re.compile(r"\b(?:from tessera[\w.]* import (?:\([^)]*\)|[\w, *]+)|import tessera(?:\.\w+)+)")
 
@@ -61,11 +64,17 @@ def public_modules(module: griffe.Module) -> Iterator[griffe.Module]:
             yield from public_modules(member)
 
 
+def present_class(path: str) -> type:
+    """Return the class that the last release had at a dotted path. One of Tessera's may have moved."""
+    module, _, name = path.rpartition(".")
+    return classes.find(f"{module}:{name}") if path.startswith("tessera.") else resolve_name(path)
+
+
 def has_lost_no_public_base(change: griffe.Breakage) -> bool:
     """Return True if the bases that Griffe reports as removed are Tessera's own mixins, or remain."""
     return change.kind is griffe.BreakageKind.CLASS_REMOVED_BASE and all(
         base.canonical_path.startswith(("tessera.api.", "tessera.library."))
-        or issubclass(resolve_name(change.obj.path), resolve_name(base.canonical_path))
+        or issubclass(resolve_name(change.obj.path), present_class(base.canonical_path))
         for base in change.old_value
     )
 
@@ -150,5 +159,7 @@ def test_examples_and_guides_import_only_public_names() -> None:
 
 def test_internal_imports_are_found() -> None:
     """Every form of import is recognized."""
-    text = "import tessera.core\n  from tessera import (\n App,\n app)\nfrom tessera.worker.claim_loop import A as B"
-    assert internal_imports(text) == ["tessera.core", "tessera.opening", "tessera.worker.claim_loop.A"]
+    text = (
+        "import tessera.core\n  from tessera import (\n App,\n app)\nfrom tessera.worker.slots import A as B"
+    )
+    assert internal_imports(text) == ["tessera.core", "tessera.app", "tessera.worker.slots.A"]
