@@ -16,6 +16,7 @@ from tessera.queue.models import TaskRef
 from tessera.testing import World
 from tests.changes.board_queries import read
 from tests.monitoring.alerts.rules import poll_once
+from tests.support.team.fixtures import REAL_POPEN
 from tests.support.team_store import SampleTeam, fill
 
 
@@ -102,7 +103,8 @@ def test_a_truncated_board_says_so_and_has_whole_cards(
     assert (board.is_complete, board.cards["working"][0].last_id) == (False, again)
 
 
-def test_a_claim_loads_only_what_it_needs_to_follow_a_change() -> None:
+def test_a_claim_loads_only_what_it_needs_to_follow_a_change(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(subprocess, "Popen", REAL_POPEN)  # a fork has already imported everything
     program = "import sys, tessera.queue.claiming.needed_work; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
     assert not {"tessera.library", "tessera.changes.state", "tessera.changes.lookups"} & {

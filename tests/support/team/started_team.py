@@ -81,7 +81,9 @@ class Lead(McpClient):
         return seen[0]
 
     def result(self, task_id):
-        return self.until(task_id, r"\| (done by|ended without|failed|was cancelled)")
+        return self.until(
+            task_id, r"\| (done by|ended without|is still landed|failed|was (cancelled|rejected))"
+        )
 
     def ask(self, *steps, **arguments):
         """Delegate, and return the agent's answer without its quoting."""

@@ -64,11 +64,19 @@ def test_the_sender_is_woken_only_when_the_work_has_landed(cluster, store, lead)
     assert "commit beef" in lead.call("status", task_id=lead.task_id)
 
 
-def test_work_that_cannot_land_has_failed(cluster, store, lead):
+def test_work_that_a_person_refuses_is_rejected(cluster, store, lead):
     finish(store, "q.landing", NOT_LANDED)
     cluster.sleep(10)
 
-    assert "failed, and is not retried again:\n> The check fails." in lead.reports[0]
+    assert "was rejected:\n> The check fails." in lead.reports[0]
+
+
+def test_work_that_cannot_land_has_failed(cluster, store, lead):
+    lease = store.claim("q.landing", "w")
+    store.submit(lease.task_id, lease.fencing_token, None, "k", ok=False, error="It broke.", retry=False)
+    cluster.sleep(10)
+
+    assert "failed, and is not retried again:\n> It broke." in lead.reports[0]
 
 
 def test_a_waiting_landing_can_be_cancelled(store, lead):

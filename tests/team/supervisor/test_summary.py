@@ -76,13 +76,13 @@ def test_each_task_is_counted_once(project: Project, cli: InProcess) -> None:
     assert [line for line in lines if ": tessera " not in line] == [
         *("Landed, but not checked against git (1)", "abc  requeued"),
         *("Finished without changes (1)", "unchanged"),
-        *("Failed (3)", "dead", "it broke"),
-        *("refused", "could not land: you refused it"),
+        *("Failed (2)", "dead", "it broke"),
         *("landing-dead", "could not land: it broke"),
+        *("Rejected (1)", "refused", "could not land: you refused it"),
         *("Waiting for you (3)", "blocked and 1 more", "the disk is full"),
         *("asks", "Which licence?"),
-        "work: 1 landed, 1 finished without changes, 3 failed, 2 blocked, 1 waiting, 1 to do, 2 cancelled,"
-        " 1 dismissed",
+        "work: 1 landed, 1 finished without changes, 2 failed, 2 blocked, 1 waiting, 1 to do, 1 rejected,"
+        " 2 cancelled, 1 dismissed",
     ]
     commands = [command for command in advice_in("\n".join(lines)) if not command.startswith("tessera up")]
     outputs = "".join(map(cli.paste, commands))
