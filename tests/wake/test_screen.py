@@ -15,9 +15,9 @@ from tessera.wake.terminals.input_box import (
     PromptStyle,
     Screen,
     cells,
+    presence_of,
     why_not,
 )
-from tessera.wake.terminals.input_box import presence_of as presence
 
 ID = "m_0123456789abcdef"
 TEXT = frame(ID, "api", "hello")
@@ -140,10 +140,10 @@ def test_optional_prompt_styles() -> None:
     assert why_not(screen("user@host:~/x$ rm", (17, 0)), shell) == "draft"
 
 
-def presence_of(
+def presence_in(
     rows: str, cursor: tuple[int, int] | None, *, style: PromptStyle = TYPED, width: int = 120
 ) -> str:
-    return presence(screen(rows, cursor, width), style, ID, (TEXT,))
+    return presence_of(screen(rows, cursor, width), style, ID, (TEXT,))
 
 
 def test_wake_is_detected_in_the_input_box() -> None:
@@ -156,28 +156,28 @@ def test_wake_is_detected_in_the_input_box() -> None:
     line = "> " + one_line(TEXT)
     wrapped = "\n".join(line[at : at + 50] for at in range(0, len(line), 50))
 
-    assert presence_of(f"> {shown}", (85, 2)) == "alone"
-    assert presence_of(f"> {shown}\n  ", (2, 3)) == "alone"
-    assert presence_of(f"> {quoting}", (85, 4)) == "alone"
-    assert presence_of(wrapped, (len(line) % 50, len(line) // 50), width=50) == "alone"
-    assert presence_of(f"{RULE}\n\u276f\u00a0{shown}\x1b[7m \x1b[0m\n{RULE}\n  hints", None) == "alone"
-    assert presence_of(f"> draft{shown}", (85, 2)) == "mixed"
-    assert presence_of(f"> draft\n  {shown}", (85, 3)) == "mixed"
-    assert presence_of(f"> {shown}abc", (88, 2)) == "mixed"
-    assert presence_of(f"> {shown[:90]}", (60, 1)) == "mixed"
-    assert presence_of("> ", (2, 0)) == "absent"
+    assert presence_in(f"> {shown}", (85, 2)) == "alone"
+    assert presence_in(f"> {shown}\n  ", (2, 3)) == "alone"
+    assert presence_in(f"> {quoting}", (85, 4)) == "alone"
+    assert presence_in(wrapped, (len(line) % 50, len(line) // 50), width=50) == "alone"
+    assert presence_in(f"{RULE}\n\u276f\u00a0{shown}\x1b[7m \x1b[0m\n{RULE}\n  hints", None) == "alone"
+    assert presence_in(f"> draft{shown}", (85, 2)) == "mixed"
+    assert presence_in(f"> draft\n  {shown}", (85, 3)) == "mixed"
+    assert presence_in(f"> {shown}abc", (88, 2)) == "mixed"
+    assert presence_in(f"> {shown[:90]}", (60, 1)) == "mixed"
+    assert presence_in("> ", (2, 0)) == "absent"
     other = frame("m_ffffffffffffffff", "api", "hello").replace("\n", "\n  ")
-    assert presence_of(f"> {other}", (85, 2)) == "absent"
+    assert presence_in(f"> {other}", (85, 2)) == "absent"
 
 
 def test_submitted_wake_is_absent() -> None:
     """A wake is `absent` once the input box is empty, holds other text or has disappeared."""
     shown = TEXT.replace("\n", "\n  ")
 
-    assert presence_of(f"> {shown}\n\n> ", (2, 4)) == "absent"
-    assert presence_of(f"> {shown}\n\n> next dra", (10, 4)) == "absent"
-    assert presence_of(f"> {shown}\n\nworking", (7, 4)) == "absent"
-    assert presence_of("working", (0, 0)) == "absent"
+    assert presence_in(f"> {shown}\n\n> ", (2, 4)) == "absent"
+    assert presence_in(f"> {shown}\n\n> next dra", (10, 4)) == "absent"
+    assert presence_in(f"> {shown}\n\nworking", (7, 4)) == "absent"
+    assert presence_in("working", (0, 0)) == "absent"
 
 
 def test_scrolled_wake_is_detected_by_its_end() -> None:
@@ -186,18 +186,18 @@ def test_scrolled_wake_is_detected_by_its_end() -> None:
     shown = "\n".join("  " + line for line in text.split("\n")[-30:])
     cursor = (85, 29)
 
-    assert presence(screen(shown, cursor), TYPED, ID, (text,)) == "alone"
-    assert presence(screen(shown.replace("line 90", "line x"), cursor), TYPED, ID, (text,)) == "absent"
+    assert presence_of(screen(shown, cursor), TYPED, ID, (text,)) == "alone"
+    assert presence_of(screen(shown.replace("line 90", "line x"), cursor), TYPED, ID, (text,)) == "absent"
 
 
 def test_paste_placeholder_counts_as_the_wake() -> None:
     """A placeholder counts if its size matches the text and nothing else follows the prompt symbol."""
     fitting = f"[Pasted Content {len(TEXT)} chars]"
 
-    assert presence_of(f"> {fitting}", (9, 0)) == "alone"
-    assert presence_of("> [Pasted text #1 +2 lines]", (9, 0)) == "alone"
-    assert presence_of("> [Pasted Content 9999 chars]", (9, 0)) == "mixed"
-    assert presence_of(f"> draft {fitting}", (9, 0)) == "mixed"
+    assert presence_in(f"> {fitting}", (9, 0)) == "alone"
+    assert presence_in("> [Pasted text #1 +2 lines]", (9, 0)) == "alone"
+    assert presence_in("> [Pasted Content 9999 chars]", (9, 0)) == "mixed"
+    assert presence_in(f"> draft {fitting}", (9, 0)) == "mixed"
 
 
 rows_of = st.lists(st.text(alphabet="> 1.abYes\u276f\x1b[2m7;0\u4f60", max_size=12), min_size=1, max_size=5)
@@ -209,4 +209,4 @@ def test_any_screen_is_read(rows: list[str], cursor: tuple[int, int] | None) -> 
     drawn = screen("\n".join(rows), cursor)
 
     assert why_not(drawn, TYPED) in (None, NO_PROMPT, DIALOG, NOT_AT_PROMPT, DRAFT)
-    assert presence(drawn, TYPED, ID, (TEXT,)) == "absent"
+    assert presence_of(drawn, TYPED, ID, (TEXT,)) == "absent"

@@ -1,4 +1,7 @@
-"""The commands that grant access to a store: `keys`, `key-approvals` and `sign-in`."""
+"""The commands that grant access to a store: `keys`, `key-approvals` and `sign-in`.
+
+A key's secret is never an argument, because other users of the machine can read a command's arguments.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Find the command that a command line names, and import its module only when it is needed."""
+"""Find the command that a command line names, and import its module only when it is needed.
+
+`Table` is a click group that loads its commands lazily. `resolved` reads the words of a command line before
+click parses them, and replaces synonyms.
+"""
 
 from __future__ import annotations
 

@@ -235,9 +235,7 @@ def split(store: Tessera, emit: Any, task_id: str, fencing_token: int, children:
     Example:
       tessera split t_0198c2 1 '[{"brief": {"part": 1}}, {"brief": {"part": 2}, "after": [0]}]'
     """
-    if not isinstance(children, list):
-        raise click.BadParameter("not a JSON list", param_hint="'CHILDREN'")
-    emit(models.Children(store.split(task_id, fencing_token, children)))
+    emit(models.Children(store.split(task_id, fencing_token, _require_list(children))))
 
 
 @click.command()
@@ -256,9 +254,13 @@ def fan_out(store: Tessera, emit: Any, task_id: str, fencing_token: int, childre
     Example:
       tessera fan-out t_0198c2 1 '[{"brief": {"part": 1}}, {"brief": {"part": 2}}]'
     """
+    emit(models.Children(store.fan_out(task_id, fencing_token, _require_list(children))))
+
+
+def _require_list(children: Any) -> list[Any]:
     if not isinstance(children, list):
         raise click.BadParameter("not a JSON list", param_hint="'CHILDREN'")
-    emit(models.Children(store.fan_out(task_id, fencing_token, children)))
+    return children
 
 
 @click.command()

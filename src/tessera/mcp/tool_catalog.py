@@ -1,11 +1,6 @@
 """The regular MCP tools: build each from an API operation, run it, and encode its result.
 
 `short_tools` has versions that use fewer tokens.
-
-The store never accepts the stale token. The task is reclaimed, and the call is repeated under the new lease.
-A repeated reclaim returns that same lease, so the agent can keep using its token and no state is needed here.
-
-Why: docs/decisions/clients-and-workers.md#mcp-agents-keep-their-work
 """
 
 from __future__ import annotations
@@ -96,7 +91,7 @@ class Tool(Declaration, frozen=True, kw_only=True):
         if issubclass(self.request, Claim):
             is_empty = isinstance(response, Empty)
             response = ClaimResult(None, response.retry_after_seconds) if is_empty else ClaimResult(response)
-        return _encode(redact_errors(response) if short else response)
+        return _encode(_redact_errors(response) if short else response)
 
 
 async def _run(tool: Tool, arguments: dict[str, Any], execute: Execute) -> Result:
@@ -105,7 +100,7 @@ async def _run(tool: Tool, arguments: dict[str, Any], execute: Execute) -> Resul
     An error would not match the tool's output schema, so it is not sent as `structuredContent`.
     """
     try:
-        return structured_and_text(tool.encode(await execute(tool, arguments)))
+        return _structured_and_text(tool.encode(await execute(tool, arguments)))
     except TesseraError as error:
         return Result(problem(error).decode(), is_error=True)
 
@@ -132,7 +127,7 @@ def catalog(wide: bool) -> dict[str, Tool]:
     writing records and feeds.
     """
     rows = (row for row in SURFACE.values() if row.tool == "core" or (wide and row.tool))
-    return {row.name: tool_of(row) for row in rows}
+    return {row.name: _tool_of(row) for row in rows}
 
 
 @cache
@@ -150,7 +145,7 @@ def internal(operation: str) -> Tool:
     )
 
 
-def tool_of(row: Row) -> Tool:
+def _tool_of(row: Row) -> Tool:
     """Build an operation's MCP tool."""
     name = row.name
     hidden = _SERVER_FIELDS.union(RESERVED_FIELDS.get(name, ()))
@@ -179,7 +174,14 @@ def tool_of(row: Row) -> Tool:
 
 
 async def run_or_reclaim(execute: Execute, tool: Tool, arguments: dict[str, Any]) -> Any:
-    """Run a tool's operation, under a new lease if the caller's has expired and can be reclaimed."""
+    """Run a tool's operation, under a new lease if the caller's has expired and can be reclaimed.
+
+    That is possible if no other worker has had the task. The store never accepts the stale token, so the task
+    is reclaimed and the call is repeated. A repeated reclaim returns that same lease, so the agent can keep
+    using its token and no state is needed here.
+
+    Why: docs/decisions/clients-and-workers.md#mcp-agents-keep-their-work
+    """
     try:
         return await execute(tool, arguments)
     except (StaleLease, ScopeDenied) as stale:  # the second follows a rotation of the API key
@@ -196,7 +198,7 @@ async def run_or_reclaim(execute: Execute, tool: Tool, arguments: dict[str, Any]
     return await execute(tool, {**arguments, "fencing_token": lease.fencing_token})
 
 
-def structured_and_text(document: bytes) -> Result:
+def _structured_and_text(document: bytes) -> Result:
     """Return a document as both text and structured content.
 
     Values that are nested too deeply become null in the structured content. The text is complete.
@@ -211,7 +213,7 @@ def structured_only(document: bytes) -> Result:
     A deeply nested document is the exception, because clients cannot parse it. Its deepest levels are cut
     from `structuredContent`, and the full document is added as text.
     """
-    return structured_and_text(document) if is_deep(document) else Result(None, Raw(document))
+    return _structured_and_text(document) if is_deep(document) else Result(None, Raw(document))
 
 
 def is_deep(document: bytes) -> bool:
@@ -230,14 +232,14 @@ def _cut(value: Any, levels: int) -> Any:
     return value
 
 
-def redact_errors(response: Any) -> Any:
+def _redact_errors(response: Any) -> Any:
     """Return a copy of a response with its `error` and `last_error` redacted, also in nested models."""
     if isinstance(response, list):
-        return [redact_errors(item) for item in response]
+        return [_redact_errors(item) for item in response]
     if not isinstance(response, Model):
         return response
     fields = {
-        name: redact(value) if name in ("error", "last_error") and value else redact_errors(value)
+        name: redact(value) if name in ("error", "last_error") and value else _redact_errors(value)
         for name, value in structs.asdict(response).items()
     }
     return structs.replace(response, **fields)

@@ -1,7 +1,7 @@
 """List and call Tessera's MCP tools, independently of the transport and the store.
 
-The agent cannot do what is the worker's job: claiming and submitting the task, saving the task's checkpoint,
-and asking people to approve the agent's actions.
+An agent is "held" if a worker runs it and holds its lease. Such an agent cannot do what is the worker's job:
+claiming and submitting the task, saving its checkpoint, and asking people to approve the agent's actions.
 """
 
 from __future__ import annotations
@@ -81,9 +81,13 @@ def list_file(form: Form) -> Path:
 
 
 def listed(form: Form, *, held: bool = False) -> list[dict[str, Any]]:
-    """Return a tool set's entries in `tools/list`. `held` hides tools such as `claim` and `submit`."""
+    """Return a tool set's entries in `tools/list`. `held` hides what only the worker may do."""
     entries: list[dict[str, Any]] = msgspec.json.decode(list_file(form).read_bytes())
-    return offered_when_held(entries) if held else entries
+    if not held:
+        return entries
+    for entry in entries:
+        entry["inputSchema"].get("properties", {}).pop("checkpoint", None)
+    return [entry for entry in entries if entry["name"] not in HIDDEN_TOOLS]
 
 
 def tools(form: Form) -> dict[str, Tool]:
@@ -103,14 +107,3 @@ def check_held_call(operation: str, fields: Mapping[str, Any]) -> None:
             "the process that runs the agent",
             next="Save your state with the `note` tool instead, if you have that tool.",
         )
-
-
-def offered_when_held(tools: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    """Filter the MCP tool list for an agent that is run by a worker process.
-
-    Only the worker may claim the task, submit its result or save its checkpoint. This removes tools such as
-    `claim` and `submit`, and every tool's `checkpoint` argument.
-    """
-    for tool in tools:
-        tool["inputSchema"].get("properties", {}).pop("checkpoint", None)
-    return [tool for tool in tools if tool["name"] not in HIDDEN_TOOLS]

@@ -1,4 +1,8 @@
-"""Find the agents that can exchange mail, by address or by id, and open their directories."""
+"""Find the agents that can exchange mail, by address or by id, and open their directories.
+
+All mail is kept under one directory, the `Catalog`. Each agent has a subdirectory there, with an `agent.json`
+file that declares its id and address. A `Book` is a snapshot of all those files.
+"""
 
 from __future__ import annotations
 
@@ -106,69 +110,6 @@ class Book:
     foreign: list[str] = field(default_factory=list)
 
 
-def parse_agent(raw: bytes, where: str) -> Agent:
-    """Parse an `agent.json` file. Raises `LedgerDamaged` if it is invalid."""
-    try:
-        agent = msgspec.convert(ledger_documents.strict_object(decoded(raw).encode()), Agent)
-    except (ValueError, RecursionError) as error:
-        raise LedgerDamaged(f"reading {where}: {error}") from error
-    fault = agent.fault()
-    if fault is not None:
-        raise LedgerDamaged(f"reading {where}: {fault}")
-    return agent
-
-
-def declaration(agent: Agent) -> bytes:
-    """Encode an agent as `agent.json`, indented for readability."""
-    return msgspec.json.format(msgspec.json.encode(agent), indent=2) + b"\n"
-
-
-def read_book(root: Directory) -> Book:
-    """Read the `agent.json` file of every agent under `root`, and return the address book.
-
-    An unreadable or invalid file is skipped, and its error is added to `Book.faults`.
-    """
-    book = Book()
-    for host_folder, folder, opened in _agent_directories(root, book):
-        with opened:
-            where = opened.where(DECLARATION)
-            try:
-                raw = opened.read_or_none(DECLARATION)
-                if raw is not None:
-                    book.subjects.append(Subject(parse_agent(raw, where), host_folder, folder))
-                elif opened.has("agent.kdl"):
-                    book.foreign.append(f"{host_folder}.{folder}")
-            except OSError as error:
-                book.faults.append(f"reading {where}: {error.strerror}")
-            except LedgerDamaged as error:
-                book.faults.append(error.detail)
-    return book
-
-
-def _agent_directories(root: Directory, book: Book) -> Iterator[tuple[str, str, Directory]]:
-    """Open and yield each `agents/<host>/<name>` directory under `root`, skipping symlinks."""
-    agents = root.sub_or_none(AGENTS)
-    if agents is None:
-        return
-    with agents:
-        for host_folder in filter(naming.is_component, agents.names()):
-            try:
-                host = agents.sub(host_folder)
-            except NotADirectoryError:
-                continue
-            except OSError as error:
-                book.faults.append(f"opening {agents.where(host_folder)}: {error.strerror}")
-                continue
-            with host:
-                for folder in filter(naming.is_component, host.names()):
-                    try:
-                        yield host_folder, folder, host.sub(folder)
-                    except NotADirectoryError:
-                        continue
-                    except OSError as error:
-                        book.faults.append(f"opening {host.where(folder)}: {error.strerror}")
-
-
 class AgentId(str):
     """A string that selects an agent by id instead of by address.
 
@@ -179,45 +120,6 @@ class AgentId(str):
     """
 
     __slots__ = ()
-
-
-def resolve(book: Book, wanted: str, catalog: str) -> Subject:
-    """Return the agent with the given `AgentId` or address.
-
-    Raises `NotFound` if no agent matches and `AmbiguousAgent` if several do.
-    """
-    lookup = _by_id if isinstance(wanted, AgentId) else _by_address
-    found = lookup(book.subjects, wanted)
-    if not found:
-        detail = f"no agent {wanted!r} found in catalog {catalog}"
-        if book.faults:
-            detail += f"; {len(book.faults)} agent file(s) cannot be read, including: {book.faults[0]}"
-        raise NotFound(detail)
-    if len(found) > 1:
-        candidates = ", ".join(
-            f"{subject.agent.known_id} ({subject.place})" for subject in found[:_CANDIDATES_SHOWN_MAX]
-        )
-        raise AmbiguousAgent(f"{wanted!r} matches {len(found)} agents: {candidates}")
-    return found[0]
-
-
-def _by_id(subjects: Iterable[Subject], wanted: str) -> list[Subject]:
-    return [subject for subject in subjects if subject.agent.known_id == wanted]
-
-
-def _by_address(subjects: Iterable[Subject], wanted: str) -> list[Subject]:
-    """Return the agents that have this address.
-
-    Retired agents are returned only if no active agent matches.
-    """
-    split = {(wanted[:dot], wanted[dot + 1 :]) for dot, char in enumerate(wanted) if char == "."}
-    found = [subject for subject in subjects if _has_address(subject, wanted, split)]
-    return [subject for subject in found if not subject.agent.retired] or found
-
-
-def _has_address(subject: Subject, wanted: str, split: set[tuple[str, str]]) -> bool:
-    agent = subject.agent
-    return agent.local_address == wanted or (agent.host, agent.local_address) in split
 
 
 class Catalog:
@@ -301,3 +203,103 @@ class Catalog:
 def owner_tag(subject: Subject) -> str:
     """Return the 16 hex digits that identify an agent in the names of its temporary files."""
     return hashlib.sha256(subject.place.encode()).hexdigest()[:16]
+
+
+def parse_agent(raw: bytes, where: str) -> Agent:
+    """Parse an `agent.json` file. Raises `LedgerDamaged` if it is invalid."""
+    try:
+        agent = msgspec.convert(ledger_documents.strict_object(decoded(raw).encode()), Agent)
+    except (ValueError, RecursionError) as error:
+        raise LedgerDamaged(f"reading {where}: {error}") from error
+    fault = agent.fault()
+    if fault is not None:
+        raise LedgerDamaged(f"reading {where}: {fault}")
+    return agent
+
+
+def declaration(agent: Agent) -> bytes:
+    """Encode an agent as `agent.json`, indented for readability."""
+    return msgspec.json.format(msgspec.json.encode(agent), indent=2) + b"\n"
+
+
+def read_book(root: Directory) -> Book:
+    """Read the `agent.json` file of every agent under `root`, and return the address book.
+
+    An unreadable or invalid file is skipped, and its error is added to `Book.faults`.
+    """
+    book = Book()
+    for host_folder, folder, opened in _agent_directories(root, book):
+        with opened:
+            where = opened.where(DECLARATION)
+            try:
+                raw = opened.read_or_none(DECLARATION)
+                if raw is not None:
+                    book.subjects.append(Subject(parse_agent(raw, where), host_folder, folder))
+                elif opened.has("agent.kdl"):
+                    book.foreign.append(f"{host_folder}.{folder}")
+            except OSError as error:
+                book.faults.append(f"reading {where}: {error.strerror}")
+            except LedgerDamaged as error:
+                book.faults.append(error.detail)
+    return book
+
+
+def _agent_directories(root: Directory, book: Book) -> Iterator[tuple[str, str, Directory]]:
+    """Open and yield each `agents/<host>/<name>` directory under `root`, skipping symlinks."""
+    agents = root.sub_or_none(AGENTS)
+    if agents is None:
+        return
+    with agents:
+        for host_folder in filter(naming.is_component, agents.names()):
+            try:
+                host = agents.sub(host_folder)
+            except NotADirectoryError:
+                continue
+            except OSError as error:
+                book.faults.append(f"opening {agents.where(host_folder)}: {error.strerror}")
+                continue
+            with host:
+                for folder in filter(naming.is_component, host.names()):
+                    try:
+                        yield host_folder, folder, host.sub(folder)
+                    except NotADirectoryError:
+                        continue
+                    except OSError as error:
+                        book.faults.append(f"opening {host.where(folder)}: {error.strerror}")
+
+
+def resolve(book: Book, wanted: str, catalog: str) -> Subject:
+    """Return the agent with the given `AgentId` or address.
+
+    Raises `NotFound` if no agent matches and `AmbiguousAgent` if several do.
+    """
+    if isinstance(wanted, AgentId):
+        found = [subject for subject in book.subjects if subject.agent.known_id == wanted]
+    else:
+        found = _by_address(book.subjects, wanted)
+    if not found:
+        detail = f"no agent {wanted!r} found in catalog {catalog}"
+        if book.faults:
+            detail += f"; {len(book.faults)} agent file(s) cannot be read, including: {book.faults[0]}"
+        raise NotFound(detail)
+    if len(found) > 1:
+        candidates = ", ".join(
+            f"{subject.agent.known_id} ({subject.place})" for subject in found[:_CANDIDATES_SHOWN_MAX]
+        )
+        raise AmbiguousAgent(f"{wanted!r} matches {len(found)} agents: {candidates}")
+    return found[0]
+
+
+def _by_address(subjects: Iterable[Subject], wanted: str) -> list[Subject]:
+    """Return the agents that have this address.
+
+    Retired agents are returned only if no active agent matches.
+    """
+    split = {(wanted[:dot], wanted[dot + 1 :]) for dot, char in enumerate(wanted) if char == "."}
+    found = [subject for subject in subjects if _has_address(subject, wanted, split)]
+    return [subject for subject in found if not subject.agent.retired] or found
+
+
+def _has_address(subject: Subject, wanted: str, split: set[tuple[str, str]]) -> bool:
+    agent = subject.agent
+    return agent.local_address == wanted or (agent.host, agent.local_address) in split

@@ -3,6 +3,8 @@
 A file is written under a unique temporary name, synced, and then linked or renamed into place, after which
 the directory is synced. After a power cut it is therefore either complete or absent. Readers ignore temporary
 names.
+
+A directory's `.lock` file is an advisory reader-writer lock, which is released when its holder exits.
 """
 
 from __future__ import annotations

@@ -10,18 +10,10 @@ from contextlib import ExitStack
 
 from tessera.core import limits
 from tessera.core.errors import InvalidRequest, NotFound, Unavailable
-from tessera.messages import message_text, naming
+from tessera.messages import naming
 from tessera.messages.address_book import AGENTS, ARCHIVE, INBOX, Catalog, Subject
 from tessera.messages.mailboxes import Boxes
 from tessera.messages.sending import Draft
-
-
-def is_mailbox_name(name: str) -> bool:
-    """Return True if `name` is a single path component other than `agents`.
-
-    Such a name is valid for a mailbox in the mail directory's root, next to `agents/`.
-    """
-    return naming.is_component(name) and name != AGENTS
 
 
 def open_boxes(catalog: Catalog, name: str) -> Boxes:
@@ -29,7 +21,7 @@ def open_boxes(catalog: Catalog, name: str) -> Boxes:
 
     Raises `NotFound` if the inbox is missing. It is never created implicitly.
     """
-    if not is_mailbox_name(name):
+    if not naming.is_component(name) or name == AGENTS:  # the mailbox is a sibling of `agents/`
         raise InvalidRequest(
             f"invalid name {name!r} for a test harness's mailbox: use only ASCII letters, digits, _ and -, "
             "and not the reserved name 'agents'"
@@ -64,6 +56,10 @@ def send(catalog: Catalog, sender: Subject | str, to: Subject | str, draft: Draf
         raise InvalidRequest(
             "idempotency_key: not supported for mail to or from a test harness: omit the key"
         )
+    if isinstance(sender, Subject):
+        text = draft.render(sender.agent.shown, sender.agent.id)
+    else:
+        text = draft.render(sender, None)
     try:
         with ExitStack() as stack:
             if isinstance(to, Subject):
@@ -71,28 +67,11 @@ def send(catalog: Catalog, sender: Subject | str, to: Subject | str, draft: Draf
                 boxes = stack.enter_context(Boxes.make(home))
             else:
                 boxes = stack.enter_context(open_boxes(catalog, to))
-            return _deliver(catalog, boxes, _rendered(sender, draft))
+            return _deliver(catalog, boxes, text.encode())
     except OSError as error:
         raise Unavailable(
             f"the message may not have been delivered ({error.strerror}): check the inbox before resending"
         ) from error
-
-
-def _rendered(sender: Subject | str, draft: Draft) -> bytes:
-    if isinstance(sender, Subject):
-        from_ = sender.agent.shown
-        from_id = sender.agent.id
-    else:
-        from_ = sender
-        from_id = None
-    return message_text.render(
-        from_,
-        draft.body,
-        from_id=from_id,
-        subject=draft.subject,
-        in_reply_to=draft.in_reply_to,
-        tags=[tag.strip() for tag in draft.tags],
-    ).encode()
 
 
 def _deliver(catalog: Catalog, boxes: Boxes, content: bytes) -> str:

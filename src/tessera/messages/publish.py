@@ -74,6 +74,63 @@ def open_coverage(ledger: Ledger, runtime: Runtime) -> ledger_documents.Index:
     return index
 
 
+def run_steps(publication: Publication, runtime: Runtime, state: str | None = NEW) -> None:
+    """Deliver a message and record it as sent. `state` says how far an earlier try got.
+
+    Raises `LedgerDamaged`, `MessageCollision` or `OSError`. Progress is saved on disk, so an interrupted
+    delivery resumes when the agent next sends a message.
+    """
+    while state != PUBLISHED:
+        step, after = STEPS[state]
+        step(publication)
+        runtime.reach(PUBLICATION[state, after])
+        state = after
+
+
+def recover(
+    ledger: Ledger, index: ledger_documents.Index, recipients: Recipients, owner: str, runtime: Runtime
+) -> tuple[ledger_documents.Index, ledger_documents.Record | None]:
+    """Complete the sender's interrupted send, if there is one. Every new send calls this first.
+
+    Args:
+        recipients: A function that opens the mailboxes of a message's recipient.
+        owner: The tag in the names of the sender's temporary files. Leftover ones are deleted.
+
+    Returns:
+        `(updated index, completed message)`. The message is None if there was nothing to complete.
+
+    Raises:
+        PendingStuck: The recipient cannot be found.
+
+    May also raise `LedgerDamaged`, `MessageCollision` or `OSError`.
+    """
+    intent = ledger.intent()
+    _sweep(ledger, owner, everywhere=intent.open)
+    committed = _committed(ledger, index, intent)
+    if committed is not None:
+        ledger.sent.sync_file(INDEX)  # The writer may have crashed before syncing the head.
+        run_steps(Publication(ledger, index, committed, None), runtime, "committed")
+        return index, intent.record
+    if intent.record is None:
+        return index, None
+    intent.require_consistent()
+    publication = Publication(ledger, index, intent.record, None)
+    row = ledger.row(intent.record.filename)
+    if row is not None:
+        if row != intent.record:
+            raise LedgerDamaged(
+                f"cannot resume an interrupted send: {ledger.sent.path}/messages/{row.filename}.json does "
+                "not match the copy of the message in pending/"
+            )
+        run_steps(publication, runtime)  # The row proves that the message was delivered.
+        return publication.index, intent.record
+    with recipients(intent.record) as publication.recipient:
+        if publication.recipient.inbox is not None:
+            publication.recipient.inbox.sweep(owner)
+        run_steps(publication, runtime)
+    return publication.index, intent.record
+
+
 def reserve(publication: Publication) -> None:
     """Begin a send by saving the message in `pending/`, so that it can be resumed after a crash.
 
@@ -183,19 +240,6 @@ STEPS: Final[dict[str | None, tuple[Callable[[Publication], None], str]]] = {
 }
 
 
-def run_steps(publication: Publication, runtime: Runtime, state: str | None = NEW) -> None:
-    """Deliver a message and record it as sent. `state` says how far an earlier try got.
-
-    Raises `LedgerDamaged`, `MessageCollision` or `OSError`. Progress is saved on disk, so an interrupted
-    delivery resumes when the agent next sends a message.
-    """
-    while state != PUBLISHED:
-        step, after = STEPS[state]
-        step(publication)
-        runtime.reach(PUBLICATION[state, after])
-        state = after
-
-
 def _ensure_file(
     directory: Directory, name: str, document: ledger_documents.Document, collision: str
 ) -> None:
@@ -210,49 +254,6 @@ def _ensure_file(
         if directory.read(name) != content:
             raise LedgerDamaged(f"{collision}: {directory.where(name)}") from None
         directory.sync_file(name)
-
-
-def recover(
-    ledger: Ledger, index: ledger_documents.Index, recipients: Recipients, owner: str, runtime: Runtime
-) -> tuple[ledger_documents.Index, ledger_documents.Record | None]:
-    """Complete the sender's interrupted send, if there is one. Every new send calls this first.
-
-    Args:
-        recipients: A function that opens the mailboxes of a message's recipient.
-        owner: The tag in the names of the sender's temporary files. Leftover ones are deleted.
-
-    Returns:
-        `(updated index, completed message)`. The message is None if there was nothing to complete.
-
-    Raises:
-        PendingStuck: The recipient cannot be found.
-
-    May also raise `LedgerDamaged`, `MessageCollision` or `OSError`.
-    """
-    intent = ledger.intent()
-    _sweep(ledger, owner, everywhere=intent.open)
-    committed = _committed(ledger, index, intent)
-    if committed is not None:
-        ledger.sent.sync_file(INDEX)  # The writer may have crashed before syncing the head.
-        run_steps(Publication(ledger, index, committed, None), runtime, "committed")
-        return index, intent.record
-    if intent.record is None:
-        return index, None
-    intent.require_consistent()
-    publication = Publication(ledger, index, intent.record, None)
-    row = ledger.row(intent.record.filename)
-    if row is not None:
-        if row != intent.record:
-            raise LedgerDamaged(
-                f"cannot resume an interrupted send: {ledger.sent.path}/messages/{row.filename}.json does "
-                "not match the copy of the message in pending/"
-            )
-        run_steps(publication, runtime)  # The row proves that the message was delivered.
-        return publication.index, intent.record
-    with recipients(intent.record) as publication.recipient:
-        _sweep_inbox(publication.recipient, owner)
-        run_steps(publication, runtime)
-    return publication.index, intent.record
 
 
 def _committed(
@@ -298,8 +299,3 @@ def _sweep(ledger: Ledger, owner: str, *, everywhere: bool) -> None:
     ledger.sent.sweep(owner)
     for name in (PENDING, MESSAGES, COMMITS, KEYS) if everywhere else (PENDING,):
         ledger.made(name).sweep(owner)
-
-
-def _sweep_inbox(recipient: Boxes, owner: str) -> None:
-    if recipient.inbox is not None:
-        recipient.inbox.sweep(owner)

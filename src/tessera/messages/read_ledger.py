@@ -69,6 +69,36 @@ def read(
         raise LedgerDamaged(detail) from error
 
 
+class AgentReport(Struct, frozen=True):
+    """The result of checking one agent's history of sent messages for damage.
+
+    `coverage` says whether the history is complete. An interrupted send makes it `partial`, which is not
+    damage: the agent recovers automatically before its next message.
+    """
+
+    id: str
+    address: str | None
+    ok: bool
+    coverage: Coverage | None
+    messages: int
+    error: str | None
+
+
+class Report(Struct, frozen=True):
+    """The result of checking all agents' sent messages, as printed by `verify --json`."""
+
+    ok: bool
+    agents: list[AgentReport]
+    faults: list[str]
+
+
+def verify(catalog: Catalog, subjects: Iterable[Subject]) -> Iterator[AgentReport]:
+    """Check the sent-message files of each agent in `subjects`, and yield one report per agent."""
+    contested = catalog.contested()
+    for subject in subjects:
+        yield _report(catalog, subject, contested)
+
+
 def _read_home(
     catalog: Catalog, home: Directory, summarize: Callable[[Iterable[Record]], Summary]
 ) -> History[Summary] | None:
@@ -284,36 +314,6 @@ def _has_receipt(ledger: Ledger, intent: Intent, row: Record) -> bool:
             f"{row.filename}"
         )
     return True
-
-
-class AgentReport(Struct, frozen=True):
-    """The result of checking one agent's history of sent messages for damage.
-
-    `coverage` says whether the history is complete. An interrupted send makes it `partial`, which is not
-    damage: the agent recovers automatically before its next message.
-    """
-
-    id: str
-    address: str | None
-    ok: bool
-    coverage: Coverage | None
-    messages: int
-    error: str | None
-
-
-class Report(Struct, frozen=True):
-    """The result of checking all agents' sent messages, as printed by `verify --json`."""
-
-    ok: bool
-    agents: list[AgentReport]
-    faults: list[str]
-
-
-def verify(catalog: Catalog, subjects: Iterable[Subject]) -> Iterator[AgentReport]:
-    """Check the sent-message files of each agent in `subjects`, and yield one report per agent."""
-    contested = catalog.contested()
-    for subject in subjects:
-        yield _report(catalog, subject, contested)
 
 
 def _report(catalog: Catalog, subject: Subject, contested: legacy_identities.Contested) -> AgentReport:

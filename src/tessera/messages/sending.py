@@ -1,6 +1,7 @@
-"""Send a message exactly once, or abandon a send that was interrupted and cannot be completed.
+"""Send a message: build its record, detect a duplicate, and publish it.
 
-Such a send blocks the sender's later messages until it is abandoned.
+Each send first completes the sender's interrupted send, if there is one. One that cannot be completed blocks
+the sender's later messages, until `abandon` gives up on it.
 
 Why: docs/decisions/messages.md#choices-that-the-format-leaves-open
 """
@@ -55,6 +56,18 @@ class Draft:
             raise InvalidRequest("body: contains a lone surrogate, which is not valid Unicode") from error
         if size > limits.MESSAGE_BODY_BYTES_MAX:
             raise InvalidRequest(f"body: larger than {limits.MESSAGE_BODY_BYTES_MAX:,} bytes")
+
+    def render(self, from_: str, from_id: str | None) -> str:
+        """Return the text to deliver, given the sender's address and id."""
+        return message_text.render(
+            from_,
+            self.body,
+            from_id=from_id,
+            subject=self.subject,
+            in_reply_to=self.in_reply_to,
+            tags=[tag.strip() for tag in self.tags],
+            idempotency_key=self.idempotency_key,
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,18 +164,20 @@ def _recipient_boxes(
     Raises `PendingStuck` if the send cannot be resumed because the recipient is unknown or gone.
     """
     try:
-        to = recipient_of(record, book, contested, catalog.path)
+        to = _recipient_of(record, book, contested, catalog.path)
     except (LookupError, InvalidState, Unattributed) as error:
-        raise stuck(record, str(error)) from error
+        raise _stuck_error(record, str(error)) from error
     try:
         home = catalog.directory(to, catalog.temps_of(sender))
     except FileNotFoundError as error:
-        raise stuck(record, f"the recipient's directory {to.place} no longer exists") from error
+        raise _stuck_error(record, f"the recipient's directory {to.place} no longer exists") from error
     with home, Boxes.make(home, sync=True) as boxes:
         yield boxes
 
 
-def recipient_of(record: Record, book: Book, contested: legacy_identities.Contested, catalog: str) -> Subject:
+def _recipient_of(
+    record: Record, book: Book, contested: legacy_identities.Contested, catalog: str
+) -> Subject:
     """Return the agent that a message record is addressed to, matched by id.
 
     Raises:
@@ -183,7 +198,7 @@ def recipient_of(record: Record, book: Book, contested: legacy_identities.Contes
     return found[0]
 
 
-def stuck(record: Record, reason: str) -> PendingStuck:
+def _stuck_error(record: Record, reason: str) -> PendingStuck:
     """Build the error for an interrupted send that cannot be finished, with advice on fixing it."""
     return PendingStuck(
         f"an interrupted message {record.filename} to {record.to!r} cannot be finished: {reason}. "
@@ -198,15 +213,7 @@ def _record(locked: Sender, to: Subject, draft: Draft, boxes: Boxes) -> Record:
     """
     agent = locked.subject.agent
     recipient = to.agent
-    rendered = message_text.render(
-        agent.shown,
-        draft.body,
-        from_id=agent.id,
-        subject=draft.subject,
-        in_reply_to=draft.in_reply_to,
-        tags=[tag.strip() for tag in draft.tags],
-        idempotency_key=draft.idempotency_key,
-    )
+    rendered = draft.render(agent.shown, agent.id)
     parsed = message_text.parse(rendered)
     filename = _unused_filename(locked, boxes)
     return Record(
@@ -325,7 +332,7 @@ def abandon(catalog: Catalog, sender: Subject, *, dry_run: bool = False) -> Aban
             record = _in_flight(ledger)
             delivered = _delivered(catalog, record)
             if not dry_run:
-                _move(ledger, record)
+                _move_to_abandoned(ledger, record)
                 catalog.runtime.reach("message.abandoned")
             return AbandonedMessage(record.filename, record.to, record.subject, record.body, delivered)
     except FileNotFoundError as error:
@@ -348,13 +355,13 @@ def _in_flight(ledger: Ledger) -> ledger_documents.Record:
 
 def _delivered(catalog: Catalog, record: ledger_documents.Record) -> bool | None:
     with suppress(LookupError, InvalidState, Unattributed, OSError):
-        to = recipient_of(record, catalog.book(), catalog.contested(), catalog.path)
+        to = _recipient_of(record, catalog.book(), catalog.contested(), catalog.path)
         with catalog.directory(to) as home, Boxes.open(home) as boxes:
             return boxes.has(record.filename)
     return None
 
 
-def _move(ledger: Ledger, record: ledger_documents.Record) -> None:
+def _move_to_abandoned(ledger: Ledger, record: ledger_documents.Record) -> None:
     """Delete `active.json`, then move `record` from the `pending` directory to `abandoned`.
 
     In the opposite order, a crash could leave `active.json` pointing to a missing file.

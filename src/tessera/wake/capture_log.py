@@ -1,8 +1,7 @@
 """Write and replay the capture file: a JSON Lines log of the wake-up prompts that the service accepted.
 
-`tessera wake replay` resends the prompts in such a file.
-
-Each idempotency key is derived from the original prompt, so replaying a file twice creates no duplicates.
+`tessera wake replay` resends the prompts in such a file. Each idempotency key is derived from the original
+prompt, so replaying a file twice creates no duplicates.
 """
 
 from __future__ import annotations
@@ -132,28 +131,6 @@ def _line(row: MessageRow) -> dict[str, Any]:
     }
 
 
-def replay_of(line: dict[str, Any], originals: dict[str, str]) -> dict[str, Any]:
-    """Build the `send` request that resends a wake-up prompt from one line of the prompt log.
-
-    The idempotency key is the logged prompt's id, or a digest of its content if the line has no id. If the
-    line is itself a resend, the original prompt's id is used, so that no duplicate is created.
-
-    Pass the same `originals` dict for every line. This function uses it to map resends to their originals.
-
-    Raises `KeyError` or `TypeError` if the line does not describe a prompt.
-    """
-    content = {name: line[name] for name in ("sender_repo", "target_repo", "body")}
-    content["metadata"] = line.get("metadata") or {}
-    optional = {name: line[name] for name in ("correlation_id", "provenance") if line.get(name) is not None}
-    key = message_id = line.get("message_id")
-    if line.get("client_id") == REPLAY_CLIENT and isinstance(line.get("idempotency_key"), str):
-        key = originals.get(line["idempotency_key"], line["idempotency_key"])
-        originals[str(message_id)] = key
-    if not isinstance(key, str) or not key:
-        key = f"sha256:{hashlib.sha256(json_text(content).encode()).hexdigest()}"
-    return {**content, **optional, "client_id": REPLAY_CLIENT, "idempotency_key": key}
-
-
 @dataclass(frozen=True, slots=True)
 class Replayed:
     """The result of resending one wake-up prompt. `line` is its line number in the replayed file."""
@@ -192,7 +169,7 @@ def replay(client: Client, lines: Iterable[bytes], *, dry_run: bool = False) -> 
         if not line.strip():
             continue
         try:
-            fields = replay_of(parse(line.rstrip(b"\r\n")), originals)
+            fields = _replay_of(parse(line.rstrip(b"\r\n")), originals)
             response = client.call("send", **fields, **(_AS_DRY_RUN if dry_run else {}))
         except (NoService, MissingCapability):
             raise
@@ -209,3 +186,25 @@ def replay(client: Client, lines: Iterable[bytes], *, dry_run: bool = False) -> 
                 yield Replayed(number, "would_send", key)
             else:
                 yield Replayed(number, "sent", str(response["message_id"]))
+
+
+def _replay_of(line: dict[str, Any], originals: dict[str, str]) -> dict[str, Any]:
+    """Build the `send` request that resends a wake-up prompt from one line of the prompt log.
+
+    The idempotency key is the logged prompt's id, or a digest of its content if the line has no id. If the
+    line is itself a resend, the original prompt's id is used, so that no duplicate is created.
+
+    Pass the same `originals` dict for every line. This function uses it to map resends to their originals.
+
+    Raises `KeyError` or `TypeError` if the line does not describe a prompt.
+    """
+    content = {name: line[name] for name in ("sender_repo", "target_repo", "body")}
+    content["metadata"] = line.get("metadata") or {}
+    optional = {name: line[name] for name in ("correlation_id", "provenance") if line.get(name) is not None}
+    key = message_id = line.get("message_id")
+    if line.get("client_id") == REPLAY_CLIENT and isinstance(line.get("idempotency_key"), str):
+        key = originals.get(line["idempotency_key"], line["idempotency_key"])
+        originals[str(message_id)] = key
+    if not isinstance(key, str) or not key:
+        key = f"sha256:{hashlib.sha256(json_text(content).encode()).hexdigest()}"
+    return {**content, **optional, "client_id": REPLAY_CLIENT, "idempotency_key": key}

@@ -1,4 +1,10 @@
-"""Clients of the wake service."""
+"""Clients of the wake service.
+
+`Client` offers the whole protocol. It opens a new connection for each operation, so it survives service
+restarts. `CoordinationEngineAdapter` only sends wake-up prompts, for an external orchestrator.
+
+The service's requests accept only endpoint ids. `find_endpoint` looks one up by a name that people use.
+"""
 
 from __future__ import annotations
 

@@ -1,16 +1,12 @@
-"""The kinds of endpoint.
+"""The kinds of endpoint: the ways in which a wake-up prompt can reach an agent.
 
-A prompt is sent only while the session is idle, so that it starts a new agent turn. Until then the prompt
-stays in the durable store, where it cannot be lost if the agent program exits. A prompt that the session may
-already have received is never sent again. Only an interrupt is also sent during a turn.
+Each kind implements `Endpoint`:
 
-The `wake run` process, called the wrapper, sees all of the terminal's input and output. The service sends
-each prompt to the wrapper, which types it into the terminal if that is safe.
-
-Nothing is typed into a terminal, so the user's own typing is never disturbed. If the command has already
-accepted a prompt, any retry reports success without running the command again.
-
-This is for tests, and for sandboxed agents that can only read files.
+- `SessionEndpoint` uses the agent program's own socket, queue or server.
+- `PtyEndpoint` asks `tessera wake run` to type the prompt into the agent's terminal.
+- `HookEndpoint` passes the prompt to a command, such as `codex queue`.
+- `FileEndpoint` appends it to a file. This is for tests, and for sandboxed agents that can only read files.
+- `TmuxEndpoint`, in `terminals/tmux.py`, pastes it into a tmux pane.
 
 Why: docs/decisions/messages.md#native-channels-first
 """
@@ -91,10 +87,25 @@ class Endpoint(Protocol):
         """Make one attempt to deliver a wake-up prompt to the agent."""
 
 
+async def owner_liveness(row: EndpointRow) -> Liveness:
+    """Report an agent session as live while the process `row.owner_pid` is still running.
+
+    A session that was registered without a process id always counts as live.
+    """
+    if row.owner_pid is None:
+        return ALIVE
+    same = await asyncio.to_thread(is_running, row.owner_pid, row.owner_start)
+    return ALIVE if same else Liveness(states.GONE, "owner_ended")
+
+
 class SessionEndpoint:
     """Delivers wake-up prompts through an agent program's own API instead of its terminal.
 
     When such an API is available, it is used even if the user registered the agent's terminal for typing.
+
+    A prompt is sent only while the session is idle, so that it starts a new agent turn. Until then the prompt
+    stays in the durable store, where it cannot be lost if the agent program exits. A prompt that the session
+    may already have received is never sent again. Only an interrupt is also sent during a turn.
     """
 
     def __init__(self, row: EndpointRow, session: Session | None, sessions: LiveSessions) -> None:
@@ -190,7 +201,11 @@ class WrapperConnection:
 
 
 class PtyEndpoint:
-    """Delivers wake-up prompts through the `tessera wake run` process that started the agent."""
+    """Delivers wake-up prompts through the `tessera wake run` process that started the agent.
+
+    That process, called the wrapper, runs the agent in a pseudo-terminal (pty) and sees all of its input and
+    output. It types a prompt only if that is safe.
+    """
 
     def __init__(self, row: EndpointRow, wrappers: dict[str, WrapperConnection]) -> None:
         self._endpoint_id = row.endpoint_id
@@ -254,19 +269,8 @@ class HookTarget(msgspec.Struct, frozen=True):
     environment: dict[str, str] = {}  # Added to the service's own environment.
 
 
-async def owner_liveness(row: EndpointRow) -> Liveness:
-    """Report an agent session as live while the process `row.owner_pid` is still running.
-
-    A session that was registered without a process id always counts as live.
-    """
-    if row.owner_pid is None:
-        return ALIVE
-    same = await asyncio.to_thread(is_running, row.owner_pid, row.owner_start)
-    return ALIVE if same else Liveness(states.GONE, "owner_ended")
-
-
 class HookEndpoint:
-    """Delivers each wake-up prompt by running a command."""
+    """Delivers each wake-up prompt by running a command, which never disturbs the user's typing."""
 
     def __init__(self, row: EndpointRow) -> None:
         self._target = msgspec.json.decode(row.target, type=HookTarget)
@@ -298,11 +302,7 @@ class HookEndpoint:
         failure = await asyncio.to_thread(self._run, message.message_id, text)
         if failure is not None:
             return states.Result(states.STAGED, failure)
-        return (
-            states.Result(states.WRITTEN)
-            if await gate.typed()
-            else states.Result(states.STAGED, "lease_lost")
-        )
+        return await _record_written(gate)
 
     def _run(self, message_id: str, text: str) -> str | None:
         argv = [arg.replace("{text}", text).replace("{id}", message_id) for arg in self._target.command]
@@ -367,11 +367,7 @@ class FileEndpoint:
             await asyncio.to_thread(self._append, delivery.framed().encode() + b"\n")
         except OSError as error:
             return states.Result(states.STAGED, f"cannot append: {error.strerror}")
-        return (
-            states.Result(states.WRITTEN)
-            if await gate.typed()
-            else states.Result(states.STAGED, "lease_lost")
-        )
+        return await _record_written(gate)
 
     def _append(self, data: bytes) -> None:
         flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW | os.O_NONBLOCK
@@ -384,3 +380,10 @@ class FileEndpoint:
             os.fsync(descriptor)
         finally:
             os.close(descriptor)
+
+
+async def _record_written(gate: Gate) -> states.Result:
+    """Record that the text has been written. The attempt succeeds only if it still holds its lease."""
+    if await gate.typed():
+        return states.Result(states.WRITTEN)
+    return states.Result(states.STAGED, "lease_lost")

@@ -1,6 +1,6 @@
 """Read and edit `repos.csv`, the registry of repositories that the `gita` tool keeps.
 
-gita is a tool that manages several git repositories.
+gita is a tool that manages several git repositories. Wake-up prompts are addressed by its repository names.
 
 A name is the exact text of the second column, without case folding or trimming. gita rewrites the file in
 place, so a read can be incomplete. An incomplete read is retried. If the retries also fail, the last good
@@ -9,8 +9,8 @@ copy is used and marked as stale.
 As of gita 0.16, the file is in `$GITA_PROJECT_HOME/gita`, `$XDG_CONFIG_HOME/gita` or `~/.config/gita`, in
 that order of precedence.
 
-The functions return the file's new text and write nothing. Other rows keep their exact text. Write the result
-as UTF-8 without translating line endings, because gita ends its rows with CR LF.
+`with_repository` and `without_repository` return the file's new text and write nothing. Other rows keep their
+exact text. Write the result as UTF-8 without translating line endings, because gita ends its rows with CR LF.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from __future__ import annotations
 import csv
 import io
 import os
-from collections.abc import Container, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import count
 from pathlib import Path
 from typing import NamedTuple
@@ -38,7 +38,7 @@ from tessera.wake.limits import (
 LOCAL_SENDERS = frozenset({"operator", "cli", "coordination-engine"})
 
 
-class _Torn(Exception):
+class _PartlyWritten(Exception):
     """`repos.csv` is incomplete, probably because the gita repository manager is rewriting it."""
 
 
@@ -141,7 +141,7 @@ class Registry:
                 self._paths = {}
                 self.stale = False
                 return
-            except (OSError, _Torn):
+            except (OSError, _PartlyWritten):
                 if tries_left:
                     self._runtime.sleep(REGISTRY_SECONDS)
         self.stale = True
@@ -192,22 +192,22 @@ def user_registry(runtime: Runtime) -> Registry:
 def parse(content: bytes, *, young: bool = False) -> dict[str, list[str]]:
     """Parse `repos.csv` and return the repository paths, keyed by repository name.
 
-    Raises `_Torn` if the file looks partly written: it is not valid text or CSV, or its end is missing.
+    Raises `_PartlyWritten` if the file looks partly written: it is not valid text or CSV, or its end is missing.
 
     Set `young` if the file changed very recently. Its writer may not have finished, so a final newline is
     then required. Otherwise it is enough that the last row has as many columns as the first.
     """
     if len(content) > REGISTRY_BYTES_MAX or (young and not content.endswith(b"\n")):
-        raise _Torn
+        raise _PartlyWritten
     names: dict[str, list[str]] = {}
     try:
         rows = [row for row in csv.reader(io.StringIO(decoded(content), newline=""), strict=True) if row]
     except (NotText, csv.Error) as error:
-        raise _Torn from error
+        raise _PartlyWritten from error
     if any(len(row) < 2 for row in rows):
-        raise _Torn
+        raise _PartlyWritten
     if rows and not content.endswith(b"\n") and len(rows[-1]) != len(rows[0]):
-        raise _Torn
+        raise _PartlyWritten
     for row in rows:
         names.setdefault(row[1], []).append(row[0])
     return names
@@ -247,7 +247,7 @@ def with_repository(path_of_repos_csv: Path, repository: Path) -> tuple[str, str
     The text is unchanged if the repository is already registered. Raises `InvalidRequest` if the registry is
     damaged, or if the repository's path cannot be registered.
     """
-    rows = _read(path_of_repos_csv)
+    rows = _read_rows(path_of_repos_csv)
     text = "".join(row.text for row in rows)
     for row in reversed(rows):  # as in `Registry.name_of`, the last row for a path counts
         if row.lists(repository):
@@ -258,7 +258,8 @@ def with_repository(path_of_repos_csv: Path, repository: Path) -> tuple[str, str
             f"cannot register {str(path)!r} for wakes, because its path has an unprintable character: "
             "rename the directory"
         )
-    name = _unused_name(path, {*LOCAL_SENDERS, *(row.name for row in rows)})
+    taken = {*LOCAL_SENDERS, *(row.name for row in rows)}
+    name = next(name for name in _names(path) if name not in taken)
     if text and not text.endswith(("\n", "\r")):
         text += "\r\n"
     return text + _row_text(path, name), name
@@ -266,11 +267,7 @@ def with_repository(path_of_repos_csv: Path, repository: Path) -> tuple[str, str
 
 def without_repository(path_of_repos_csv: Path, repository: Path) -> str:
     """Return the registry's text without `repository`. Raises `InvalidRequest` if the registry is damaged."""
-    return "".join(row.text for row in _read(path_of_repos_csv) if not row.lists(repository))
-
-
-def _unused_name(path: Path, taken: Container[str]) -> str:
-    return next(name for name in _names(path) if name not in taken)
+    return "".join(row.text for row in _read_rows(path_of_repos_csv) if not row.lists(repository))
 
 
 def _names(path: Path) -> Iterator[str]:
@@ -291,7 +288,7 @@ def _row_text(path: Path, name: str) -> str:
     return output.getvalue()
 
 
-def _read(file: Path) -> list[_Row]:
+def _read_rows(file: Path) -> list[_Row]:
     try:
         return list(_rows(decoded(file.read_bytes())))
     except FileNotFoundError:

@@ -5,7 +5,7 @@ works even if the agent's sandbox blocks the service's socket, because hooks run
 
 Hooks must not disrupt the agent, so they are fast, print nothing and ignore failures.
 
-Other entries in the program's settings are left unchanged.
+`with_hooks` and `without_hooks` edit the program's settings, and leave its other entries unchanged.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ def report_hook(
             from tessera.wake.sessions import codex_hook
 
             environ = codex_hook.own_variables(environ)
-        endpoint_id = own_endpoint(harness, payload, client, environ)
+        endpoint_id = _own_endpoint(harness, payload, client, environ)
         if endpoint_id is None and harness == "codex" and event == "session_start":
             endpoint_id = codex_hook.register(payload, client, environ, runtime)
         if endpoint_id is None:
@@ -84,7 +84,7 @@ def _report_by_session(
         return None
 
 
-def own_endpoint(
+def _own_endpoint(
     harness: str, payload: dict[str, Any], client: Client, environ: Mapping[str, str]
 ) -> str | None:
     """Return the id under which the calling agent receives wake-up prompts, or None if it has none.

@@ -3,6 +3,8 @@
 `status`, `logs` and the doctors read them to explain why a task waits, and the wake service to learn of
 joined sessions. An entry counts only while the process that wrote it runs, so nothing has to be cleaned up
 after a crash or a reboot.
+
+A bridge (`tessera wake bridge`) also lists in a text file why it cannot wake an agent, for `wake doctor`.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The allowed state transitions of wake-up prompts and endpoints (registered agent sessions).
 
-`transitions.py` computes the new rows. docs/reference/states.md is generated from these tables.
+`storage/transitions.py` computes the new rows. docs/reference/states.md is generated from these tables.
 """
 
 from dataclasses import dataclass

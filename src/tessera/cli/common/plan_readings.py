@@ -1,4 +1,4 @@
-"""Ask the person at the terminal how to read a doubtful plan."""
+"""Ask the user how to interpret a plan file that can be read in more than one way."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Look after a repository's started agents while a command offers decisions about their tasks.
+"""Restart a repository's agents after a command makes a decision that they wait for, and explain stalls.
 
 Every command imports this module, so it imports the rest only in a repository with a team.
 """

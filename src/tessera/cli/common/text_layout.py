@@ -119,7 +119,7 @@ class Group:
 class Table:
     """A borderless table that fits the terminal. None is an empty cell, and states are coloured.
 
-    Column names can have the marks that `table_fitting` describes.
+    Column names can have the marks `*` and `-`, which the module's docstring describes.
     """
 
     def __init__(self, columns: Sequence[str], rows: Iterable[Iterable[object]]) -> None:
@@ -220,7 +220,7 @@ def table(columns: str, rows: Iterable[Iterable[object]], none: str) -> Renderab
     """Build a table from `rows` and the comma-separated column names in `columns`.
 
     If there are no rows, return the message in the `none` argument instead. A column whose name ends in `?`
-    is omitted if all its cells are empty. The marks of `table_fitting` come before it, as in `error*?`.
+    is omitted if all its cells are empty. The marks `*` and `-` come before it, as in `error*?`.
     """
     names = columns.split(", ")
     cells = [tuple(row) for row in rows]

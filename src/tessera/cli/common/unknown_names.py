@@ -1,7 +1,9 @@
 """Work out what the user meant by a queue name or a task id that does not exist.
 
-A command first tries the id exactly as the user typed it, and uses this module only if that attempt fails. An
-exact id therefore costs no extra request.
+For a queue, suggest a similar name, or create the queue. For a task, expand a unique prefix of its id, the
+number of a plan item, or the name that `id=` gives that item.
+
+A command first tries an id exactly as the user typed it, so an exact id costs no extra request.
 """
 
 from __future__ import annotations

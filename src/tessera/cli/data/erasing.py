@@ -1,4 +1,4 @@
-"""What the commands that erase stored data share: options, preview, confirmation and report."""
+"""The options, preview, confirmation and report of the commands that erase stored data."""
 
 from __future__ import annotations
 

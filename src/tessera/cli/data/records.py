@@ -187,37 +187,6 @@ def _render_stores(response: models.Stores) -> Renderable:
     )
 
 
-@view
-def _render_published(response: models.Published) -> Renderable:
-    """Render the cursor (position) of a new feed item as bare text, for shell scripts."""
-    return Text(str(response.cursor))
-
-
-@view
-def _render_feeds(response: models.Feeds) -> Renderable:
-    """Render feeds as a table."""
-    rows = ((feed.feed, feed.head, text_layout.moment(feed.updated_at)) for feed in response.feeds)
-    return text_layout.table("feed, head, published", rows, none="No feeds.")
-
-
-@view
-def _render_item(response: models.FeedItem) -> Renderable:
-    """Render one feed item as a line, for `--follow`."""
-    published_at = text_layout.moment(response.published_at)
-    return Text(f"{response.cursor}  {published_at}  {text_layout.compact(response.payload)}")
-
-
-@view
-def _render_page(response: models.FeedPage) -> Renderable:
-    """Render a page of feed items as a table."""
-    rows = (
-        (entry.cursor, text_layout.moment(entry.published_at), text_layout.compact(entry.payload))
-        for entry in response.items
-    )
-    none = f"No items after cursor {response.next}."
-    return text_layout.table("cursor, published, payload*", rows, none=none)
-
-
 def _versions(versions: Iterable[models.RecordVersion]) -> Renderable:
     rows = (
         (

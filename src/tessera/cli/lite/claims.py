@@ -2,8 +2,6 @@
 
 In a "lite" queue, every claim is written to an append-only log, so that outsiders can check which agent asked
 for a task first.
-
-Agents claim tasks by writing to an append-only log. These commands verify and export that log.
 """
 
 from __future__ import annotations
@@ -11,6 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 import click
+import msgspec
 
 from tessera import models
 from tessera.cli.common import options, text_layout
@@ -46,7 +45,6 @@ _claim_options = options.combined(
         help="Lease duration in seconds (1 to 3600). Default: the role's setting.",
     ),
 )
-NO_WORKSPACES = "No workspaces. Create one: tessera lite workspace define WS --name LABEL"
 
 
 @click.command()
@@ -189,8 +187,6 @@ def export(store: Tessera, role_id: str, workspace_id: str | None, after: int, c
       tessera lite export role_writer > rows.jsonl
       tessera lite export role_writer --claims > claims.jsonl
     """
-    import msgspec
-
     if claims:
         _export_claims(store, store.topic_messages(role_id, workspace_id, limit=1).topic_id)
         return
@@ -201,8 +197,6 @@ def export(store: Tessera, role_id: str, workspace_id: str | None, after: int, c
 
 def _export_claims(store: Tessera, topic_id: str) -> None:
     """Print the stored task claims that belong to the log `topic_id`, as JSON Lines."""
-    import msgspec
-
     for claim in all_items(store.claims, topic_id=topic_id, limit=PAGE_MAX):
         click.echo(msgspec.json.encode(claim))
 
@@ -221,9 +215,7 @@ def secret(store: Tessera, emit: Any, workspace_id: str) -> None:
     Example:
       tessera lite secret ws_acme > ws_acme.secret
     """
-    from tessera.claims.models import WorkspaceSecret
-
-    emit(WorkspaceSecret(workspace_id, store.workspace_secret(workspace_id)))
+    emit(models.WorkspaceSecret(workspace_id, store.workspace_secret(workspace_id)))
 
 
 @click.command()
@@ -257,54 +249,7 @@ def topic(store: Tessera, emit: Any) -> None:
     Example:
       tessera lite topic
     """
-    from tessera.claims.models import MadeTopic
-
-    emit(MadeTopic(store.make_topic()))
-
-
-@view
-def _render_workspace(response: models.Workspace) -> Renderable:
-    """Render one workspace as a table."""
-    return _render_workspaces(models.Workspaces([response], next=None))
-
-
-@view
-def _render_workspaces(response: models.Workspaces) -> Renderable:
-    """Render workspaces as a table."""
-    rows = (
-        (entry.workspace_id, entry.name, text_layout.moment(entry.created_at))
-        for entry in response.workspaces
-    )
-    return text_layout.table("workspace, name, created", rows, none=NO_WORKSPACES)
-
-
-@view
-def _render_workspace_view(response: models.WorkspaceView) -> Renderable:
-    """Render a workspace with its roles, queues and agents."""
-    return Group(
-        _render_workspace(models.Workspace(response.workspace_id, response.name, response.created_at)),
-        _roles(response.roles),
-        text_layout.table("queue", ((name,) for name in response.queues), none="No queues."),
-        _agents(response.agents),
-    )
-
-
-@view
-def _render_role(response: models.Role) -> Renderable:
-    """Render one role as a table."""
-    return _roles([response])
-
-
-@view
-def _render_queue(response: models.WorkspaceQueue) -> Renderable:
-    """Render a table that shows which workspace a queue belongs to."""
-    return text_layout.table("queue, workspace", [(response.queue_id, response.workspace_id)], none="")
-
-
-@view
-def _render_agent(response: models.Agent) -> Renderable:
-    """Render one agent as a table."""
-    return _agents([response])
+    emit(models.MadeTopic(store.make_topic()))
 
 
 @view
@@ -418,27 +363,6 @@ def _render_made_topic(response: models.MadeTopic) -> Renderable:
     """Render the id of a new log on the Hedera public ledger, and the command to start using it."""
     topic_id = response.topic_id
     return Text(f"Created topic {topic_id}. To use it: tessera lite role define … --topic {topic_id}")
-
-
-def _roles(roles: list[models.Role]) -> Renderable:
-    rows = (
-        (role.role_id, role.name, role.topic_id, role.lease_seconds, "\n".join(role.accounts))
-        for role in roles
-    )
-    return text_layout.table("role, name, topic, lease (s), accounts", rows, none="No roles.")
-
-
-def _agents(agents: list[models.Agent]) -> Renderable:
-    rows = (
-        (
-            agent.agent_id,
-            "active" if agent.active else "inactive",
-            "\n".join(agent.role_ids),
-            "\n".join(agent.capabilities),
-        )
-        for agent in agents
-    )
-    return text_layout.table("agent, state, roles, capabilities", rows, none="No agents.")
 
 
 def _log_position(proof: models.Proof | None) -> str | None:

@@ -11,13 +11,15 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from tessera import models
-from tessera.cli.common import options
+from tessera.cli.common import options, text_layout
+from tessera.cli.common.text_layout import Group, Renderable, view
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
 
 WORKSPACE = click.option("--workspace", "workspace_id", required=True, metavar="WS", help="The workspace id.")
 NAME = click.option("--name", required=True, metavar="LABEL", help="The display name.")
+NO_WORKSPACES = "No workspaces. Create one: tessera lite workspace define WS --name LABEL"
 CAPABILITIES = "A capability of the agent. Can be repeated. Default: unchanged."
 
 
@@ -230,3 +232,69 @@ def define_task(store: Tessera, emit: Any, queue: str, **spec: Any) -> None:
       tessera lite task define drafts --workspace ws_acme --role role_writer --title Letter --brief "Write it"
     """
     emit(models.Enqueued(store.define_lite_task(queue_id=queue, **options.given(**spec))))
+
+
+@view
+def _render_workspace(response: models.Workspace) -> Renderable:
+    """Render one workspace as a table."""
+    return _render_workspaces(models.Workspaces([response], next=None))
+
+
+@view
+def _render_workspaces(response: models.Workspaces) -> Renderable:
+    """Render workspaces as a table."""
+    rows = (
+        (entry.workspace_id, entry.name, text_layout.moment(entry.created_at))
+        for entry in response.workspaces
+    )
+    return text_layout.table("workspace, name, created", rows, none=NO_WORKSPACES)
+
+
+@view
+def _render_workspace_view(response: models.WorkspaceView) -> Renderable:
+    """Render a workspace with its roles, queues and agents."""
+    return Group(
+        _render_workspace(models.Workspace(response.workspace_id, response.name, response.created_at)),
+        _roles(response.roles),
+        text_layout.table("queue", ((name,) for name in response.queues), none="No queues."),
+        _agents(response.agents),
+    )
+
+
+@view
+def _render_role(response: models.Role) -> Renderable:
+    """Render one role as a table."""
+    return _roles([response])
+
+
+@view
+def _render_queue(response: models.WorkspaceQueue) -> Renderable:
+    """Render a table that shows which workspace a queue belongs to."""
+    return text_layout.table("queue, workspace", [(response.queue_id, response.workspace_id)], none="")
+
+
+@view
+def _render_agent(response: models.Agent) -> Renderable:
+    """Render one agent as a table."""
+    return _agents([response])
+
+
+def _roles(roles: list[models.Role]) -> Renderable:
+    rows = (
+        (role.role_id, role.name, role.topic_id, role.lease_seconds, "\n".join(role.accounts))
+        for role in roles
+    )
+    return text_layout.table("role, name, topic, lease (s), accounts", rows, none="No roles.")
+
+
+def _agents(agents: list[models.Agent]) -> Renderable:
+    rows = (
+        (
+            agent.agent_id,
+            "active" if agent.active else "inactive",
+            "\n".join(agent.role_ids),
+            "\n".join(agent.capabilities),
+        )
+        for agent in agents
+    )
+    return text_layout.table("agent, state, roles, capabilities", rows, none="No agents.")

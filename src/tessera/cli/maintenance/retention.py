@@ -129,9 +129,7 @@ def run(store: Tessera, emit: Any) -> None:
     Example:
       tessera retention run
     """
-    from tessera.retention.models import Removed
-
-    emit(Removed(removed=store.remove_expired(), more=False))
+    emit(models.Removed(removed=store.remove_expired(), more=False))
 
 
 @retention.command()

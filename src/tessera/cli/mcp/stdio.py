@@ -34,7 +34,7 @@ def serve(launch: Launch, *, held: bool = False) -> None:
     """Serve Tessera's MCP tools over stdin and stdout, until stdin is closed.
 
     Set `held` if the agent is run by a worker process that claims and submits tasks on its behalf. The tools
-    for those operations are then hidden. See `held_tools` for the other restrictions.
+    for those operations are then hidden. See `tool_server` for the other restrictions.
     """
     logging.basicConfig(stream=sys.stderr, level=logging.WARNING)
     asyncio.run(_serve(launch, held))

@@ -1,4 +1,4 @@
-"""Mail between the user and joined agents."""
+"""Mail between the user and the agents that have joined a team: `log`, `unread`, and choosing recipients."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Wakes that announce mail. A message stays in its recipient's inbox whether or not the wake arrives."""
+"""Announce new mail to its recipient with a wake-up prompt.
+
+The message stays in the recipient's inbox whether or not the prompt arrives.
+"""
 
 from __future__ import annotations
 

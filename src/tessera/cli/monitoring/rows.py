@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 ROWS_MAX: Final = 50  # per section
 PULL_REQUESTS: Final = "Pull requests"  # the title of their section
-_MARKS: Final = {"what": "*", "progress": "*", "details": "*", "directory": "-"}  # see `table_fitting`
+_MARKS: Final = {"what": "*", "progress": "*", "details": "*", "directory": "-"}  # see `text_layout`
 
 
 class Row(Struct, frozen=True):

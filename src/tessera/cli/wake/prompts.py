@@ -1,4 +1,4 @@
-"""The `tessera wake` commands that send, track, acknowledge and retry wake-up prompts."""
+"""The `tessera wake` commands that send, acknowledge and retry prompts, and show how their delivery went."""
 
 from __future__ import annotations
 

@@ -12,6 +12,7 @@ import click
 
 from tessera.cli.common import options
 from tessera.cli.wake import common
+from tessera.core.runtime import real_runtime
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -34,7 +35,6 @@ def serve(until_unused: bool) -> None:
     """
     import logging
 
-    from tessera.core.runtime import real_runtime
     from tessera.wake import gita, on_demand
     from tessera.wake.paths import run_directory, state_directory
     from tessera.wake.server import daemon
@@ -67,7 +67,6 @@ def doctor(client: Any, emit: Any) -> None:
     Example:
       tessera wake doctor
     """
-    from tessera.core.runtime import real_runtime
     from tessera.wake.doctor import examine
 
     is_on_demand, of_agents = _agents()
@@ -110,7 +109,6 @@ def _waits_for_store(body: common.Body) -> common.Body:
     def command(*args: Any, **params: Any) -> None:
         import logging
 
-        from tessera.core.runtime import real_runtime
         from tessera.worker.outages import when_available
 
         if not params["once"]:
@@ -158,7 +156,6 @@ def bridge(
       tessera wake bridge --queue review
       tessera wake bridge --store work.db --rules wakes.toml
     """
-    from tessera.core.runtime import real_runtime
     from tessera.team.waking.bridge import Bridge, announced
     from tessera.team.waking.rules import load_rules, queue_rule
     from tessera.wake.paths import make_private, state_directory

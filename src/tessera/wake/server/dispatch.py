@@ -311,10 +311,11 @@ class Dispatcher:
         attempt.
         """
         offset = self._runtime.now_us() - self._runtime.elapsed_us()
-        jump = 0 if self._clock_offset is None else offset - self._clock_offset
-        if self._clock_offset is None or abs(jump) > JUMP_US:
+        if self._clock_offset is None:
             self._clock_offset = offset
+        jump = offset - self._clock_offset
         if abs(jump) > JUMP_US:
+            self._clock_offset = offset
             log.warning("the clock jumped by %.1f seconds; shifting open deadlines", jump / 1e6)
             await self._run(deliveries.shift, jump // 1_000)
 

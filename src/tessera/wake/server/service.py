@@ -104,10 +104,9 @@ class Service:
         """Handle a request and return the response's fields. Raises `WakeError` on failure."""
         protocol.check_version(payload)
         op = payload.get("op")
-        operation = self._operations.get(op) if isinstance(op, str) else None
-        if operation is None or not isinstance(op, str):
+        if not isinstance(op, str) or op not in self._operations:
             raise UnknownOp(ops=sorted(protocol.OPERATIONS))
-        return await operation(protocol.decode_request(payload, protocol.OPERATIONS[op]))
+        return await self._operations[op](protocol.decode_request(payload, protocol.OPERATIONS[op]))
 
     async def collect_ack_files(self) -> None:
         """Acknowledge the wake-up prompts for which agents left a file in `.tessera/acks/`.

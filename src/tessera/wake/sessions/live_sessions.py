@@ -213,7 +213,7 @@ class LiveSessions:
             return None
 
 
-class _Step(NamedTuple):
+class _Binding(NamedTuple):
     """The pending database changes that give one agent session a destination for wake-up prompts.
 
     `bind` finishes all its reads before it applies these changes.
@@ -243,7 +243,7 @@ def bind(tx: Transaction, found: Iterable[Found]) -> dict[str, str]:
     discovered = [row for row in rows if row.kind == states.FOUND_KIND]
     ended: list[EndpointRow] = tx.all("ended_with_wakes")
     bound: dict[str, str] = {}
-    steps: list[_Step] = []
+    bindings: list[_Binding] = []
     for entry in found:
         session = entry.session
         earlier = [
@@ -258,7 +258,7 @@ def bind(tx: Transaction, found: Iterable[Found]) -> dict[str, str]:
             if takes_messages and terminal.endpoint_id not in bound.values():
                 bound[session.name] = terminal.endpoint_id
                 earlier += left
-            step = _step(tx, session, terminal, terminal, earlier)
+            binding = _plan_binding(tx, session, terminal, terminal, earlier)
         elif session.trouble or entry.repo is None:
             continue
         else:
@@ -269,13 +269,13 @@ def bind(tx: Transaction, found: Iterable[Found]) -> dict[str, str]:
                 last: EndpointRow | None = tx.one("endpoint_last_named", name=session.name)
                 if last is not None and last.state == states.DETACHED and _is_process(last, session):
                     continue
-            endpoint = _endpoint(tx, session, entry.repo, same)
+            endpoint = _endpoint_row(tx, session, entry.repo, same)
             bound[session.name] = endpoint.endpoint_id
-            step = _step(tx, session, endpoint, same, earlier + left)
+            binding = _plan_binding(tx, session, endpoint, same, earlier + left)
         discovered = [row for row in discovered if row not in earlier]
-        steps.append(step)
-    for step in steps:
-        _write(tx, step)
+        bindings.append(binding)
+    for binding in bindings:
+        _save_binding(tx, binding)
     return bound
 
 
@@ -318,7 +318,7 @@ def _is_process(row: EndpointRow, session: Session) -> bool:
     )
 
 
-def _endpoint(tx: Transaction, session: Session, repo: str, same: EndpointRow | None) -> EndpointRow:
+def _endpoint_row(tx: Transaction, session: Session, repo: str, same: EndpointRow | None) -> EndpointRow:
     """Build the database row that registers a discovered agent session for wake-up prompts.
 
     `same` is the existing row for the session's process, if any. It is copied with a new name and target, and
@@ -352,13 +352,13 @@ def _endpoint(tx: Transaction, session: Session, repo: str, same: EndpointRow | 
     )
 
 
-def _step(
+def _plan_binding(
     tx: Transaction,
     session: Session,
     endpoint: EndpointRow,
     before: EndpointRow | None,
     earlier: list[EndpointRow],
-) -> _Step:
+) -> _Binding:
     ending = [row for row in earlier if row.endpoint_id != endpoint.endpoint_id]
     repos = endpoint.repo_names
     moving = [
@@ -367,23 +367,23 @@ def _step(
         for message in tx.all("unfinished_on", endpoint_id=row.endpoint_id)
         if message.target_repo in repos and (message.total_attempts == 0 or not _is_process(row, session))
     ]
-    return _Step(endpoint, before, ending, moving)
+    return _Binding(endpoint, before, ending, moving)
 
 
-def _write(tx: Transaction, step: _Step) -> None:
+def _save_binding(tx: Transaction, binding: _Binding) -> None:
     """Save an agent session's endpoint (its stored destination for wake-up prompts).
 
-    The old endpoints in `step.ending` are marked as replaced. The prompts in `step.moving` are redirected to
-    `step.endpoint`.
+    The old endpoints in `binding.ending` are marked as replaced. The prompts in `binding.moving` are redirected to
+    `binding.endpoint`.
     """
-    endpoint_id = step.endpoint.endpoint_id
-    for row in step.ending:
+    endpoint_id = binding.endpoint.endpoint_id
+    for row in binding.ending:
         if row.state not in states.ENDED:
             endpoint_registry.change(tx, row, states.REPLACED, f"replaced by {endpoint_id}")
-    if step.before is None:
-        endpoint_registry.add(tx, step.endpoint)
-    elif step.before != step.endpoint:
-        tx.save("rename_endpoint", step.endpoint)
-    for message in step.moving:
-        moved = transitions.rebound(message, tx.now, step.endpoint)
+    if binding.before is None:
+        endpoint_registry.add(tx, binding.endpoint)
+    elif binding.before != binding.endpoint:
+        tx.save("rename_endpoint", binding.endpoint)
+    for message in binding.moving:
+        moved = transitions.rebound(message, tx.now, binding.endpoint)
         deliveries.change(tx, message, moved, "rebound", previous=message.endpoint_id)

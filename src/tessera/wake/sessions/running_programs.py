@@ -1,7 +1,7 @@
 """Find the user's agent processes, and inspect their ports, open files, arguments and environment.
 
-A sandboxed agent must not be sent wake-up prompts. To deliver one, Tessera would run or use files that the
-agent controls, which would let the agent escape its sandbox.
+Sandboxed agents are left out. To deliver a wake-up prompt, Tessera would run or use files that the agent
+controls, which would let the agent escape its sandbox.
 
 Linux does not report whether another process uses Landlock. It does report the `NoNewPrivs` flag, which such
 a sandbox must set. But systemd units and containers set that flag too, so it matters where it came from.

@@ -19,7 +19,7 @@ _ATTEMPT_FIELDS = ("n", "endpoint_id", "phase", "started_at", "ended_at", "outco
 _HIDDEN = ("lease_id", "ack_mode", "ack_timeout_ms", "body", "metadata", "ack_late", "deferred_since")
 
 
-def to_receipt(tx: Transaction, row: MessageRow, *, body: bool) -> dict[str, Any]:
+def _to_receipt(tx: Transaction, row: MessageRow, *, body: bool) -> dict[str, Any]:
     """Convert a stored wake-up prompt to the JSON object that describes it to clients."""
     fields = {name: value for name, value in msgspec.structs.asdict(row).items() if name not in _HIDDEN}
     fields |= {
@@ -68,7 +68,7 @@ def message(tx: Transaction, request: GetMessage) -> dict[str, Any]:
         {name: getattr(attempt, name) for name in _ATTEMPT_FIELDS}
         for attempt in tx.all("attempts", message_id=row.message_id)
     ]
-    return {"message": to_receipt(tx, row, body=request.include_body) | {"attempts": attempts}}
+    return {"message": _to_receipt(tx, row, body=request.include_body) | {"attempts": attempts}}
 
 
 def history(tx: Transaction, request: History) -> dict[str, Any]:
@@ -92,7 +92,7 @@ def history(tx: Transaction, request: History) -> dict[str, Any]:
     page: list[dict[str, Any]] = []
     room = ROOM_BYTES
     for row in rows[: request.limit]:
-        receipt = to_receipt(tx, row, body=request.include_body)
+        receipt = _to_receipt(tx, row, body=request.include_body)
         room -= len(msgspec.json.encode(receipt)) + 1
         if room < 0 and page:
             break
@@ -109,19 +109,15 @@ def stats(tx: Transaction) -> dict[str, Any]:
     """Return counts of wake-up prompts, delivery attempts and registered agent sessions."""
     since = tx.now - HOUR_MS
     oldest = tx.one("oldest_pending").value
+    endpoint_states = [row.state for row in tx.all("open_endpoints")]
     return {
         "by_state": _counts(tx.all("by_state")),
         "oldest_pending_ms": None if oldest is None else max(0, tx.now - oldest),
         "attempts_1h": _counts(tx.all("attempts_since", since=since)),
         "failures_by_reason": _counts(tx.all("reasons_since", since=since)),
         "deferred": _counts(tx.all("deferred")),
-        "endpoints": _states(tx),
+        "endpoints": {state: endpoint_states.count(state) for state in (states.LIVE, states.STALE)},
     }
-
-
-def _states(tx: Transaction) -> dict[str, int]:
-    endpoints = tx.all("open_endpoints")
-    return {state: sum(row.state == state for row in endpoints) for state in ("live", "stale")}
 
 
 def _counts(rows: list[Any]) -> dict[str, int]:

@@ -67,7 +67,10 @@ class TaskTexts:
 
 
 def remove_task_texts(store: Store, capture: Capture) -> None:
-    """Replace such text with its stand-in. The database comes last, so the next start repeats a failure."""
+    """Replace the text of tasks that version 0.8 stored with its stand-in.
+
+    The database is changed last, so that the next start tries again after a failure.
+    """
     rows = store.run(lambda tx: tx.all("bodies_unlike", client_id=MCP_CLIENT_ID, prefix=STAND_IN))
     if not rows:
         return

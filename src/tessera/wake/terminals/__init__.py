@@ -1,1 +1,1 @@
-"""Run an agent in a pseudo-terminal, and type into it when that is safe."""
+"""Type wake-up prompts into an agent's tmux pane or pseudo-terminal, when that is safe."""

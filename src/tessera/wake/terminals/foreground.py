@@ -67,6 +67,18 @@ class Discipline:
     unread: bool = False  # There is input that no program has read yet.
 
 
+@dataclass(frozen=True, slots=True)
+class Process:
+    """A process, with its controlling terminal and that terminal's foreground process group."""
+
+    pid: int
+    parent: int
+    group: int
+    terminal: str | None  # Device path.
+    front_group: int  # The terminal's foreground process group.
+    name: str
+
+
 def discipline(terminal: str) -> Discipline:
     """Query a terminal's line discipline, returning the defaults if that fails."""
     try:
@@ -141,7 +153,7 @@ def _reads(table: dict[int, Process], process: Process, agents: set[int], reason
     Normally that means its stdin is the terminal. An editor or pager (`reason` is `EDITOR`) can read keys
     even with piped stdin, so its stdout and stderr are checked too.
     """
-    known = holds_terminal(process.pid, *((0, 1, 2) if reason == EDITOR else (0,)))
+    known = _holds_terminal(process.pid, *((0, 1, 2) if reason == EDITOR else (0,)))
     if known is not None:
         return known
     return reason == EDITOR or not any(ancestor.pid in agents for ancestor in _ancestors(table, process))
@@ -170,18 +182,6 @@ def _is_interactive(argv: Sequence[str], program: re.Pattern[str]) -> bool:
         if arg in _WITH_VALUE:
             next(rest, None)
     return True
-
-
-@dataclass(frozen=True, slots=True)
-class Process:
-    """A process, with its controlling terminal and that terminal's foreground process group."""
-
-    pid: int
-    parent: int
-    group: int
-    terminal: str | None  # Device path.
-    front_group: int  # The terminal's foreground process group.
-    name: str
 
 
 def all_processes() -> dict[int, Process]:
@@ -225,7 +225,7 @@ def command_line(pid: int) -> list[str]:
         return []
 
 
-def holds_terminal(pid: int, *descriptors: int) -> bool | None:
+def _holds_terminal(pid: int, *descriptors: int) -> bool | None:
     """Return True if a process has a terminal open on any of `descriptors`, or None if unknown."""
     if not HAS_PROC:
         return None

@@ -9,8 +9,8 @@ an input box by these conventions:
 
 If no input box is recognized, nothing may be typed.
 
-An attempt pastes the text, verifies that the box contains nothing else, presses Enter, and verifies that the
-text is gone. It performs no I/O: the caller supplies screens and timestamps and carries out each step.
+A `TypingAttempt` pastes the text, verifies that the box contains nothing else, presses Enter, and verifies
+that the text is gone. It performs no I/O: the caller supplies screens and times, and carries out each step.
 
 Why: docs/decisions/messages.md#typing-is-the-last-resort
 """
@@ -261,7 +261,8 @@ def _continues(screen: Screen, first: int, caret: tuple[int, int]) -> bool:
     edge = _indent(screen.text(first))
     for row in range(first + 1, caret[1] + 1):
         text = screen.text(row)
-        indent = _indent(text) if text.strip(_BLANK) else caret[0] if row == caret[1] else edge + 1
+        blank_indent = caret[0] if row == caret[1] else edge + 1
+        indent = _indent(text) if text.strip(_BLANK) else blank_indent
         if indent <= edge and len(screen.text(row - 1)) < screen.width:
             return False
     return True

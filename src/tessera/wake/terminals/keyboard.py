@@ -1,7 +1,8 @@
 """Decide when `tessera wake run` may type a wake-up prompt without disturbing the user's typing.
 
 This module performs no I/O. The caller passes in keystrokes and the time, and gets back the bytes to send to
-the agent and the result of each delivery.
+the agent and the result of each delivery. `Display` tracks the agent's screen with asciinema's terminal
+emulator.
 """
 
 from __future__ import annotations

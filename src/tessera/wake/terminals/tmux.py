@@ -74,7 +74,7 @@ class PaneSnapshot(msgspec.Struct, frozen=True):
     screen: input_box.Screen
 
 
-def run_tmux(socket: str, *args: str, stdin: bytes | None = None) -> str:
+def _run_tmux(socket: str, *args: str, stdin: bytes | None = None) -> str:
     """Run a tmux command and return its output. Raises `Gone` if the server or pane does not exist."""
     completed = subprocess.run(  # noqa: S603 - tmux with arguments built by this module
         ["tmux", "-u", "-S", socket, *args],  # noqa: S607
@@ -94,7 +94,7 @@ def capture(socket: str, pane: str) -> PaneSnapshot:
     list_clients = ("list-clients", "-F", _CLIENT_FORMAT)
     describe = ("display-message", "-p", "-t", pane, _PANE_FORMAT)
     screen = ("capture-pane", "-p", "-e", "-N", "-t", pane)
-    out = run_tmux(socket, *list_clients, ";", *describe, ";", *screen).split("\n")
+    out = _run_tmux(socket, *list_clients, ";", *describe, ";", *screen).split("\n")
     clients = []
     while out and out[0].startswith("client "):
         clients.append(out.pop(0).split(" ")[1:])
@@ -315,7 +315,7 @@ class TmuxEndpoint:
         load = ("load-buffer", "-b", buffer, "-")
         args = (*load, ";", "if-shell", "-F", "-t", target.pane, condition, paste, discard)
         stdin = text.encode() if step is Action.PASTE else b"\r"
-        output = await asyncio.to_thread(run_tmux, target.socket, *args, stdin=stdin)
+        output = await asyncio.to_thread(_run_tmux, target.socket, *args, stdin=stdin)
         if output.strip() != "WROTE":
             return False
         if step is Action.PASTE:
