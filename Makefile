@@ -71,7 +71,7 @@ site: .venv/docs .venv/mermaid/$(MERMAID_VERSION)  ## build the documentation si
 pictures: .venv/test-service browser  ## retake the web UI screenshots for the guide
 	$(BIN)/python -m tests.server.browser.pictures
 
-test-upgrade: .venv/test postgres  ## upgrade fleets of versions 0.6 and 0.7 under load, adding a column
+test-upgrade: .venv/test postgres  ## upgrade fleets of the last release under load, adding a column
 	$(BIN)/python -m pytest tests/system/released/rolling -m 'not slow'
 
 release: .venv/dev pgbouncer test-upgrade test-slow  ## run the slow tests, build HEAD into dist/ and test it as installed; URL=https://… is the repository's web address

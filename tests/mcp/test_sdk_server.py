@@ -124,3 +124,31 @@ def test_an_opening_request_gets_the_result_that_the_sdk_would_give(version, met
     _, body = asyncio.run(ToolServer(offer).post(pairs, json.dumps(request).encode()))
 
     assert stdio.opening_result(offer, request, has_handshake=not params) == json.loads(body)["result"]
+
+
+@pytest.mark.costly
+def test_every_invalid_message_gets_an_error(tmp_path):
+    hello = {
+        "jsonrpc": "2.0",
+        "id": 1,
+        "method": "initialize",
+        "params": {**HELLO, "protocolVersion": "2025-11-25"},
+    }
+    call = {"name": "note", "arguments": {"text": "half of an emoji: \ud83d"}}
+    exchanges = [
+        (json.dumps(hello), 1, None),
+        ("{oops", None, types.PARSE_ERROR),
+        ("\n[]", None, types.INVALID_REQUEST),
+        (
+            json.dumps({"jsonrpc": "2.0", "id": 2, "method": "tools/call", "params": call}),
+            2,
+            types.INVALID_REQUEST,
+        ),
+        (json.dumps({"jsonrpc": "2.0", "id": 3, "method": "ping"}), 3, None),
+    ]
+    command = [sys.executable, "-m", "tessera", "mcp", "stdio", "--store", str(tmp_path / "store.db")]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as server:
+        for line, request_id, code in exchanges:
+            print(line, file=server.stdin, flush=True)
+            response = json.loads(server.stdout.readline())
+            assert (response["id"], response.get("error", {}).get("code")) == (request_id, code)

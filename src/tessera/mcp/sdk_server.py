@@ -8,8 +8,10 @@ Why: docs/decisions/libraries.md#mcp
 from __future__ import annotations
 
 import asyncio
+import json
 import logging
 import sys
+from collections.abc import AsyncIterator
 from typing import Any
 
 import anyio
@@ -51,7 +53,8 @@ class ToolServer(Server[Any]):
 
     async def serve(self, lines: Any, output: Any) -> None:
         """Serve one client until its `lines` of text end. `output` has the coroutines `write` and `flush`."""
-        async with stdio_server(lines, output) as (requests, responses):
+        messages: Any = _valid_messages(lines, output)
+        async with stdio_server(messages, output) as (requests, responses):
             await self.run(requests, responses, self.create_initialization_options())
 
     async def post(self, headers: list[tuple[bytes, bytes]], body: bytes) -> tuple[int, bytes]:
@@ -87,6 +90,34 @@ class ToolServer(Server[Any]):
         finally:
             with anyio.CancelScope(shield=True):
                 await cancel_all([running])
+
+
+async def _valid_messages(lines: AsyncIterator[str], output: Any) -> AsyncIterator[str]:
+    """Yield the lines that the SDK can parse, and respond to the others, which it would drop silently."""
+    async for line in lines:
+        try:
+            types.jsonrpc_message_adapter.validate_json(line, by_name=False)
+        except ValueError:
+            if line.strip():
+                await output.write(json.dumps(_refusal(line)) + "\n")
+                await output.flush()
+        else:
+            yield line
+
+
+def _refusal(line: str) -> dict[str, Any]:
+    """Return the error response to an invalid message, with its id if that can be read."""
+    code = types.INVALID_REQUEST
+    problem = "expected one JSON-RPC message in valid Unicode, nested at most 200 levels deep"
+    request_id = None
+    try:
+        match json.loads(line):  # unlike the SDK's parser, this one accepts half of a surrogate pair
+            case {"method": _, "id": int() | str() as request_id}:
+                pass
+    except (ValueError, RecursionError):
+        code = types.PARSE_ERROR
+        problem = "the message is not valid JSON"
+    return {"jsonrpc": "2.0", "id": request_id, "error": {"code": code, "message": problem}}
 
 
 def _caller(context: ServerRequestContext[Any], params: types.CallToolRequestParams) -> Caller:

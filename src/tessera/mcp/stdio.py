@@ -44,7 +44,7 @@ async def serve(offer: Offer) -> None:
                 response = {"jsonrpc": "2.0", "id": message["id"], "result": result}
                 await output.write(msgspec.json.encode(response).decode() + "\n")
             case _:
-                output.skips_next = bool(handshake)  # the SDK responds to `initialize` again
+                output.answered_id = _decoded(handshake[0])["id"] if handshake else None
                 sdk = await asyncio.to_thread(import_module, "tessera.mcp.sdk_server")
                 await sdk.ToolServer(offer).serve(_chained([*handshake, line], lines), output)
 
@@ -83,12 +83,13 @@ class _Output:
 
     def __init__(self) -> None:
         self._wire = sys.stdout.buffer
-        self.skips_next = False
+        self.answered_id: int | str | None = None  # of `initialize`, to which the SDK responds again
 
     async def write(self, text: str) -> None:
-        if not self.skips_next:
+        if self.answered_id is not None and (_decoded(text) or {}).get("id") == self.answered_id:
+            self.answered_id = None
+        else:
             await asyncio.to_thread(self._write, text)
-        self.skips_next = False
 
     async def flush(self) -> None:
         """Do nothing, because `write` flushes."""
