@@ -372,7 +372,7 @@ def _render_queue_instructions(answer: models.QueueInstructions) -> Renderable:
 
 
 def facts(answer: models.Handover) -> dict[str, str | None]:
-    """Format what a worker is told when it takes over a task. Return the text keyed by label.
+    """Format what a worker is given when it takes over a task. Return the text keyed by label.
 
     The labels are `instructions`, `notes`, `questions`, `last attempt` and `checkpoint`.
     """

@@ -134,14 +134,10 @@ class Boxes:
         return None if box is None else box.read_or_none(filename)
 
 
-def text_of(content: bytes, where: str) -> str:
-    """Decode a message. Raises `LedgerDamaged` if it is not valid UTF-8."""
-    try:
-        return content.decode("utf-8")
-    except UnicodeDecodeError as error:
-        raise LedgerDamaged(f"{where} is not UTF-8: {error.reason} at byte {error.start}") from error
-
-
 def parsed(content: bytes, where: str) -> message_text.Parsed:
     """Decode and parse a message. Raises `LedgerDamaged` if it is not valid UTF-8."""
-    return message_text.parse(text_of(content, where))
+    try:
+        text = content.decode("utf-8")
+    except UnicodeDecodeError as error:
+        raise LedgerDamaged(f"{where} is not UTF-8: {error.reason} at byte {error.start}") from error
+    return message_text.parse(text)

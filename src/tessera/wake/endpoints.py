@@ -1,4 +1,4 @@
-"""The kinds of endpoint: the ways in which a wake-up prompt can reach an agent.
+"""The kinds of endpoint: the transports that deliver a wake-up prompt to an agent.
 
 Each kind implements `Endpoint`:
 
@@ -53,7 +53,7 @@ ALIVE = Liveness(states.LIVE)
 
 
 class Gate(Protocol):
-    """Tells a delivery attempt, before each step, whether it still holds its lease and may continue."""
+    """Checks before each step that a delivery attempt still holds its lease and may continue."""
 
     async def typing(self) -> bool:
         """Call just before writing a prompt to the agent's session, to record that writing has begun.

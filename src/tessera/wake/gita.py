@@ -192,7 +192,7 @@ def user_registry(runtime: Runtime) -> Registry:
 def parse(content: bytes, *, young: bool = False) -> dict[str, list[str]]:
     """Parse `repos.csv` and return the repository paths, keyed by repository name.
 
-    Raises `_PartlyWritten` if the file looks partly written: it is not valid text or CSV, or its end is missing.
+    Raises `_PartlyWritten` if the file is not valid text or CSV, or its end is missing.
 
     Set `young` if the file changed very recently. Its writer may not have finished, so a final newline is
     then required. Otherwise it is enough that the last row has as many columns as the first.

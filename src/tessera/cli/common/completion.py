@@ -105,9 +105,8 @@ class WholeWords(ShellComplete):
             cursor = int(os.environ["COMP_CWORD"])
             return words[1:cursor], words[cursor] if cursor < len(words) else ""
         _, *words, incomplete = split_arg_string(os.environ["COMP_LINE"] + _CURSOR)
-        return [os.path.expanduser(os.path.expandvars(word)) for word in words], incomplete.removesuffix(
-            _CURSOR
-        )
+        expanded = [os.path.expanduser(os.path.expandvars(word)) for word in words]
+        return expanded, incomplete.removesuffix(_CURSOR)
 
     def format_completion(self, item: CompletionItem[str]) -> str:
         """Return a suggestion as the line that the script reads."""

@@ -67,7 +67,9 @@ def view(result: object) -> text_layout.Renderable:
             continue
         area, _, rest = module.partition(".")
         feature = module.split(".")[-2]
-        for views in (_VIEW_MODULES.get(module, rest) if area == "cli" else _VIEW_MODULES[feature]).split():
+        # A type that a command defines has its view in the same module, unless the table names another.
+        candidates = _VIEW_MODULES.get(module, rest) if area == "cli" else _VIEW_MODULES[feature]
+        for views in candidates.split():
             import_module(f"tessera.cli.{views}")  # registers the module's views
             if kind in text_layout.VIEWS:
                 return text_layout.VIEWS[kind](result)

@@ -58,12 +58,7 @@ Run = Callable[..., Awaitable[Any]]
 
 
 class WriterGate:
-    """Tells the code that types a wake-up prompt into an agent's session whether it may continue.
-
-    Call `typing()` before writing the text and `typed()` afterwards, to record progress. Stop if either
-    returns False, because this attempt has lost its exclusive right to deliver the prompt. Also stop if
-    `late()` returns True, because time has run out.
-    """
+    """The `Gate` of one delivery attempt. It records the attempt's progress in the store."""
 
     def __init__(self, run: Run, runtime: Runtime, delivery: deliveries.Delivery) -> None:
         self._run = run

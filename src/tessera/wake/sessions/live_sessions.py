@@ -373,8 +373,8 @@ def _plan_binding(
 def _save_binding(tx: Transaction, binding: _Binding) -> None:
     """Save an agent session's endpoint (its stored destination for wake-up prompts).
 
-    The old endpoints in `binding.ending` are marked as replaced. The prompts in `binding.moving` are redirected to
-    `binding.endpoint`.
+    The old endpoints in `binding.ending` are marked as replaced. The prompts in `binding.moving` are
+    redirected to `binding.endpoint`.
     """
     endpoint_id = binding.endpoint.endpoint_id
     for row in binding.ending:

@@ -175,7 +175,7 @@ def _session(process: psutil.Process, since: str, home: Path) -> Session:
 
 
 def _status(session: Session) -> Status:
-    read = data if is_version_2(session) else request
+    read = request_data if is_version_2(session) else request
     dialogs = (
         ("/api/permission/request", "/api/form") if is_version_2(session) else ("/permission", "/question")
     )
@@ -187,7 +187,7 @@ def _status(session: Session) -> Status:
 def _busy(session: Session) -> set[str]:
     """Return the ids of the conversations in which this process has a turn."""
     if is_version_2(session):
-        return set(data(session, "/api/session/active", dict[str, Any]))
+        return set(request_data(session, "/api/session/active", dict[str, Any]))
     turns = request(session, "/session/status", dict[str, _State])
     return {name for name, turn in turns.items() if turn.type != "idle"}
 
@@ -297,7 +297,7 @@ def is_planning(session: Session, conversation: str) -> bool:
     """Return True if a conversation's latest prompt went to the agent `plan`."""
     with suppress(RequestError):
         if is_version_2(session):
-            return data(session, f"/api/session/{conversation}", _Conversation).agent == "plan"
+            return request_data(session, f"/api/session/{conversation}", _Conversation).agent == "plan"
         prompt = _last_prompt(session, conversation)
         return prompt is not None and prompt.agent == "plan"
     return False
@@ -322,7 +322,9 @@ def stop(session: Session, conversation: str) -> tuple[str | None, float]:
 def _last_error(session: Session, conversation: str) -> tuple[dict[str, Any], float]:
     """Return the error, or `{}`, and the time of the last turn. An interrupt is as in version 1."""
     if is_version_2(session):
-        ends = data(session, f"/api/session/{conversation}/message?type=idle&limit=1", list[dict[str, Any]])
+        ends = request_data(
+            session, f"/api/session/{conversation}/message?type=idle&limit=1", list[dict[str, Any]]
+        )
         end = next(iter(ends), {})
         error = {"name": INTERRUPTED} if end.get("outcome") == "interrupted" else table(end, "error")
         return error, table(end, "time").get("created", 0)
@@ -358,7 +360,7 @@ def _conversations(session: Session, count: int) -> list[_Conversation]:
     """
     query = urlencode({"directory": session.folder, "limit": count})
     if is_version_2(session):
-        return data(session, f"/api/session?{query}&parentID=null", list[_Conversation])
+        return request_data(session, f"/api/session?{query}&parentID=null", list[_Conversation])
     return request(session, f"/session?{query}&roots=true", list[_Conversation])
 
 
@@ -382,7 +384,7 @@ def _taken(session: Session, message_ids: set[str]) -> set[str]:
 def _prompts(session: Session, conversation: str) -> list[str]:
     path = f"/session/{conversation}/message?limit={MESSAGES}"
     if is_version_2(session):
-        return [each.text for each in data(session, f"/api{path}&type=user", list[_Part])]
+        return [each.text for each in request_data(session, f"/api{path}&type=user", list[_Part])]
     messages = request(session, path, list[_Message])
     return ["\n".join(part.text for part in each.parts) for each in messages if each.info.role == "user"]
 
@@ -455,7 +457,7 @@ def request(
         return msgspec.json.decode(response.read() or b"null", type=kind)
 
 
-def data(session: Session, path: str, kind: type[_T]) -> _T:
+def request_data(session: Session, path: str, kind: type[_T]) -> _T:
     """Send a GET request, and decode the field `data`, in which version 2 returns most results."""
     with _response(session, path, None, SOCKET_SECONDS_MAX) as response:
         return msgspec.convert(msgspec.json.decode(response.read(), type=dict).get("data"), kind)
