@@ -1,4 +1,4 @@
-"""The `tessera message` command group."""
+"""The `tessera message` command group, for mail between agents. Each command's module is imported lazily."""
 
 from __future__ import annotations
 
