@@ -20,7 +20,7 @@ from typing import Any
 REQUEST_BYTES_MAX = 1 << 18
 MODULES = (
     "tessera.opening",
-    "tessera.cli.message.commands",
+    "tessera.cli.message",
     "tessera.cli.service",
     "tessera.cli.wake.metrics",
     "tessera.cli.workers.apps",

@@ -22,7 +22,7 @@ COMMANDS: Final[Headings] = {
     "Team": {
         "team": ("team.command", "Set up this repository, so that your agent can lead others."),
         "demo": ("workers.demo", "Watch simulated agents work on a sample repository."),
-        "message": ("message.commands", "Read what agents told each other, and send them mail."),
+        "message": ("message", "Read what agents told each other, and send them mail."),
         "down": ("workers.up", "Stop this repository's agents."),
     },
     "Tasks": {
