@@ -15,6 +15,7 @@ from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SIGN_IN_LINK_SECONDS
 from tessera.core.names import ALL
+from tessera.core.times.timestamps import moment
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -211,7 +212,7 @@ def _render_keys(response: models.Keys) -> Renderable:
             ", ".join(key.effect_classes),
             ", ".join(key.scopes),
             key.workspace_id,
-            text_layout.moment(key.expires_at),
+            moment(key.expires_at),
         )
         for key in response.keys
     )

@@ -18,6 +18,7 @@ from tessera.core.states import state_word
 from tessera.core.system.user_name import user_name
 from tessera.core.task_addresses import agent_name
 from tessera.core.text.safe_text import visible
+from tessera.core.times.timestamps import moment
 from tessera.monitoring.attention import answer_command
 from tessera.queue.parking.input_schema import is_absent
 
@@ -284,9 +285,7 @@ def _render_note(answer: models.Note) -> Renderable:
 
 @view
 def _render_notes(answer: models.Notes) -> Renderable:
-    rows = (
-        (note.note_id, text_layout.moment(note.created_at), _author(note), note.text) for note in answer.notes
-    )
+    rows = ((note.note_id, moment(note.created_at), _author(note), note.text) for note in answer.notes)
     return text_layout.table("note, created, by, text", rows, none="No notes.")
 
 
@@ -316,7 +315,7 @@ def _author(note: models.Note) -> str | None:
 
 
 def _by(who: str | None, at: str | None) -> str | None:
-    return None if at is None else f"{text_layout.moment(at)} by {who or 'the owner'}"
+    return None if at is None else f"{moment(at)} by {who or 'the owner'}"
 
 
 @view
@@ -325,7 +324,7 @@ def _render_questions(answer: models.Questions) -> Renderable:
         (
             question.question_id,
             question.task_id,
-            text_layout.moment(question.asked_at),
+            moment(question.asked_at),
             agent_name(question.asked_by, question.task_id, question.queue) or question.asked_key,
             question.question,
             _outcome(question) or ("closed" if question.awaited is False else "open"),
@@ -383,15 +382,14 @@ def facts(answer: models.Handover) -> dict[str, str | None]:
             for entry in answer.instructions
         ),
         "notes": "\n".join(
-            f"{text_layout.moment(note.created_at)} {_author(note) or 'the owner'}: {note.text}"
-            for note in answer.notes
+            f"{moment(note.created_at)} {_author(note) or 'the owner'}: {note.text}" for note in answer.notes
         ),
         "questions": "\n".join(
             f"{entry.question} -> {_outcome(entry) or 'not answered'}" for entry in answer.questions
         ),
         "last attempt": None
         if progress is None
-        else f"{progress_text(progress)}, at {text_layout.moment(progress.told_at)}",
+        else f"{progress_text(progress)}, at {moment(progress.told_at)}",
         "checkpoint": None
         if answer.checkpoint is None
         else text_layout.pretty(without_diff(answer.checkpoint)),
@@ -412,7 +410,7 @@ def _render_overview(answer: models.Overview) -> Renderable:
             task.title,
             f"waits: {task.wait_reason}" if task.wait_reason else state_word(task.state),
             agent_name(task.worker, task.task_id, task.queue),
-            text_layout.moment(task.since),
+            moment(task.since),
             task.progress and progress_text(task.progress),
             _latest(task),
         )

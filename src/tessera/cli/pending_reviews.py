@@ -31,6 +31,7 @@ from tessera.cli.common.text_layout import Renderable, Text, view
 from tessera.cli.common.user_decisions import require_right_to_answer
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
 from tessera.core.purposes import Purpose
+from tessera.core.times.timestamps import moment
 from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.library import Tessera
 from tessera.queue.models import Question
@@ -346,10 +347,7 @@ def _render_pending(pending: Pending) -> Renderable:
 
 @view
 def _render_entries(entries: Entries) -> Renderable:
-    cells = (
-        (each.task_id, each.queue, text_layout.moment(each.asked_at), each.summary)
-        for each in entries.reviews
-    )
+    cells = ((each.task_id, each.queue, moment(each.asked_at), each.summary) for each in entries.reviews)
     return text_layout.table("task, queue, since, change", cells, none="Nothing is waiting for a review.")
 
 

@@ -10,6 +10,7 @@ from tessera import models
 from tessera.cli.common import options, text_layout
 from tessera.cli.common.text_layout import Renderable, Text, view
 from tessera.core.limits import FEED_PAGE_MAX, WAIT_SECONDS_MAX
+from tessera.core.times.timestamps import moment
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -105,14 +106,14 @@ def _render_published(response: models.Published) -> Renderable:
 @view
 def _render_feeds(response: models.Feeds) -> Renderable:
     """Render feeds as a table."""
-    rows = ((feed.feed, feed.head, text_layout.moment(feed.updated_at)) for feed in response.feeds)
+    rows = ((feed.feed, feed.head, moment(feed.updated_at)) for feed in response.feeds)
     return text_layout.table("feed, head, published", rows, none="No feeds.")
 
 
 @view
 def _render_item(response: models.FeedItem) -> Renderable:
     """Render one feed item as a line, for `--follow`."""
-    published_at = text_layout.moment(response.published_at)
+    published_at = moment(response.published_at)
     return Text(f"{response.cursor}  {published_at}  {text_layout.compact(response.payload)}")
 
 
@@ -120,7 +121,7 @@ def _render_item(response: models.FeedItem) -> Renderable:
 def _render_page(response: models.FeedPage) -> Renderable:
     """Render a page of feed items as a table."""
     rows = (
-        (entry.cursor, text_layout.moment(entry.published_at), text_layout.compact(entry.payload))
+        (entry.cursor, moment(entry.published_at), text_layout.compact(entry.payload))
         for entry in response.items
     )
     none = f"No items after cursor {response.next}."

@@ -12,6 +12,7 @@ from tessera import models
 from tessera.cli.common import byte_streams, options, text_layout
 from tessera.cli.common.text_layout import Renderable, Text, view
 from tessera.cli.data import erasing
+from tessera.core.times.timestamps import moment
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -301,7 +302,7 @@ def _render_bucket(response: models.BucketInfo) -> Renderable:
 def _render_buckets(response: models.Buckets) -> Renderable:
     """Render buckets as a table."""
     rows = (
-        (info.name, info.objects, f"{info.bytes:,}", text_layout.moment(info.created_at), info.description)
+        (info.name, info.objects, f"{info.bytes:,}", moment(info.created_at), info.description)
         for info in response.buckets
     )
     return text_layout.table("bucket, objects, bytes, created, description", rows, none="No buckets.")
@@ -332,7 +333,7 @@ def _versions(metas: Iterable[models.ObjectMeta]) -> Renderable:
             meta.version,
             f"{meta.size:,}",
             meta.content_type,
-            text_layout.moment(meta.created_at),
+            moment(meta.created_at),
             meta.sha256,
         )
         for meta in metas

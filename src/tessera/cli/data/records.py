@@ -14,6 +14,7 @@ from tessera.cli.common.text_layout import Renderable, Text, view
 from tessera.cli.data import erasing
 from tessera.core.canonical_json import strict_json
 from tessera.core.limits import WRITES_PER_BATCH_MAX
+from tessera.core.times.timestamps import moment
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -193,7 +194,7 @@ def _versions(versions: Iterable[models.RecordVersion]) -> Renderable:
             record.store,
             record.key,
             record.version,
-            text_layout.moment(record.created_at),
+            moment(record.created_at),
             text_layout.compact(record.value),
         )
         for record in versions

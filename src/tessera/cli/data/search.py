@@ -15,6 +15,7 @@ from tessera.cli.common.text_layout import Group, Renderable, Text, flowed, view
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.names import REFLEXES, TOMBSTONES
 from tessera.core.text.safe_text import one_line, visible
+from tessera.core.times.timestamps import moment
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -203,11 +204,10 @@ def _render_noun(response: models.Noun) -> Renderable:
         "size": f"{response.size:,} bytes",
         "sha256": response.sha256,
         "version": str(response.version),
-        "written": text_layout.moment(response.created_at),
+        "written": moment(response.created_at),
     }
     rows = (
-        (version.version, f"{version.size:,}", text_layout.moment(version.created_at))
-        for version in response.versions
+        (version.version, f"{version.size:,}", moment(version.created_at)) for version in response.versions
     )
     return Group(
         text_layout.Facts(response.ref, facts, ""),

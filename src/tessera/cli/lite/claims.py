@@ -18,6 +18,7 @@ from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.limits import PAGE_MAX
 from tessera.core.paging import all_items
 from tessera.core.text.safe_text import visible
+from tessera.core.times.timestamps import moment
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -301,7 +302,7 @@ def _render_claims(response: models.Claims) -> Renderable:
             claim.queue_id,
             _log_position(claim.proof),
             claim.proof and claim.proof.status,
-            text_layout.moment(claim.reserved_at),
+            moment(claim.reserved_at),
         )
         for claim in response.claims
     )

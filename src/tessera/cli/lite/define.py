@@ -13,6 +13,7 @@ import click
 from tessera import models
 from tessera.cli.common import options, text_layout
 from tessera.cli.common.text_layout import Group, Renderable, view
+from tessera.core.times.timestamps import moment
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -243,10 +244,7 @@ def _render_workspace(response: models.Workspace) -> Renderable:
 @view
 def _render_workspaces(response: models.Workspaces) -> Renderable:
     """Render workspaces as a table."""
-    rows = (
-        (entry.workspace_id, entry.name, text_layout.moment(entry.created_at))
-        for entry in response.workspaces
-    )
+    rows = ((entry.workspace_id, entry.name, moment(entry.created_at)) for entry in response.workspaces)
     return text_layout.table("workspace, name, created", rows, none=NO_WORKSPACES)
 
 

@@ -12,6 +12,7 @@ from tessera.cli.common import options, text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.text.safe_text import visible
 from tessera.core.text.text_decoding import decoded
+from tessera.core.times.timestamps import moment
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -244,7 +245,7 @@ def _render_term(response: models.Term) -> Renderable:
 @view
 def _render_expired(response: models.Expired) -> Renderable:
     """Show how much existing data a retention period would remove."""
-    oldest = "" if response.oldest_at is None else f" (oldest: {text_layout.moment(response.oldest_at)})"
+    oldest = "" if response.oldest_at is None else f" (oldest: {moment(response.oldest_at)})"
     return Text(visible(f"{response.number:,} {response.what} of {response.name} would be removed{oldest}."))
 
 
@@ -258,7 +259,7 @@ def _render_removed(response: models.Removed) -> Renderable:
 def _render_removed_task(response: models.RemovedTaskView) -> Renderable:
     """Show a deleted task and the receipts (result hashes) that were kept for it."""
     rows = (
-        (receipt.fencing_token, receipt.state, text_layout.moment(receipt.at), receipt.sha256, receipt.leaf)
+        (receipt.fencing_token, receipt.state, moment(receipt.at), receipt.sha256, receipt.leaf)
         for receipt in response.receipts
     )
     head = f"Task {response.task_id} in queue {response.queue} was removed on {response.removed_on}."

@@ -10,7 +10,7 @@ from tessera import models
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.limits import SECOND_US
-from tessera.core.times.timestamps import format_duration
+from tessera.core.times.timestamps import format_duration, moment
 
 if TYPE_CHECKING:  # importing these at run time would slow down every other command
     from tessera.monitoring.alerts.rules_file import Rules
@@ -65,7 +65,7 @@ def alerts(response: models.Alerts) -> Renderable:
     rows = (
         (
             alert.alert_id,
-            text_layout.moment(alert.opened_at),
+            moment(alert.opened_at),
             alert.title,
             ", ".join(
                 f"{sent.channel} {sent.times if sent.told_at else 'not delivered yet'}" for sent in alert.sent
@@ -81,7 +81,7 @@ def alert(response: models.Alert) -> Renderable:
     """Show the details of one alert."""
     facts = {
         "text": response.text,
-        "since": text_layout.moment(response.opened_at),
+        "since": moment(response.opened_at),
         "outcome": response.outcome,
     }
     return text_layout.Facts(response.title, facts, "")

@@ -12,7 +12,7 @@ from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.cli.tasks.search import worker_named
 from tessera.core.errors import Forbidden, InvalidRequest, ScopeDenied
 from tessera.core.text.money import amount_text, measured_text
-from tessera.core.times.timestamps import UNITS
+from tessera.core.times.timestamps import UNITS, moment
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -93,7 +93,7 @@ def _count_history(store: Tessera, progress: float) -> bool:
 
 @view
 def _statistics(answer: models.Statistics) -> Renderable:
-    period = Text(f"{text_layout.moment(answer.since)} to {text_layout.moment(answer.until)}")
+    period = Text(f"{moment(answer.since)} to {moment(answer.until)}")
     if answer.starts:
         return Group(period, _by_time(answer))
     named = [(series.name, series.totals) for series in answer.series]
@@ -123,7 +123,7 @@ def _statistics(answer: models.Statistics) -> Renderable:
                 if total.jobs
                 else ()
             ),
-            totals.last_seen_at and text_layout.moment(totals.last_seen_at),
+            totals.last_seen_at and moment(totals.last_seen_at),
         )
         for name, totals in named
     ]
@@ -147,7 +147,7 @@ def _by_time(answer: models.Statistics) -> Renderable:
     unpriced = total.unpriced
     rows = [
         (
-            text_layout.moment(start),
+            moment(start),
             total.done[index],
             total.failed[index],
             total.dead[index],

@@ -12,6 +12,7 @@ from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.states import STATE_WORDS
 from tessera.core.task_addresses import agent_name
 from tessera.core.text.safe_text import visible
+from tessera.core.times.timestamps import moment
 
 STATES: Final = ", ".join(STATE_WORDS)
 
@@ -54,8 +55,8 @@ def _health(answer: models.Health) -> Renderable:
         for name, queue in sorted(queues.items())
     )
     verdict = _verdict(answer.db_ok, "The store is healthy.", "The database is NOT healthy.")
-    reaped = text_layout.moment(answer.reaper_last_run) if answer.reaper_last_run else "never"
-    facts = Text(f"version {answer.version}, {text_layout.moment(answer.time)}, last reaped {reaped}")
+    reaped = moment(answer.reaper_last_run) if answer.reaper_last_run else "never"
+    facts = Text(f"version {answer.version}, {moment(answer.time)}, last reaped {reaped}")
     table = text_layout.table(f"queue, {STATES}, oldest queued, expired leases", rows, none="No queues yet.")
     return Group(verdict, facts, table)
 
@@ -65,7 +66,7 @@ def _events(answer: models.Events) -> Renderable:
     rows = (
         (
             event.seq,
-            text_layout.moment(event.at),
+            moment(event.at),
             event.type,
             event.queue,
             event.task_id,
@@ -85,7 +86,7 @@ def _event(answer: models.Event) -> Renderable:
     token = "" if answer.fencing_token is None else f"token {answer.fencing_token}"
     words = (
         answer.seq,
-        text_layout.moment(answer.at),
+        moment(answer.at),
         answer.type,
         answer.queue,
         answer.task_id,

@@ -12,6 +12,7 @@ from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.limits import HELD_BACK_COUNTED_MAX
 from tessera.core.text.money import amount_text
 from tessera.core.text.safe_text import visible
+from tessera.core.times.timestamps import moment
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -241,7 +242,7 @@ def _used_table(answer: models.Limits | models.SharedLimits) -> Renderable:
             limit.leased,
             limit.at_once,
             limit.per_minute,
-            limit.paused_until and text_layout.moment(limit.paused_until),
+            limit.paused_until and moment(limit.paused_until),
             limit.reason,
         )
         for limit in answer.used
@@ -291,7 +292,7 @@ def _render_paused(answer: models.PausedStarts) -> Renderable:
     scope = "All queues" if answer.all_queues else answer.queue
     if answer.paused_until is None:
         return Text(visible(f"{scope}: {_subject(answer)} is not paused."))
-    until = text_layout.moment(answer.paused_until)
+    until = moment(answer.paused_until)
     return Text(visible(f"{scope}: {_subject(answer)} is paused until {until}."))
 
 

@@ -12,6 +12,7 @@ from tessera.cli.common.model_options import SCHEDULE_HELP, TASK_HELP
 from tessera.cli.common.text_layout import Renderable, view
 from tessera.core import text_tasks
 from tessera.core.limits import REAP_SECONDS_MAX, SECOND_US
+from tessera.core.times.timestamps import moment
 from tessera.queue.schedules.slots import described
 
 if TYPE_CHECKING:
@@ -234,4 +235,4 @@ def _next(entry: models.Schedule) -> str:
     """Return the time of a schedule's next run, or "paused" or "never"."""
     if entry.paused:
         return "paused"
-    return "never" if entry.next_at is None else text_layout.moment(entry.next_at)
+    return "never" if entry.next_at is None else moment(entry.next_at)

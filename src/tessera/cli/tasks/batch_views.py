@@ -11,6 +11,7 @@ from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Renderable, Text, view
 from tessera.core.errors import TesseraError
 from tessera.core.states import state_word
+from tessera.core.times.timestamps import moment
 
 REFUSED: Final = "refused"
 
@@ -47,7 +48,7 @@ def leases(answer: models.Leases) -> Renderable:
             lease.kind,
             lease.priority,
             lease.attempts,
-            text_layout.moment(lease.expires_at),
+            moment(lease.expires_at),
             text_layout.compact(lease.brief),
         )
         for lease in answer.leases
@@ -70,7 +71,7 @@ def extended(answer: ExtendedBatch) -> Renderable:
     rows = (
         (task_id, REFUSED, None, f"{result.code}: {result.detail}")
         if isinstance(result, TesseraError)
-        else (task_id, "extended", result.fencing_token, text_layout.moment(result.expires_at))
+        else (task_id, "extended", result.fencing_token, moment(result.expires_at))
         for task_id, result in zip(answer.task_ids, answer.results, strict=True)
     )
     return text_layout.table("task, outcome, token, expiry or reason", rows, none="")
@@ -106,7 +107,7 @@ def jobs(answer: models.Jobs) -> Renderable:
             entry.status,
             _dollars(entry.cost_usd),
             text_layout.compact(entry.usage),
-            text_layout.moment(entry.updated_at),
+            moment(entry.updated_at),
         )
         for entry in answer.jobs
     )

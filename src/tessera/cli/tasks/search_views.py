@@ -15,6 +15,7 @@ from tessera.core.error_causes import error_summary
 from tessera.core.task_addresses import agent_name
 from tessera.core.text.money import NOT_MEASURED, amount_text, total_text
 from tessera.core.text.safe_text import one_line, visible
+from tessera.core.times.timestamps import moment
 
 NEW_IDS_MAX: Final = 10
 
@@ -29,7 +30,7 @@ def found(answer: models.FoundTasks) -> Renderable:
             task.queue,
             "retried" if task.requeued_as else shown_state(task.state, task.wait_reason),
             agent_name(task.worker, task.task_id, task.queue),
-            text_layout.moment(task.updated_at),
+            moment(task.updated_at),
             _latest(task),
         )
         for task in answer.tasks
@@ -57,7 +58,7 @@ def failures(answer: models.FailureGroups) -> Renderable:
             group.count,
             one_line(group.error),
             _names(group.queues),
-            text_layout.moment(group.last_at),
+            moment(group.last_at),
             group.cause,
         )
         for group in answer.failures
@@ -117,9 +118,9 @@ def workers(answer: models.Workers) -> Renderable:
             task.task_id,
             task.queue,
             one_line(task.title),
-            text_layout.moment(task.claimed_at),
-            text_layout.moment(task.heard_at),
-            text_layout.moment(task.expires_at),
+            moment(task.claimed_at),
+            moment(task.heard_at),
+            moment(task.expires_at),
         )
         for worker in answer.workers
         for task in worker.tasks
@@ -128,7 +129,7 @@ def workers(answer: models.Workers) -> Renderable:
     table = text_layout.table(columns, held, none="No tasks are running.")
     silent = [
         Text(
-            f"{worker.worker} stopped responding at {text_layout.moment(worker.lapsed_at)} "
+            f"{worker.worker} stopped responding at {moment(worker.lapsed_at)} "
             f"(expired leases: {worker.lapses})."
         )
         for worker in answer.workers
@@ -208,7 +209,7 @@ def _waits(answer: models.WorkflowWaits) -> Renderable:
             each.task_id,
             each.kind,
             f"{each.reason} {each.name}" if each.name else each.reason,
-            text_layout.moment(each.until) if each.until else None,
+            moment(each.until) if each.until else None,
             f"{each.question.question_id}: {each.question.question}" if each.question else None,
         )
         for each in answer.waits

@@ -19,6 +19,7 @@ from tessera.core.names import DOUBT_PREFIX, STOP_MAILBOX
 from tessera.core.states import step_interruption
 from tessera.core.text.money import total_text
 from tessera.core.text.safe_text import reveal_controls, shortened, visible
+from tessera.core.times.timestamps import moment
 from tessera.models import Doubt, Doubts, MessageSent, Step, Steps, WorkflowCost
 from tessera.queue.waits.models import TaskMessages
 
@@ -265,11 +266,11 @@ def show_messages(store: Tessera, emit: Any, task_id: str) -> None:
 @view
 def _messages(answer: TaskMessages) -> Renderable:
     rows = (
-        (each.number, text_layout.moment(each.sent_at), None, "stop requested", None)
+        (each.number, moment(each.sent_at), None, "stop requested", None)
         if each.mailbox == STOP_MAILBOX
         else (
             each.number,
-            text_layout.moment(each.sent_at),
+            moment(each.sent_at),
             each.mailbox,
             "received" if each.is_received else "unread",
             text_layout.compact(each.value),

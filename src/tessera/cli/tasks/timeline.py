@@ -19,7 +19,7 @@ from tessera import models
 from tessera.changes import lookups
 from tessera.changes.lookups import REQUEUES_MAX
 from tessera.cli.common import answer_text, text_layout
-from tessera.cli.common.text_layout import Group, Renderable, Text, moment, view
+from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.cli.handover import progress_text
 from tessera.cli.tasks import step_views
 from tessera.cli.tasks.views import shown_state
@@ -30,6 +30,7 @@ from tessera.core.limits import EVENTS_PAGE_MAX, PAGE_MAX
 from tessera.core.states import ENDED_STATES, state_word
 from tessera.core.task_addresses import addresses_of, agent_name
 from tessera.core.text.safe_text import visible
+from tessera.core.times.timestamps import moment
 from tessera.library import Tessera
 from tessera.models import Doubt, TaskView
 from tessera.queue.transcripts import display
@@ -444,7 +445,7 @@ def _entry_text(entry: Entry, queue: str) -> Renderable:
     style = text_layout.STYLES.get(state_word(event), "")
     name = entry.type.removesuffix(event) + ("retried" if event == "requeued" else state_word(event))
     label = f"{name:13}  " if detail else name
-    return Text.assemble((f"{text_layout.moment(entry.at)}  ", "dim"), (label, style), (detail, ""))
+    return Text.assemble((f"{moment(entry.at)}  ", "dim"), (label, style), (detail, ""))
 
 
 def _output_summary(text: str) -> str:

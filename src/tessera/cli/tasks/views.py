@@ -18,7 +18,7 @@ from tessera.core.states import state_word
 from tessera.core.task_addresses import agent_name
 from tessera.core.text import label_text
 from tessera.core.text.safe_text import one_line, visible
-from tessera.core.times.timestamps import instant_us
+from tessera.core.times.timestamps import instant_us, moment
 
 IDS_SHOWN: Final = 10  # of a task's children or dependencies
 BRIEF_LINES: Final = 40
@@ -80,7 +80,7 @@ def _tasks(answer: models.Tasks) -> Renderable:
             task.attempts,
             task.failures,
             agent_name(task.worker, task.task_id, task.queue),
-            text_layout.moment(task.updated_at),
+            moment(task.updated_at),
             one_line(error_summary(task.last_error)) if task.last_error and task.state != "done" else None,
         )
         for task in answer.tasks
@@ -98,7 +98,7 @@ def _tasks(answer: models.Tasks) -> Renderable:
 def _delayed_until(task: models.TaskView) -> str | None:
     """Return when a queued task may start, if that is in the future."""
     start = task.not_before if task.state == "ready" and not task.wait_reason else None
-    return text_layout.moment(start) if start and instant_us(start) > real_runtime().now_us() else None
+    return moment(start) if start and instant_us(start) > real_runtime().now_us() else None
 
 
 def _output_text(output: object) -> str:
@@ -134,8 +134,8 @@ def _task(answer: models.TaskView) -> Renderable:
         "retry of": answer.requeued_from,
         "last error": _with_plain_spaces(redact(answer.last_error or "", json_text(answer.brief))),
         "details": answer.last_error and f"tessera logs {answer.task_id} shows any traceback",
-        "created": text_layout.moment(answer.created_at),
-        "updated": text_layout.moment(answer.updated_at),
+        "created": moment(answer.created_at),
+        "updated": moment(answer.updated_at),
         "input": _first_lines(_with_plain_spaces(given).split("\n"), BRIEF_LINES),
         "next": "\n".join(_next_steps(answer)),
     }
@@ -162,13 +162,13 @@ def _state_details(task: models.TaskView) -> dict[str, str | None]:
         "dependencies": f"{task.pending_deps} of its dependencies to end",
         "input": f"input since park {task.parks}: {task.park_reason}",
     }
-    until = task.expires_at and text_layout.moment(task.expires_at)
+    until = task.expires_at and moment(task.expires_at)
     held = f"{agent_name(task.worker, task.task_id, task.queue)}, token {task.fencing_token}, until {until}"
     return {
         "waits for": waits.get(task.wait_reason or ""),
-        "times out": task.resume_at and text_layout.moment(task.resume_at),
+        "times out": task.resume_at and moment(task.resume_at),
         "wakes by" if task.state == "ready" and task.wait_reason else "not before": task.not_before
-        and text_layout.moment(task.not_before),
+        and moment(task.not_before),
         "lease": held if task.worker else None,
         "cancelled": task.cancel_reason,
     }
@@ -206,8 +206,8 @@ def _lease(answer: models.Lease) -> Renderable:
     facts = {
         "queue": _queue_summary(answer),
         "worker": f"{answer.worker}, token {answer.fencing_token}, attempt {answer.attempts}",
-        "expires": f"{text_layout.moment(answer.expires_at)} without a heartbeat "
-        f"every {answer.heartbeat_seconds} s; {text_layout.moment(answer.hard_expires_at)} at the latest",
+        "expires": f"{moment(answer.expires_at)} without a heartbeat "
+        f"every {answer.heartbeat_seconds} s; {moment(answer.hard_expires_at)} at the latest",
         "parent": answer.parent_id,
         "children": _outcomes(answer.children),
         "dependencies": _outcomes(answer.dependencies),
@@ -249,7 +249,7 @@ def _receipt(answer: models.Receipt) -> Renderable:
         "task is now": state_word(answer.state),
         "token": str(answer.fencing_token),
         "key": answer.idempotency_key,
-        "submitted": text_layout.moment(answer.submitted_at),
+        "submitted": moment(answer.submitted_at),
         "replayed": "yes: this is the original receipt, and nothing new was stored"
         if answer.replayed
         else None,
@@ -268,7 +268,7 @@ def _results(answer: models.Results) -> Renderable:
 def _result(answer: models.Result) -> Renderable:
     author = agent_name(answer.worker, answer.task_id)
     facts: dict[str, str | None] = {
-        "by": f"{author}, token {answer.fencing_token}, {text_layout.moment(answer.submitted_at)}",
+        "by": f"{author}, token {answer.fencing_token}, {moment(answer.submitted_at)}",
         "error": redact(answer.error or ""),
     }
     outcome = "ok" if answer.ok else "failed"
