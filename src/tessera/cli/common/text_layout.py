@@ -29,7 +29,6 @@ import msgspec
 
 from tessera.core.states import state_word
 from tessera.core.text.safe_text import escape_controls, shortened, visible
-from tessera.core.times.timestamps import moment as moment
 
 if TYPE_CHECKING:
     from rich.console import Console, ConsoleOptions, RenderableType, RenderResult
