@@ -22,8 +22,8 @@ __all__ = [
 ]  # fmt: skip
 
 _MODULES = {
-    "AmbiguousEndpoint": "errors", "Client": "client", "CoordinationEngineAdapter": "adapter",
-    "Unavailable": "errors", "WakeError": "errors", "WakeReceipt": "adapter", "WakeRequest": "adapter",
+    "AmbiguousEndpoint": "errors", "Client": "client", "CoordinationEngineAdapter": "client",
+    "Unavailable": "errors", "WakeError": "errors", "WakeReceipt": "client", "WakeRequest": "client",
 }  # fmt: skip
 
 
