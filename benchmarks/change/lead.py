@@ -56,7 +56,9 @@ class Lead:
         """Return a change's report once it has landed. Exit if it does not."""
         deadline = time.monotonic() + LANDING_SECONDS_MAX
         while "It has landed" not in (text := self.call("status", task_id=task_id, wait_seconds=5)):
-            is_stopped = re.search(r"\| (done by|ended|failed|is blocked|waits for the user)", text)
+            is_stopped = re.search(
+                r"\| (done by|ended|is still landed|failed|was rejected|is blocked|waits for the user)", text
+            )
             if is_stopped or time.monotonic() > deadline:
                 sys.exit(f"The change has not landed:\n{text}")
         return text
