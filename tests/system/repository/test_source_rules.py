@@ -25,8 +25,6 @@ BANNED = {
     r"\breal_runtime\b": (
         "tessera/cli/",
         "team/supervisor/lead_requests.py",
-        "team/supervisor/model_listing.py",
-        "team/supervisor/settings_repair.py",
         "team/supervisor/verification_process.py",
         "team/supervisor/worker_process.py",
         "worker/monitoring.py",
@@ -52,7 +50,7 @@ BANNED = {
         "pages/questions/form_answers.py",
         "stored/custom.py",
         "inputs/display.py",
-        "inputs/library_objects.py",
+        "inputs/traits.py",
         "observers/sitecustomize.py",  # runs in the user's Python, without Tessera
     ),
     r"^\s*import apsw": (
