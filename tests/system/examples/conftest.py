@@ -6,11 +6,11 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 import pytest
-from examples.stdlib_swarm.workers import KilledWorker
 
 from examples.stdlib_swarm.plan import REPORT, Keys, Plan, plan_for, set_up
 from examples.stdlib_swarm.reviewer import Reviewer
 from examples.stdlib_swarm.summary import Evidence, Run, evidence
+from examples.stdlib_swarm.swarm import KilledWorker
 from examples.stdlib_swarm.worker import create_worker
 from tessera.library import Tessera
 from tessera.testing import World, temporary_store
@@ -18,8 +18,8 @@ from tessera.testing import World, temporary_store
 LAPSE_SECONDS = 3  # lease timeout of the queue `study`
 
 
-class InProcessWorkers:
-    """The demo team with a single worker, advanced one step at a time."""
+class InProcessSwarm:
+    """The demo swarm with a single worker, advanced one step at a time."""
 
     def __init__(self, store: Tessera, world: World, packages: Sequence[str]) -> None:
         self.store = store
@@ -63,9 +63,9 @@ class InProcessWorkers:
 
 
 @pytest.fixture
-def workers_on(store: Tessera, world: World) -> Callable[..., InProcessWorkers]:
-    """A factory for a team that studies the given packages."""
-    return lambda *packages: InProcessWorkers(store, world, packages)
+def swarm_on(store: Tessera, world: World) -> Callable[..., InProcessSwarm]:
+    """A factory for a swarm that studies the given packages."""
+    return lambda *packages: InProcessSwarm(store, world, packages)
 
 
 @pytest.fixture(scope="module")
@@ -73,5 +73,5 @@ def completed_run(tmp_path_factory: pytest.TempPathFactory) -> tuple[Evidence, R
     """The evidence, run details and report directory of a run with a kill, a retry and an approval."""
     directory, world = tmp_path_factory.mktemp("demo"), World()
     with temporary_store(world) as store:
-        run = InProcessWorkers(store, world, ["json", "tomllib"]).run(directory)
+        run = InProcessSwarm(store, world, ["json", "tomllib"]).run(directory)
         return evidence(store), run, directory

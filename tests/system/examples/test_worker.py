@@ -12,10 +12,10 @@ from examples.stdlib_swarm.plan import REPORT, plan_for
 from examples.stdlib_swarm.work import WAVE, act
 from examples.stdlib_swarm.worker import create_worker
 from tessera.core.errors import Forbidden
-from tessera.queue.models import Lease
+from tessera.models import Lease
 from tessera.worker import Split
 
-WorkersOn = Callable[..., Any]
+SwarmOn = Callable[..., Any]
 
 
 def lease_on(kind: str, brief: dict[str, object], **overrides: object) -> Lease:
@@ -42,71 +42,71 @@ def lease_on(kind: str, brief: dict[str, object], **overrides: object) -> Lease:
     return Lease(**{**fields, **overrides})
 
 
-def events(workers: Any, kind: str) -> list[str]:
-    return [str(event.task_id) for event in workers.store.events(limit=10_000) if event.type == kind]
+def events(swarm: Any, kind: str) -> list[str]:
+    return [str(event.task_id) for event in swarm.store.events(limit=10_000) if event.type == kind]
 
 
-def test_whole_run(workers_on: WorkersOn) -> None:
+def test_whole_run(swarm_on: SwarmOn) -> None:
     """Exactly the planned tasks are done, and the report covers every package."""
-    workers = workers_on("json", "tomllib")
-    workers.finish()
-    tasks = workers.store.tasks(limit=1000).tasks
-    summary = workers.store.results(REPORT)[-1].output["summary"]
+    swarm = swarm_on("json", "tomllib")
+    swarm.finish()
+    tasks = swarm.store.tasks(limit=1000).tasks
+    summary = swarm.store.results(REPORT)[-1].output["summary"]
 
-    assert len(tasks) == workers.plan.tasks
+    assert len(tasks) == swarm.plan.tasks
     assert {task.state for task in tasks} == {"done"}
     assert summary["packages"] == "2"
-    assert summary["modules"] == str(len(workers.plan.packages["json"] + workers.plan.packages["tomllib"]))
+    assert summary["modules"] == str(len(swarm.plan.packages["json"] + swarm.plan.packages["tomllib"]))
 
 
-def test_staged_failure_is_retried(workers_on: WorkersOn) -> None:
+def test_staged_failure_is_retried(swarm_on: SwarmOn) -> None:
     """The chosen file's first attempt fails and its error is kept. The second attempt succeeds."""
-    workers = workers_on("json", "tomllib")
-    workers.finish()
-    [task_id] = events(workers, "retry_scheduled")
-    task = workers.store.task(task_id)
-    failed, succeeded = workers.store.results(task_id)
+    swarm = swarm_on("json", "tomllib")
+    swarm.finish()
+    [task_id] = events(swarm, "retry_scheduled")
+    task = swarm.store.task(task_id)
+    failed, succeeded = swarm.store.results(task_id)
 
-    assert task.brief["file"] == workers.plan.failing_file
+    assert task.brief["file"] == swarm.plan.failing_file
     assert (failed.ok, succeeded.ok) == (False, True)
     assert (failed.error or "").startswith("OSError: ")
 
 
-def test_rejected_package(workers_on: WorkersOn) -> None:
+def test_rejected_package(swarm_on: SwarmOn) -> None:
     """If the reviewer rejects a package, its files are skipped and the report gives the reason."""
-    workers = workers_on("json", "tomllib")
-    parked = f"study-{workers.plan.approval_package}"
-    while workers.store.task(parked).wait_reason != "input":
-        workers.step()
+    swarm = swarm_on("json", "tomllib")
+    parked = f"study-{swarm.plan.approval_package}"
+    while swarm.store.task(parked).wait_reason != "input":
+        swarm.step()
     with pytest.raises(Forbidden):
-        workers.store.as_key(workers.keys.worker).resume(parked, {"approved": True})
-    reviewer = workers.store.as_key(workers.keys.reviewer)
+        swarm.store.as_key(swarm.keys.worker).resume(parked, {"approved": True})
+    reviewer = swarm.store.as_key(swarm.keys.reviewer)
     reviewer.resume(parked, {"approved": False, "note": "another day"})
-    workers.finish()
-    page = workers.store.results(REPORT)[-1].output["files"]["report.md"]["text"]
+    swarm.finish()
+    page = swarm.store.results(REPORT)[-1].output["files"]["report.md"]["text"]
 
     assert "was skipped at the reviewer's request: another day" in page
 
 
-def test_a_stopped_worker_releases_its_task(workers_on: WorkersOn) -> None:
+def test_a_stopped_worker_releases_its_task(swarm_on: SwarmOn) -> None:
     """A worker that is stopped during a task releases it without counting a failure."""
-    workers = workers_on("json")
+    swarm = swarm_on("json")
     while not [
-        task for task in workers.store.tasks("study", "ready", "file").tasks if not task.brief["stumble"]
+        task for task in swarm.store.tasks("study", "ready", "file").tasks if not task.brief["stumble"]
     ]:
-        workers.step()
-    slow = create_worker(workers.store.as_key(workers.keys.worker), "slow", seconds_per_line=3600)
+        swarm.step()
+    slow = create_worker(swarm.store.as_key(swarm.keys.worker), "slow", seconds_per_line=3600)
     running = threading.Thread(target=slow.run)
     running.start()
     while not (
-        held := [task for task in workers.store.tasks("study", "leased").tasks if task.worker == "slow"]
+        held := [task for task in swarm.store.tasks("study", "leased").tasks if task.worker == "slow"]
     ):
         running.join(0.02)
         assert running.is_alive()
     slow.stop()
     running.join()
 
-    task = workers.store.task(held[0].task_id)
+    task = swarm.store.task(held[0].task_id)
     assert not running.is_alive()
     assert (task.state, task.failures, task.attempts) == ("ready", 0, 1)
 
