@@ -109,7 +109,7 @@ def _refusal(line: str) -> dict[str, Any]:
     """Return the error response to an invalid message, with its id if that can be read."""
     code = types.INVALID_REQUEST
     problem = "expected one JSON-RPC message in valid Unicode, nested at most 200 levels deep"
-    request_id = None
+    request_id: int | str | None = None
     try:
         match json.loads(line):  # unlike the SDK's parser, this one accepts half of a surrogate pair
             case {"method": _, "id": int() | str() as request_id}:

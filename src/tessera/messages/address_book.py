@@ -17,7 +17,7 @@ import msgspec
 from tessera.core.errors import NotFound
 from tessera.core.runtime import Runtime
 from tessera.core.text.text_decoding import decoded
-from tessera.messages import directories, ledger_documents, legacy_identities, naming
+from tessera.messages import file_lock, ledger_documents, legacy_identities, naming
 from tessera.messages.directories import Directory, make_path
 from tessera.messages.errors import AmbiguousAgent, LedgerDamaged
 
@@ -165,10 +165,10 @@ class Catalog:
         """Return a consistent snapshot of all agents, even while one is being moved or retired."""
         root = self.root
         try:
-            with directories.shared_lock(root, self.runtime) as held:
+            with file_lock.shared(root, self.runtime) as held:
                 book = read_book(root)
-            if not held and root.has(directories.LOCK_FILE):  # A writer created the lock during the read.
-                with directories.shared_lock(root, self.runtime):
+            if not held and root.has(file_lock.NAME):  # A writer created the lock during the read.
+                with file_lock.shared(root, self.runtime):
                     book = read_book(root)
         except OSError as error:
             raise LedgerDamaged(f"the mail catalog {self.path} cannot be read: {error.strerror}") from error

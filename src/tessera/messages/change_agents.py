@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 
 from tessera.core.errors import InvalidRequest, InvalidState, Unavailable
-from tessera.messages import address_book, directories, legacy_identities, naming
+from tessera.messages import address_book, file_lock, legacy_identities, naming
 from tessera.messages.address_book import Agent, Book, Catalog, Subject
 from tessera.messages.directories import Directory
 from tessera.messages.errors import AmbiguousAgent, LedgerDamaged
@@ -123,7 +123,7 @@ def _locked(catalog: Catalog) -> Iterator[tuple[Directory, Book]]:
     """Context manager that locks the mail directory. Yields the directory and the address book."""
     try:
         root = catalog.make()
-        with directories.exclusive_lock(root, catalog.runtime):
+        with file_lock.exclusive(root, catalog.runtime):
             yield root, address_book.read_book(root)
     except OSError as error:
         raise Unavailable(f"the mail directory {catalog.path} cannot be changed: {error.strerror}") from error

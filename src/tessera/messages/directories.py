@@ -1,27 +1,19 @@
-"""Atomic, durable file operations and locks on open directories, without following symlinks.
+"""Atomic, durable file operations on open directory descriptors, without following symlinks.
 
 A file is written under a unique temporary name, synced, and then linked or renamed into place, after which
 the directory is synced. After a power cut it is therefore either complete or absent. Readers ignore temporary
 names.
-
-A directory's `.lock` file is an advisory reader-writer lock, which is released when its holder exits.
 """
 
 from __future__ import annotations
 
 import os
-import re
 import stat
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
-from pathlib import Path
+from contextlib import suppress
 from typing import Final
 
-from tessera.core.errors import Unavailable
-from tessera.core.limits import SECOND_US
-from tessera.core.runtime import Runtime
 from tessera.core.system.disk_writes import flush_drive
-from tessera.core.system.file_lock import try_lock
 from tessera.messages.errors import LedgerDamaged
 
 MESSAGE_FILE_BYTES_MAX: Final = 64 << 20  # any file that the mail system reads
@@ -29,11 +21,6 @@ TEMP_PREFIX: Final = ".message.tmp-"
 _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 _FILE: Final = os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK  # Never block on a FIFO.
 _NEW: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
-LEDGER_LOCK_SECONDS_MAX: Final = 60  # how long sending or reading mail waits for the sender's lock
-LOCK_FILE: Final = ".lock"
-_PAUSE_SECONDS: Final = (0.001, 0.02)  # Range of the random delay between attempts.
-_PAUSE_FACTOR_MIN: Final = 0.05  # The delay shrinks to this fraction, to favor long waiters.
-_LOCK_FLAGS: Final = os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK
 
 
 def make_path(path: str, mode: int = 0o777) -> None:
@@ -241,89 +228,3 @@ class Directory:
 def _sync(fd: int) -> None:
     os.fsync(fd)
     flush_drive(fd)
-
-
-@contextmanager
-def exclusive_lock(
-    directory: Directory, runtime: Runtime, seconds: float = LEDGER_LOCK_SECONDS_MAX
-) -> Iterator[None]:
-    """Hold a directory's lock exclusively. The lock file is created if missing and is never removed.
-
-    Raises `Unavailable` if the lock is not free within `seconds`. The error names the process that holds the
-    lock. Raises `LedgerDamaged` if the lock file is not a regular file, and may raise `OSError`.
-    """
-    fd = _acquire(directory, os.O_RDWR | os.O_CREAT, runtime, seconds)
-    try:
-        yield
-    finally:
-        os.close(fd)
-
-
-@contextmanager
-def shared_lock(
-    directory: Directory, runtime: Runtime, seconds: float = LEDGER_LOCK_SECONDS_MAX
-) -> Iterator[bool]:
-    """Hold a directory's lock in shared mode, and yield True if the lock was taken.
-
-    If the lock file does not exist, this yields False without locking, because readers never create files.
-    Raises the same errors as `exclusive_lock`.
-    """
-    try:
-        fd = _acquire(directory, os.O_RDONLY, runtime, seconds)
-    except FileNotFoundError:
-        yield False
-        return
-    try:
-        yield True
-    finally:
-        os.close(fd)
-
-
-def _acquire(directory: Directory, flags: int, runtime: Runtime, seconds: float) -> int:
-    """Lock a directory's lock file and return the file descriptor.
-
-    Retry if the file is replaced meanwhile.
-    """
-    deadline_us = runtime.elapsed_us() + int(seconds * SECOND_US)
-    while True:
-        fd = os.open(LOCK_FILE, flags | _LOCK_FLAGS, 0o666, dir_fd=directory.fd)
-        try:
-            status = os.fstat(fd)
-            if not stat.S_ISREG(status.st_mode):
-                raise LedgerDamaged(f"the lock file {directory.where(LOCK_FILE)} is not a regular file")
-            _wait(fd, directory, flags == os.O_RDONLY, runtime, deadline_us)
-            if _is_current(directory, status.st_ino):
-                return fd
-        except BaseException:
-            os.close(fd)
-            raise
-        os.close(fd)  # The lock file was replaced, so lock the new one.
-
-
-def _wait(fd: int, directory: Directory, shared: bool, runtime: Runtime, deadline_us: int) -> None:
-    while not try_lock(fd, shared=shared):
-        left_us = deadline_us - runtime.elapsed_us()
-        if left_us <= 0:
-            raise Unavailable(
-                f"{_holder(fd)} holds the lock {directory.where(LOCK_FILE)}; try again", definite=True
-            )
-        share = min(1, left_us / (LEDGER_LOCK_SECONDS_MAX * SECOND_US))
-        runtime.sleep(runtime.uniform(*_PAUSE_SECONDS) * max(_PAUSE_FACTOR_MIN, share))
-
-
-def _is_current(directory: Directory, inode: int) -> bool:
-    try:
-        return os.stat(LOCK_FILE, dir_fd=directory.fd, follow_symlinks=False).st_ino == inode
-    except FileNotFoundError:
-        return False
-
-
-def _holder(fd: int) -> str:
-    """Describe the process that holds the lock, using `/proc/locks` if available."""
-    inode = os.fstat(fd).st_ino
-    try:
-        table = Path("/proc/locks").read_text(encoding="ascii")
-    except OSError:
-        return "another process"
-    held = re.findall(rf"^\d+: FLOCK +ADVISORY +\w+ +([1-9]\d*) [0-9a-f]+:[0-9a-f]+:{inode} ", table, re.M)
-    return f"process {held[0]}" if held else "another process"

@@ -18,7 +18,7 @@ from typing import Final, Generic, TypeVar
 from msgspec import Struct
 
 from tessera.core.errors import TesseraError
-from tessera.messages import directories, ledger_documents, legacy_identities, message_text, naming
+from tessera.messages import file_lock, ledger_documents, legacy_identities, message_text, naming
 from tessera.messages.address_book import RESOURCES, SENT, Catalog, Subject
 from tessera.messages.directories import Directory
 from tessera.messages.errors import LedgerDamaged
@@ -111,14 +111,14 @@ def _read_home(
         return None
     with sent:
         for _ in range(_TRIES):
-            with directories.shared_lock(sent, catalog.runtime) as held, Ledger(sent) as ledger:
+            with file_lock.shared(sent, catalog.runtime) as held, Ledger(sent) as ledger:
                 try:
                     return _walk(ledger, summarize)
                 except LedgerDamaged:
-                    if held or not sent.has(directories.LOCK_FILE):
+                    if held or not sent.has(file_lock.NAME):
                         raise  # Otherwise a writer started during the read, so retry.
     raise LedgerDamaged(
-        f"could not read the sent messages, because the lock file {sent.where(directories.LOCK_FILE)} kept "
+        f"could not read the sent messages, because the lock file {sent.where(file_lock.NAME)} kept "
         "changing: try again"
     )
 

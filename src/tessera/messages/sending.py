@@ -18,7 +18,7 @@ from msgspec import UNSET, Struct
 
 from tessera.core import limits
 from tessera.core.errors import IdempotencyConflict, InvalidRequest, InvalidState, NotFound, Unavailable
-from tessera.messages import directories, ledger_documents, legacy_identities, message_text, naming, publish
+from tessera.messages import file_lock, ledger_documents, legacy_identities, message_text, naming, publish
 from tessera.messages.address_book import RESOURCES, SENT, Book, Catalog, Subject, owner_tag
 from tessera.messages.errors import LedgerDamaged, PendingStuck, Unattributed
 from tessera.messages.ledger import ABANDONED, ACTIVE, PENDING, SUFFIX, Ledger, receipt_name
@@ -142,7 +142,7 @@ def _locked_sender(catalog: Catalog, book: Book, sender: Subject) -> Iterator[tu
         catalog.directory(sender, catalog.temps_of(sender)) as home,
         home.make_sub(RESOURCES) as resources,
         resources.make_sub(SENT) as sent,
-        directories.exclusive_lock(sent, catalog.runtime),
+        file_lock.exclusive(sent, catalog.runtime),
         Ledger(sent) as ledger,
     ):
         if ledger.index() is None:  # The process that created these directories may not have synced them.
@@ -326,7 +326,7 @@ def abandon(catalog: Catalog, sender: Subject, *, dry_run: bool = False) -> Aban
             catalog.directory(sender, catalog.temps_of(sender)) as home,
             home.sub(RESOURCES) as resources,
             resources.sub(SENT) as sent,
-            directories.exclusive_lock(sent, catalog.runtime),
+            file_lock.exclusive(sent, catalog.runtime),
             Ledger(sent) as ledger,
         ):
             record = _in_flight(ledger)
