@@ -34,7 +34,12 @@ from tessera.api.typed_arguments import (
 )
 from tessera.core import limits
 from tessera.core.canonical_json import ordered_json, request_json, strict_json
-from tessera.core.errors import Forbidden, InvalidRequest, NotFound, TesseraError
+from tessera.core.errors import (
+    Forbidden,
+    InvalidRequest,
+    NotFound,
+    TesseraError,
+)
 from tessera.core.limits import PAGE_DEFAULT
 from tessera.core.loggers import logger
 from tessera.core.names import DEFAULT_MAILBOX, OCTETS
