@@ -15,6 +15,7 @@ from typing import Any
 
 from tessera.access.guard import Guarded
 from tessera.api.operations import SURFACE, Row
+from tessera.claims.settle_claim import settle_claim
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied, TesseraError
 from tessera.models import (
     CancelledTasks,
@@ -27,6 +28,8 @@ from tessera.models import (
     Submitted,
     SubmittedAndClaimed,
 )
+from tessera.queue.lifecycle import overdue
+from tessera.queue.schedules.schedules import process_due_schedules
 from tessera.server.openapi import operation_errors
 from tessera.server.openapi.responses import COMMON_ERRORS, ErrorClass
 
@@ -41,7 +44,13 @@ from typing import Final
 OPERATION_ERRORS: Final[dict[str, str]] = {
 '''
 # Overdue work is processed before an operation runs, and its errors never reach the caller.
-SKIPPED_PREFIX = "settle_"
+SKIPPED = {
+    overdue.process_queue,
+    overdue.process_task,
+    overdue.dead_letter_unreadable,
+    process_due_schedules,
+    settle_claim,
+}
 # Batch operations report per-task errors in their result. Only these errors fail the whole request.
 BATCH_ERRORS: dict[type, frozenset[ErrorClass]] = {
     Submitted: frozenset(),
@@ -92,7 +101,7 @@ def reachable_errors(function: Any) -> frozenset[ErrorClass]:
         elif isinstance(value, type):
             seen.add(value)
             pending += [method for method in vars(value).values() if isinstance(method, FunctionType)]
-        elif not value.__name__.startswith(SKIPPED_PREFIX):
+        elif value not in SKIPPED:
             seen.add(value)
             pending += _references(value)
     return frozenset(found)
@@ -108,12 +117,13 @@ def _references(function: FunctionType) -> list[Any]:
     values: list[Any] = []
     attributes: set[str] = set()
     for code in _code_objects(function.__code__):
-        attributes.update(code.co_names)
         module = ""
         for instruction in dis.get_instructions(code):
             name = instruction.argval
             if instruction.opname in ("LOAD_GLOBAL", "LOAD_NAME"):
                 values.append(function.__globals__.get(name))
+            elif instruction.opname in ("LOAD_ATTR", "LOAD_METHOD"):
+                attributes.add(name)
             elif instruction.opname == "IMPORT_NAME" and _is_ours(module := name):
                 values.append(import_module(module))
             elif instruction.opname == "IMPORT_FROM" and _is_ours(module):
