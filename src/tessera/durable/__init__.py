@@ -9,6 +9,10 @@ Example:
         return await context.step("shorten", shorten, facts)
 
     summary = summarise.enqueue("...").result()  # run the worker with: tessera work pipeline:app
+
+`running` executes one run of a task function. `history` reads and writes what it has recorded, `stored`
+encodes results and exceptions, and `inputs` compares a step's inputs with its record. `scheduling` delivers
+recorded results in their original order. `deploying` prepares the store, and tries new code on old histories.
 """
 
 from __future__ import annotations

@@ -99,13 +99,14 @@ def test_package_readme_lists_every_module(package: str) -> None:
 
 
 def test_architecture_lists_every_package() -> None:
-    """The architecture page shows the top-level packages, and describes those in the three largest."""
+    """The architecture page shows the top-level packages, describes those of the team, and names real files."""
     page = (ROOT / "docs/architecture.md").read_text(encoding="utf-8")
     tree = re.findall(r"^    (\w+)/ ", page.partition("Outside the package")[0], re.MULTILINE)
     assert set(tree) == {path.parent.name for path in ROOT.glob("src/tessera/*/__init__.py")}
-    for parent in ("features", "durable", "team"):
-        for path in ROOT.glob(f"src/tessera/{parent}/*/__init__.py"):
-            assert f"`{path.parent.name}`" in page
+    for path in ROOT.glob("src/tessera/team/*/__init__.py"):
+        assert f"`{path.parent.name}`" in page
+    named = re.findall(r"`(\w+/[\w/.]*)`", page)
+    assert [name for name in named if not (ROOT / "src/tessera" / name).exists()] == []
 
 
 def test_glossary_is_in_order() -> None:

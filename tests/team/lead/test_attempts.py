@@ -201,7 +201,8 @@ def test_rivals_in_one_batch_do_not_both_land(project, workers):
 
     land(project)
 
-    assert (files(project), is_dropped(project, "b")) == ({"a.txt"}, True)
+    (loser,) = (name for name in "ab" if is_dropped(project, name))  # either can reach the batch first
+    assert files(project) == {"a.txt", "b.txt"} - {f"{loser}.txt"}
 
 
 def test_an_attempt_that_has_landed_wins_before_it_can_report_that(project, workers, monkeypatch):

@@ -1,1 +1,10 @@
-"""The PostgreSQL storage engine. Many processes can share one database (docs/decisions/postgres.md)."""
+"""The PostgreSQL storage engine. Any number of processes can write to one database.
+
+An operation locks the tasks, limits and budgets that its request names, and then reads. If it reads an
+unlocked row, the engine locks the row and reruns it. Its writes, events and commit take one round trip.
+Enqueues and steps first try cached rows, which the server verifies (`optimistic`). Everything else runs in
+batches (`write_queue`), on connections from one `pool`. The outcome of a commit whose response was lost is
+looked up, never assumed.
+
+Why: docs/decisions/postgres.md
+"""
