@@ -178,7 +178,7 @@ def test_send_rejects_damage_at_the_tip(
 AS_NOBODY = """
 import os
 from tessera.cli import main
-from tessera.cli.message import commands, mail, maintenance, views
+from tessera.cli.message import mail, maintenance, views
 from tessera import messages
 if os.getuid() == 0:  # whom no right is denied
     os.setuid(65534)
