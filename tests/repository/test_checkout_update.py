@@ -113,9 +113,9 @@ def paused(project, tmp_path, *command):
 def beside(project, tmp_path, update, monkeypatch, *command):
     """Start `update` during a command, and let that continue once the update has met it."""
     met = []
-    held = checkout_locks.held
+    held = checkout_locks.hold_locks
     monkeypatch.setattr(checkout_locks, "BUSY_SECONDS", 600)
-    monkeypatch.setattr(checkout_locks, "held", lambda *args: met.append(True) or held(*args))
+    monkeypatch.setattr(checkout_locks, "hold_locks", lambda *args: met.append(True) or held(*args))
     with ThreadPoolExecutor(1) as pool:
         with paused(project, tmp_path, *command):
             result = pool.submit(update.run)
@@ -280,9 +280,11 @@ def test_what_the_user_does_while_the_update_waits_counts(project, monkeypatch):
     project.git("sparse-checkout", "init", "--cone")
     project.git("sparse-checkout", "set", "user")
     update = Update(project, "echo new | tee outside/old README")
-    held = checkout_locks.held
+    held = checkout_locks.hold_locks
     commands = ["touch .git/built", "git sparse-checkout disable"]
-    monkeypatch.setattr(checkout_locks, "held", lambda *args: shell(project, commands.pop()) or held(*args))
+    monkeypatch.setattr(
+        checkout_locks, "hold_locks", lambda *args: shell(project, commands.pop()) or held(*args)
+    )
 
     assert update.run()
 

@@ -11,7 +11,7 @@ from tessera.core.runtime import real_runtime
 from tessera.repository.checks.checker import Checker
 from tessera.repository.config import Landing
 from tessera.repository.git.repository import Repository
-from tessera.repository.workspace import installation, installation_pool
+from tessera.repository.workspace import installation_pool, installations
 from tessera.repository.workspace.installation_pool import Reuse
 from tessera.repository.workspace.workspaces import Workspaces
 from tests.repository.worktree_factory import WorktreeFactory
@@ -319,8 +319,8 @@ def test_ten_thousand_files_are_moved_and_not_read_again(trees, monkeypatch):
     trees.remove(trees.warm("first"))
     trees.shelves()
     read = []
-    digest = installation._digest
-    monkeypatch.setattr(installation, "_digest", lambda content: read.append(1) or digest(content))
+    digest = installations._digest
+    monkeypatch.setattr(installations, "_digest", lambda content: read.append(1) or digest(content))
 
     second = trees.warm("second")
 

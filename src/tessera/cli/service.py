@@ -91,7 +91,7 @@ def serve(
         port_fallback=port_fallback,
         beside=[wake_gauges],
         show_link=_show_link if is_terminal else None,
-        user_mail=user_address.unread_or_nothing,
+        user_mail=user_address.unread_by_user_or_nothing,
         team_stalls=watch.stalls,
         **settings,
     )

@@ -165,7 +165,7 @@ class _FileFilter:
         return "" if is_env_file(path) else self._committed.text(self._head, path)
 
     def _adds_secret(self, path: str, before: str, after: str) -> bool:
-        return any(unwanted_files.secrets([Change(path, before, after)], self._redactor))
+        return any(unwanted_files.find_secrets([Change(path, before, after)], self._redactor))
 
 
 def _commit(repository: Repository, root: Path, head: str, deleted: set[str], written: set[str]) -> str:

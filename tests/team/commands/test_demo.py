@@ -123,7 +123,7 @@ def test_an_interrupted_story_leaves_nothing_outside_its_directory(tmp_path: Pat
     stop = Event()
     with (
         patch.dict(os.environ),
-        scratch.created(tmp_path / ".hidden") as place,
+        scratch.scratch_directory(tmp_path / ".hidden") as place,
         Story(place, stop, lambda line: line.startswith("agents") and stop.set(), 0) as story,
     ):
         story.set_up()

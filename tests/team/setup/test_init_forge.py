@@ -57,7 +57,7 @@ def env(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
 def probed(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """The servers that would have been probed."""
     roots: list[str] = []
-    monkeypatch.setattr(forge, "probe", roots.append)
+    monkeypatch.setattr(forge, "probe_forge", roots.append)
     return roots
 
 
@@ -86,7 +86,7 @@ def test_remotes_are_recognized(repository: Repository, env: dict[str, str], pro
 )
 def test_a_server_is_recognized(responses: list[Response | None], kind: str | None) -> None:
     with closing(Server(lambda _: responses.pop(0))) as server:
-        assert forge.probe(server.origin) == kind
+        assert forge.probe_forge(server.origin) == kind
 
 
 def test_flags_enable_the_sections(repository: Repository, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -107,7 +107,7 @@ def propose(settings: config.TeamConfig, unsafe: list[Unsafe]) -> Proposal:
 
 def unconfirmed(checkout: Checkout, settings: config.TeamConfig) -> list[Unsafe]:
     """Return the unsafe settings of a checkout that version 0.8 has used, unless the user has kept them."""
-    unsafe = unsafe_settings.find(msgspec.to_builtins(settings))
+    unsafe = unsafe_settings.find_unsafe_settings(msgspec.to_builtins(settings))
     if not unsafe or state_directory.has_confirmed_settings(checkout):
         return []
     is_generated = content_of(checkout.root / config.FILE).startswith(_EARLIER_HEADER)

@@ -438,7 +438,7 @@ def _unread_mail() -> Iterator[Finding]:
         return
     from tessera.team.joined import user_address
 
-    if messages := user_address.unread_or_nothing():
+    if messages := user_address.unread_by_user_or_nothing():
         *earlier, latest = messages
         text = short(redact(f"{latest.from_}: {latest.subject or latest.body}"))
         more = f" (and {len(earlier):,} more)" if earlier else ""

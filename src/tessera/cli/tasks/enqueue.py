@@ -227,7 +227,7 @@ def _recipient(store: Tessera, to: str) -> str:
 
     if not to.strip():
         raise click.BadParameter("the name is empty", param_hint="'--to'")
-    user_address.refuse_tasks(to)
+    user_address.refuse_tasks_for_user(to)
     return agents_of(store).listed.resolve(to)
 
 

@@ -44,7 +44,7 @@ def run(directory: Path | None, *, auto: bool, fast: bool) -> bool:
     is_paced = sys.stdout.isatty() and not fast
     is_interactive = sys.stdout.isatty() and sys.stdin.isatty() and not auto
     has_succeeded = False
-    with Signals() as signals, scratch.created(directory) as place:
+    with Signals() as signals, scratch.scratch_directory(directory) as place:
         click.echo(_OPENING)
         with (
             suppress(KeyboardInterrupt),

@@ -17,7 +17,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from tessera.core.limits import MODEL_CHARS_MAX
-from tessera.durable.costs.usage_formats import amount, counts_in, find
+from tessera.durable.costs.usage_formats import counts_in, find_usage, usage_amount
 from tessera.durable.stored.exception_parts import is_raw_response
 
 # LangChain keeps the provider's own usage, which has more detail than its summary, in `response_metadata`.
@@ -120,13 +120,13 @@ def calls_in(
         is_batched: The response comes from a batch job.
     """
     if isinstance(value, BaseException):
-        value = find(value, *_IN_ERROR)
+        value = find_usage(value, *_IN_ERROR)
     if value is None or isinstance(value, str | bytes | int | float | list):
         return []
-    if is_raw_response(value) and find(value, "http_request.method") == "POST":
+    if is_raw_response(value) and find_usage(value, "http_request.method") == "POST":
         return [ModelCall()]  # reading its usage could consume a stream
-    usages = [usage for path in _USAGE if (usage := find(value, path)) is not None]
-    name = model or find(value, *_MODEL, kind=str)
+    usages = [usage for path in _USAGE if (usage := find_usage(value, path)) is not None]
+    name = model or find_usage(value, *_MODEL, kind=str)
     name = name[:MODEL_CHARS_MAX] if name else None
     with suppress(Exception):  # a malformed response must not discard a step's result
         if responses := _responses_of_run(value):
@@ -139,39 +139,39 @@ def calls_in(
 
 def _responses_of_run(value: object) -> list[object]:
     """Return the responses in the result of an agent's run, from Pydantic AI or the Agents SDK."""
-    if type(value).__module__.startswith("pydantic_ai") and (messages := find(value, "new_messages")):
+    if type(value).__module__.startswith("pydantic_ai") and (messages := find_usage(value, "new_messages")):
         return [message for message in messages() if message.kind == "response"]
-    return find(value, "raw_responses", kind=list) or []
+    return find_usage(value, "raw_responses", kind=list) or []
 
 
 def _calls(
     response: object, usage: object, model: str | None, provider: str | None, is_batched: bool
 ) -> list[ModelCall]:
-    if requests := find(usage, "request_usage_entries", kind=list):
+    if requests := find_usage(usage, "request_usage_entries", kind=list):
         calls = [call for each in requests for call in _calls(None, each, model, provider, is_batched)]
         return calls + _fees(response, usage, model, provider)
     counts = counts_in(usage, model)
-    if not (any(counts.values()) or (counts and amount(usage, "cost"))):  # frameworks default to zeros
+    if not (any(counts.values()) or (counts and usage_amount(usage, "cost"))):  # frameworks default to zeros
         return [ModelCall(model)] if counts else []
     provider = provider or _provider_of(response)
     tiers = {
-        "service_tier": find(response, *_TIER, kind=str),
-        "speed": find(usage, "speed", kind=str),
+        "service_tier": find_usage(response, *_TIER, kind=str),
+        "speed": find_usage(usage, "speed", kind=str),
     }
-    is_batched = is_batched or find(usage, "service_tier") == "batch"
+    is_batched = is_batched or find_usage(usage, "service_tier") == "batch"
     cost = reported = _reported_cost(response, usage)
     if _is_from_pydantic_ai(response) and _is_local(model or "", provider):  # it would use the same list
         cost = None
-    if cost is None and model and not find(usage, "unmeasured_requests"):
+    if cost is None and model and not find_usage(usage, "unmeasured_requests"):
         if is_batched:
             cost = _batch_price(model, provider=provider, **counts)
         else:
             cost = list_price(model, provider=provider, tiers=tiers, **counts)
-    tokens = [int(amount(counts, name) or 0) for name in ("input_tokens", "output_tokens")]
+    tokens = [int(usage_amount(counts, name) or 0) for name in ("input_tokens", "output_tokens")]
     calls = [ModelCall(model, tokens[0], tokens[1], cost)]
-    for part in find(usage, "iterations", kind=list) or ():
-        if reported is None and find(part, "type") in _UNCOUNTED_ITERATIONS:
-            calls += _calls(None, part, find(part, "model") or model, provider, is_batched)
+    for part in find_usage(usage, "iterations", kind=list) or ():
+        if reported is None and find_usage(part, "type") in _UNCOUNTED_ITERATIONS:
+            calls += _calls(None, part, find_usage(part, "model") or model, provider, is_batched)
     if reported is None or _is_from_pydantic_ai(response):  # other reported costs include the tools
         calls += _fees(response, usage, model, provider)
     return calls
@@ -180,7 +180,7 @@ def _calls(
 def _fees(response: object, usage: object, model: str | None, provider: str | None) -> list[ModelCall]:
     """Return the fees for hosted tools that the price of `usage` leaves out."""
     uses = _hosted_tool_uses(response, model or "")
-    if amount(usage, "server_tool_use.web_search_requests", "web_searches") is not None:
+    if usage_amount(usage, "server_tool_use.web_search_requests", "web_searches") is not None:
         del uses[WEB_SEARCH]
     fees = []
     for tool, count in uses.items():
@@ -199,29 +199,33 @@ def _is_from_pydantic_ai(response: object) -> bool:
 
 def _reported_cost(response: object, usage: object) -> float | None:
     """Return the cost that the provider or a framework states, or None."""
-    ticks = find(usage, "cost_in_usd_ticks", kind=int) or 0
+    ticks = find_usage(usage, "cost_in_usd_ticks", kind=int) or 0
     if ticks > 0:
         return float(ticks / _XAI_TICKS_PER_USD)
-    cost = amount(usage, "cost", "cost.total_cost")
+    cost = usage_amount(usage, "cost", "cost.total_cost")
     if cost is not None:
         # With the customer's own key, OpenRouter's `cost` is only its fee.
-        upstream = amount(usage, "cost_details.upstream_inference_cost") if find(usage, "is_byok") else 0
+        upstream = (
+            usage_amount(usage, "cost_details.upstream_inference_cost") if find_usage(usage, "is_byok") else 0
+        )
         return None if upstream is None else float(cost + upstream)
     if _is_from_pydantic_ai(response):
         with suppress(LookupError, ValueError):  # the model has no known price
-            return float(find(response, "cost")().total_price)
-    return amount(response, "_hidden_params.response_cost") or None  # LiteLLM reports an unknown price as 0
+            return float(find_usage(response, "cost")().total_price)
+    return (
+        usage_amount(response, "_hidden_params.response_cost") or None
+    )  # LiteLLM reports an unknown price as 0
 
 
 def _provider_of(response: object) -> str | None:
     """Return the provider that a response identifies, or None."""
     for path, provider in _PROVIDER_FIELDS.items():
-        if find(response, path) is not None:
+        if find_usage(response, path) is not None:
             return provider
-    if find(response, "provider", kind=str) and str(find(response, "id")).startswith("gen-"):
+    if find_usage(response, "provider", kind=str) and str(find_usage(response, "id")).startswith("gen-"):
         return "openrouter"
-    name = find(response, *_PROVIDER, kind=str) or ""
-    fingerprint = find(response, *_FINGERPRINT, kind=str) or ""
+    name = find_usage(response, *_PROVIDER, kind=str) or ""
+    fingerprint = find_usage(response, *_FINGERPRINT, kind=str) or ""
     if name in LOCAL_SERVERS or _LOCAL_FINGERPRINT.fullmatch(fingerprint):
         return LOCAL
     named = _provider_id(name)
@@ -230,13 +234,16 @@ def _provider_of(response: object) -> str | None:
 
 def _should_have_usage(value: object) -> bool:
     """Return True if a value that names a model is a finished response, not the application's own data."""
-    if find(value, "status", kind=str) in ("queued", "in_progress"):
+    if find_usage(value, "status", kind=str) in ("queued", "in_progress"):
         return False
     return (
-        find(value, "object", kind=str) in ("chat.completion", "text_completion", "response")
-        or find(value, "response_metadata", kind=dict) is not None
-        or not isinstance(find(value, *_USAGE), str | int | float | list | None)
-        or any(find(each, "content.parts", kind=list) for each in find(value, "candidates", kind=list) or ())
+        find_usage(value, "object", kind=str) in ("chat.completion", "text_completion", "response")
+        or find_usage(value, "response_metadata", kind=dict) is not None
+        or not isinstance(find_usage(value, *_USAGE), str | int | float | list | None)
+        or any(
+            find_usage(each, "content.parts", kind=list)
+            for each in find_usage(value, "candidates", kind=list) or ()
+        )
     )
 
 
@@ -324,13 +331,15 @@ def _hosted_tool_uses(response: object, model: str) -> Counter[str]:
     if "gemini" in model:
         return +_gemini_uses(response, model)
     uses = _called_tools(response)
-    if searches := amount(response, "tool_usage.web_search.num_requests"):
+    if searches := usage_amount(response, "tool_usage.web_search.num_requests"):
         uses[WEB_SEARCH] = searches
     elif searches == 0:  # any searches were discounted, at a price that the response does not state
         uses["discounted search"] = uses.pop(WEB_SEARCH, 0)
     if any(suffix in model for suffix in _ALWAYS_SEARCHING):
         uses[WEB_SEARCH] = 1
-    is_preview = any("web_search_preview" in str(find(tool, "type")) for tool in _list(response, "tools"))
+    is_preview = any(
+        "web_search_preview" in str(find_usage(tool, "type")) for tool in _list(response, "tools")
+    )
     if is_preview and model.startswith("gpt-4"):  # the listed price covers it only for reasoning models
         uses["search preview"] = uses.pop(WEB_SEARCH, 0)
     return +uses
@@ -343,14 +352,14 @@ def _called_tools(response: object) -> Counter[str]:
 
 def _tool_of(item: object) -> str | None:
     """Return the billed tool that a part of a response calls, or None."""
-    kind = find(item, "type", "part_kind", kind=str) or ""
-    is_reading = find(item, "action.type", "args.type") in ("open_page", "find_in_page", "find")
-    if is_reading or find(item, "status") == "failed":
+    kind = find_usage(item, "type", "part_kind", kind=str) or ""
+    is_reading = find_usage(item, "action.type", "args.type") in ("open_page", "find_in_page", "find")
+    if is_reading or find_usage(item, "status") == "failed":
         return None
     if kind == "shell_call":
-        return "container" if find(item, "environment.container_id") else None
+        return "container" if find_usage(item, "environment.container_id") else None
     if kind in ("server_tool_use", "server_tool_call", "builtin-tool-call"):
-        return _TOOLS.get(find(item, "name", "tool_name", kind=str))
+        return _TOOLS.get(find_usage(item, "name", "tool_name", kind=str))
     return _TOOLS.get(kind.removesuffix("_call")) if kind.endswith("_call") else None
 
 
@@ -358,20 +367,20 @@ def _gemini_uses(response: object, model: str) -> Counter[str]:
     """Count Gemini's grounding. Its code execution and file search cost only tokens."""
     uses: Counter[str] = Counter()
     for tool in _list(response, "usage.grounding_tool_count"):
-        uses[_TOOLS.get(find(tool, "type"), "grounding")] += amount(tool, "count") or 0
-    for holder in (*_list(response, "candidates"), find(response, "response_metadata")):
-        grounding = find(holder, "grounding_metadata", "groundingMetadata")
+        uses[_TOOLS.get(find_usage(tool, "type"), "grounding")] += usage_amount(tool, "count") or 0
+    for holder in (*_list(response, "candidates"), find_usage(response, "response_metadata")):
+        grounding = find_usage(holder, "grounding_metadata", "groundingMetadata")
         web_queries = _list(grounding, "web_search_queries", "webSearchQueries")
         image_queries = _list(grounding, "image_search_queries", "imageSearchQueries")
         sources = _list(grounding, "grounding_chunks", "groundingChunks")
         queries = len({*web_queries} - {""}) + len({*image_queries} - {""})
-        if not queries and any(find(source, "web") for source in sources):
+        if not queries and any(find_usage(source, "web") for source in sources):
             uses["grounding"] += 1
         uses[WEB_SEARCH] += queries
-        uses["maps"] += any(find(source, "maps") for source in sources)
+        uses["maps"] += any(find_usage(source, "maps") for source in sources)
         uses["retrieval"] += len(_list(grounding, "retrieval_queries", "retrievalQueries"))
     if not uses.total():  # without counts, the calls show only that there is a fee
-        kinds = [find(step, "type") for step in _list(response, "steps", "outputs")]
+        kinds = [find_usage(step, "type") for step in _list(response, "steps", "outputs")]
         uses["grounding"] = kinds.count("google_search_call") + kinds.count("google_maps_call")
     if any(prefix in model for prefix in _BILLED_PER_PROMPT):
         uses[WEB_SEARCH] = min(uses[WEB_SEARCH], 1)
@@ -379,4 +388,4 @@ def _gemini_uses(response: object, model: str) -> Counter[str]:
 
 
 def _list(value: object, *paths: str) -> list[Any]:
-    return find(value, *paths, kind=list) or []
+    return find_usage(value, *paths, kind=list) or []

@@ -58,7 +58,7 @@ _FRAMEWORK_COUNTS: Final = {
 _DEFAULTS: Final = dict.fromkeys(("input_tokens", "output_tokens", "prompt_tokens", "completion_tokens"), 0)
 
 
-def find(value: Any, *paths: str, kind: Any = object) -> Any:
+def find_usage(value: Any, *paths: str, kind: Any = object) -> Any:
     """Return the first `kind` at one of the dotted `paths` through attributes and keys, or None."""
     is_mapping = issubclass(type(value), Mapping)
     for path in paths:
@@ -66,7 +66,7 @@ def find(value: Any, *paths: str, kind: Any = object) -> Any:
         try:
             found = value.get(name) if is_mapping else getattr(value, name, None)
             if found is not None and rest:
-                found = find(found, rest, kind=kind)
+                found = find_usage(found, rest, kind=kind)
             if found is not None and isinstance(found, kind):
                 return found
         except Exception:  # noqa: S112 - a property can raise anything, and `suppress` would slow every step
@@ -74,9 +74,9 @@ def find(value: Any, *paths: str, kind: Any = object) -> Any:
     return None
 
 
-def amount(value: object, *paths: str) -> Any:
+def usage_amount(value: object, *paths: str) -> Any:
     """Return the number at one of `paths` if it can be a count or a cost, or None."""
-    number = find(value, *paths, kind=(int, float, Decimal))
+    number = find_usage(value, *paths, kind=(int, float, Decimal))
     return number if number is not None and type(number) is not bool and 0 <= float(number) < 2**31 else None
 
 
@@ -88,7 +88,7 @@ class _AsJson(UserDict[str, Any]):
 
     def __missing__(self, name: str) -> Any:
         snake_case = re.sub("(?=[A-Z])", "_", name).lower()
-        value = find(self["_source"], name, snake_case, _SYNONYMS.get(name, name))
+        value = find_usage(self["_source"], name, snake_case, _SYNONYMS.get(name, name))
         if value is None:
             raise KeyError(name)
         if isinstance(value, list):
@@ -101,14 +101,14 @@ class _AsJson(UserDict[str, Any]):
 def counts_in(usage: object, model: str | None) -> dict[str, Any]:
     """Return the counts in `usage`, named as in `genai-prices`. It is empty if the format is unknown."""
     fields = _AsJson(usage)
-    markers = [path for path in _FORMATS if amount(fields, path) is not None]
+    markers = [path for path in _FORMATS if usage_amount(fields, path) is not None]
     if not markers:
         return {}
     from genai_prices.data_snapshot import get_snapshot
 
     complete = ChainMap(fields, _DEFAULTS)
     body = {"usage": complete, "usageMetadata": complete, "response": {"usage": complete}}
-    added = {name: count for path, name in _FRAMEWORK_COUNTS.items() if (count := amount(usage, path))}
+    added = {name: count for path, name in _FRAMEWORK_COUNTS.items() if (count := usage_amount(usage, path))}
     if written := added.get("cache_write_5m_tokens", 0) + added.get("cache_write_1h_tokens", 0):
         added.setdefault("cache_write_tokens", written)
     counts = {}
@@ -124,7 +124,7 @@ def counts_in(usage: object, model: str | None) -> dict[str, Any]:
 
 def _excludes_reasoning(usage: Mapping[str, Any], model: str | None) -> bool:
     """Return True if `completion_tokens` leaves out reasoning, as at xAI, but not at its resellers."""
-    reasoning = amount(usage, "completion_tokens_details.reasoning_tokens") or 0
-    if total := amount(usage, "total_tokens"):
+    reasoning = usage_amount(usage, "completion_tokens_details.reasoning_tokens") or 0
+    if total := usage_amount(usage, "total_tokens"):
         return bool(reasoning and total == usage["prompt_tokens"] + usage["completion_tokens"] + reasoning)
     return (model or "").startswith("grok")

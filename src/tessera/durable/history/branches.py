@@ -64,7 +64,7 @@ class Branch:
 
     def spawn(self, frame: FrameType | None) -> Branch:
         """Return the branch for a new asyncio task, whose coroutine has `frame`."""
-        name = digest(self.calls, frame and outline(frame))[:8]
+        name = digest(self.calls, frame and branch_outline(frame))[:8]
         label = _extended(self.label, f"{name}.{self.count(name)}")
         return Branch(label, _extended(self.path, f"{self.calls}.{self.count('')}"), self)
 
@@ -92,7 +92,7 @@ class Branch:
             branch = branch.parent
 
 
-def outline(frame: FrameType) -> list[object]:
+def branch_outline(frame: FrameType) -> list[object]:
     """Return a function's name and the simple parts of its arguments, which tell its calls apart."""
     code = frame.f_code
     values = frame.f_locals
@@ -106,7 +106,7 @@ def outline(frame: FrameType) -> list[object]:
     return parts
 
 
-def prefixes(name: str) -> Iterator[str]:
+def branch_prefixes(name: str) -> Iterator[str]:
     """Yield a branch's label or path, and then those of its ancestors."""
     yield name
     while name:

@@ -117,7 +117,7 @@ class Journal:
         if self.is_legacy:
             self.add(_UPGRADE_ROW)
             self.add(_FORMAT_ROW)
-        entries = legacy.convert(rows, self._held.lease.inputs)
+        entries = legacy.convert_legacy(rows, self._held.lease.inputs)
         self.is_legacy |= bool(entries)
         entries += loaded
         scopes = [each.event.scope for each in entries if isinstance(each.event, _NEW_SCOPE)]

@@ -22,7 +22,7 @@ _TIMED_OUT: Final = {"timed_out": True}
 _previous_key: ContextVar[str] = ContextVar("tessera_previous_key", default="")  # in a concurrent branch
 
 
-class Keys:
+class LegacyKeys:
     """Numbers the uses of an identity in one run, as the first format did for every key."""
 
     def __init__(self) -> None:
@@ -49,7 +49,7 @@ def is_legacy(row: models.Step) -> bool:
     return not isinstance(row.detail, dict) or "run" in row.detail or "type" not in row.detail
 
 
-def convert(rows: Sequence[models.Step], answers: Sequence[models.Input]) -> list[Entry]:
+def convert_legacy(rows: Sequence[models.Step], answers: Sequence[models.Input]) -> list[Entry]:
     """Return the history that a journal and the answers to its task's parks amount to."""
     placed = _Journal(rows, answers).entries()
     return [entry for _, entry in sorted(placed, key=lambda pair: pair[0])]

@@ -20,7 +20,7 @@ from types import (
 )
 from typing import Any, Final
 
-from tessera.durable.history.branches import outline
+from tessera.durable.history.branches import branch_outline
 from tessera.durable.inputs.comparison import FUNCTION, Inputs, RunState, Surroundings
 from tessera.durable.inputs.objects import Lifetimes, is_own_module
 from tessera.durable.inputs.snapshot import GrowingLists, Snapshot, is_simple, name_of, skimmer
@@ -232,7 +232,7 @@ def _hash_of_items(frames: list[FrameType], lifetimes: Lifetimes) -> str:
     if frames and all(frame.f_code is not lifetimes.code for frame in frames):
         branch = frames[-1]
         items += map(branch.f_locals.get, control_flow.read_code(branch.f_code).parameters)
-        identifying += _traits(outline(branch)[1:], lifetimes)
+        identifying += _traits(branch_outline(branch)[1:], lifetimes)
     for frame in reversed(frames):
         for variables in control_flow.read_code(frame.f_code).loops(frame.f_lasti):
             values = list(map(frame.f_locals.get, variables))

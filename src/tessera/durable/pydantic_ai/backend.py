@@ -32,7 +32,7 @@ from pydantic_ai.durable_exec import (
 
 from tessera.durable.context import SyncTaskContext, TaskContext, current_context, record_cost
 from tessera.durable.costs.usage import passed_on
-from tessera.durable.costs.usage_formats import find
+from tessera.durable.costs.usage_formats import find_usage
 from tessera.durable.options import StepOptions
 from tessera.durable.pydantic_ai import groups
 from tessera.durable.running.execution import Execution
@@ -119,7 +119,7 @@ class StepBackend(JournalCallableOperationBackend[None]):
         if recorded["options"] != options:
             _handle_change(context._execution, step)
         record_durable_unit(executed=executed)
-        passed_on(find(recorded, "result.response", "result"))
+        passed_on(find_usage(recorded, "result.response", "result"))
         return recorded["result"]
 
     def _step_name(self, operation_id: DurableOperationId, name: str, parameters: Any) -> str:

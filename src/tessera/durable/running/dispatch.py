@@ -17,7 +17,7 @@ from typing import Any, Final, TypeVar, cast
 from tessera.durable.costs.usage import running_step
 from tessera.durable.errors import ContinueAsNew, Rerun, Skipped, Suspended
 from tessera.durable.history import legacy
-from tessera.durable.history.branches import THREAD, Branch, outline
+from tessera.durable.history.branches import THREAD, Branch, branch_outline
 from tessera.durable.history.calls import Call
 from tessera.durable.history.entries import Entry, Patched, Returned, digest
 from tessera.durable.history.log import Decisions
@@ -47,7 +47,7 @@ class Dispatcher:
         self.execution = execution
         self.waits = PendingWaits(execution)
         self.schedulers: dict[asyncio.AbstractEventLoop, Scheduler] = {}
-        self.keys = legacy.Keys()
+        self.keys = legacy.LegacyKeys()
         self.assumed_patches: set[str] = set()  # decided before the history was open
         self.unfinished: list[Call] = []  # what an async function was awaiting when its run ended
         self._function = execution.policy.function or function
@@ -315,7 +315,7 @@ class Dispatcher:
         """Return the branch of the calling thread or asyncio task."""
         if threading.get_ident() != self._thread:  # known by what it works on, because pools reuse threads
             own = (each for each in control_flow.stack() if control_flow.package_of(each) != "tessera")
-            label = THREAD + digest(*map(outline, own))[:12]
+            label = THREAD + digest(*map(branch_outline, own))[:12]
             return self._threads.setdefault(label, Branch(label, label))
         scheduler = self.scheduler()
         task = scheduler and asyncio.current_task(scheduler.loop)

@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import closing, contextmanager, suppress
 from typing import Any, Literal
 
-from tessera.durable.history.branches import outline
+from tessera.durable.history.branches import branch_outline
 from tessera.durable.running import control_flow
 from tessera.durable.running.control_flow import Ending
 from tessera.durable.scheduling.loop_hooks import LOCK_RELEASES
@@ -187,7 +187,7 @@ def check_coroutines() -> bool:
 
     coroutine = branch("a")
     with closing(coroutine):
-        arguments = [outline(frame) for frame in frames_of(coroutine)]
+        arguments = [branch_outline(frame) for frame in frames_of(coroutine)]
         coroutine.send(None)
         names = [frame.f_code.co_name for frame in frames_of(coroutine)]
         _run(coroutine)

@@ -18,7 +18,7 @@ from tessera.durable import options
 from tessera.durable.errors import CodeChanged
 from tessera.durable.history import entries as events
 from tessera.durable.history.entries import CallEvent, Forked, Raised, digest
-from tessera.durable.history.legacy import Keys
+from tessera.durable.history.legacy import LegacyKeys
 from tessera.durable.running.execution import Execution
 from tessera.durable.running.waits import Children, Question, Receive, Wait, child_outcome
 from tessera.durable.validation import values
@@ -248,7 +248,7 @@ class Family:
         self._execution = execution
         self._store = execution.held.link.store
         self._task_id = execution.held.lease.task_id
-        self._keys = Keys()
+        self._keys = LegacyKeys()
         self._legacy_outcomes: dict[str, Any] = {}
 
     def name(self, wait: Children) -> None:

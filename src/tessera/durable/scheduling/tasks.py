@@ -16,7 +16,7 @@ from itertools import islice, takewhile
 from types import FrameType
 from typing import Any, Final
 
-from tessera.durable.history.branches import Branch, outline, prefixes
+from tessera.durable.history.branches import Branch, branch_outline, branch_prefixes
 from tessera.durable.history.log import Record
 from tessera.durable.history.replay import Excuse
 from tessera.durable.running.control_flow import is_cancelling, is_guarded, stack
@@ -97,7 +97,9 @@ class Branches:
         by_path = {branch.path: task for task, branch in self.by_task.items()}
 
         def is_excused(record: Record) -> bool:
-            names = zip(prefixes(record.identity.branch), prefixes(record.identity.path), strict=False)
+            names = zip(
+                branch_prefixes(record.identity.branch), branch_prefixes(record.identity.path), strict=False
+            )
             owners = (by_label.get(label) or by_path.get(path) for label, path in names)
             return not record.identity.exact or next(filter(None, owners), None) in delayed
 
@@ -212,7 +214,7 @@ class StartOrder:
         frame = _frame_of(task.get_coro())
         waiting = self._waiting
         # The arguments come first, because a generator of coroutines is used up by now.
-        rank = repr(frame and outline(frame)), self._ranks.get(id(frame), -1), len(waiting)
+        rank = repr(frame and branch_outline(frame)), self._ranks.get(id(frame), -1), len(waiting)
         alike = self._alike.setdefault(rank[0], [])
         alike.append(self._branches.of(task))
         heapq.heappush(waiting, (rank, start, task, alike))

@@ -95,7 +95,7 @@ def needed_by(context: Context, repository: Repository, base: str) -> tuple[list
         return not provenance.landed_as(git, work.commit, base, *work.bases)
 
     if call.change:
-        missing_work.require_none(context, repository, store.task(lease.task_id))
+        missing_work.require_needed_work(context, repository, store.task(lease.task_id))
     needed = []
     notes = []
     for task in (*resolution.results(store, lease), *lease.children):

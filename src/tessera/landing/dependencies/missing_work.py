@@ -22,7 +22,7 @@ from tessera.repository.git.repository import Repository
 from tessera.worker import Context
 
 
-def require_none(context: Context, repository: Repository, task: TaskView) -> None:
+def require_needed_work(context: Context, repository: Repository, task: TaskView) -> None:
     """Raise `Blocked` if the target lacks work that `task` needs, unless it may run without that."""
     store = context.store
     call = call_in(task.brief)

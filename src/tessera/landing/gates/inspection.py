@@ -89,7 +89,7 @@ class Inspection:
                 found.add(edit.finding(Rule.CHECK))
 
         new_paths = {path for path, (old, _) in self._differences(tip, merged).items() if not old}
-        found.update(unwanted_files.clutter(new_paths, self._files(tip)))
+        found.update(unwanted_files.find_clutter(new_paths, self._files(tip)))
         found.update(Finding(Rule.IGNORED, path) for path in self._links_in_place_of_directories(tip, merged))
         found |= self.secrets(tip, merged)
 
@@ -186,7 +186,7 @@ class Inspection:
             commit, *parents = log_entry.partition("\n")[0].split()
             message = Change("a commit message", "", log_entry)
             new_since_parent = [
-                set(unwanted_files.secrets([*self.changes(parent, commit), message], self._redactor))
+                set(unwanted_files.find_secrets([*self.changes(parent, commit), message], self._redactor))
                 for parent in parents or [tip]
             ]
             found |= set.intersection(*new_since_parent)  # a merge adds only what none of its parents has

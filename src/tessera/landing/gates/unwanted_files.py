@@ -38,7 +38,7 @@ _SCRATCH: Final = (
 )
 
 
-def secrets(changes: Sequence[Change], redactor: Redactor) -> Iterator[Finding]:
+def find_secrets(changes: Sequence[Change], redactor: Redactor) -> Iterator[Finding]:
     """Yield a finding for each secret that `changes` add. Placeholders and moved secrets pass."""
     for path, before, after in changes:
         if after and not before and (is_env_file(path) or re.search(_KEY_FILE, path)):
@@ -66,7 +66,7 @@ def ignored_as_directories(git: Git, added: Collection[str], rules: Mapping[str,
         return set(ignored_among(git, candidates))
 
 
-def clutter(added: Collection[str], existing: Collection[str]) -> Iterator[Finding]:
+def find_clutter(added: Collection[str], existing: Collection[str]) -> Iterator[Finding]:
     """Yield the dependency directories and scratch files among the paths `added`.
 
     A link or file counts as the directory whose name it has.

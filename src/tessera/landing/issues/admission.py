@@ -62,7 +62,7 @@ class Admission:
         comments = self.forge.comments(issue.number)
         if self.others and (why := self.others.hold(issue.number, comments, self.ended.get(issue.number))):
             return Decision(status_comment.Report(why), is_foreign=True)
-        described = text.read(self.forge, issue, comments)
+        described = text.read_text(self.forge, issue, comments)
         if described is None:
             return Decision(status_comment.Report(_UNTRUSTED))
         local, foreign = self._open_dependencies(issue.number, described.depends_on)

@@ -30,7 +30,13 @@ from tessera.landing.lifecycle.origin import issue_of
 from tessera.landing.lifecycle.pull_request_state import link_of
 from tessera.landing.lifecycle.tasks import find_all
 from tessera.landing.pull_requests import addressing, texts
-from tessera.landing.pull_requests.addressing import PREFIX, RETRY, has_prefix, without_prefix, word_in
+from tessera.landing.pull_requests.addressing import (
+    COMMAND_PREFIX,
+    RETRY,
+    has_prefix,
+    without_prefix,
+    word_in,
+)
 from tessera.library import Tessera
 from tessera.models import FoundTask, Question
 from tessera.repository import blockers
@@ -43,7 +49,7 @@ READS: Final = 2  # after each change, because a thread's time of change has a r
 TOPIC_KEY: Final = "topic"  # the tag of a topic's comment
 QUESTION_CHARS_MAX: Final = 4_000
 _APPROVAL: Final = "This task needs an approval that can only be given in Tessera: `tessera status` shows it."
-_RETRY: Final = f"`{PREFIX} {RETRY}` to try again, with advice for the agent after it if you have any"
+_RETRY: Final = f"`{COMMAND_PREFIX} {RETRY}` to try again, with advice for the agent after it if you have any"
 _QUOTATION: Final = re.compile(r"^ {0,3}>.*\n?", re.MULTILINE)
 _BOOLEANS: Final = {"yes": True, "no": False}
 
@@ -192,7 +198,7 @@ def _question_topic(store: Tessera, asked: Question) -> Topic | None:
         return topic(_APPROVAL, _APPROVAL)
     choices = _choices_of(asked)
     if choices:
-        hint = f"Reply {' or '.join(f'`{PREFIX} {choice}`' for choice in choices)}"
+        hint = f"Reply {' or '.join(f'`{COMMAND_PREFIX} {choice}`' for choice in choices)}"
     else:
         hint = "Reply here to answer" + (f", in JSON that fits `{_json(schema)}`" if schema else "")
     hint += f", or {_RETRY}." if is_acceptance else "."

@@ -101,7 +101,7 @@ def update_task_text(
 
     Return False if the issue names a new dependency, which the store cannot add to a task.
     """
-    described = text.read(forge, issue, comments)
+    described = text.read_text(forge, issue, comments)
     last = task.last
     with suppress(NotFound, Forbidden, ScopeDenied):
         stored = store.task(task.task_ids[-1])

@@ -253,7 +253,7 @@ class IssueSource:
             why = "the work has landed. If they ask for a change, open a new issue."
         else:
             why = "the task has stopped. The status above says how to continue, and the agent then gets them."
-        if unread.refuse(forge, store, issue, comments, latest_id(task), why):
+        if unread.refuse_unread(forge, store, issue, comments, latest_id(task), why):
             self._warn(issue.number, "its task has ended without the latest comments")
 
     def _was_reopened(self, number: int, landing: TaskView) -> bool:

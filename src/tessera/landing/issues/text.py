@@ -14,7 +14,7 @@ from tessera.queue.state.titles import TITLE_CHARS
 from tessera.repository.forges.model import Comment, Forge, Issue
 from tessera.repository.forges.quotations import without_untrusted
 
-ADOPT: Final = addressing.PREFIX  # starts a comment that takes the place of an untrusted description
+ADOPT: Final = addressing.COMMAND_PREFIX  # starts a comment that takes the place of an untrusted description
 TEXT_BYTES_MAX: Final = 400_000
 TRUNCATED: Final = "\n[The remaining comments are too long to include.]"
 COMMENT: Final = "\n\nComment by "
@@ -36,14 +36,14 @@ class TaskText:
     depends_on: tuple[int, ...]  # the issues that the description names
 
 
-def read(forge: Forge, issue: Issue, comments: Sequence[Comment]) -> TaskText | None:
-    """Build a task's text like `of`, without the comments that were answers or commands for Tessera."""
+def read_text(forge: Forge, issue: Issue, comments: Sequence[Comment]) -> TaskText | None:
+    """Build a task's text like `text_of`, without the comments that were answers or commands for Tessera."""
     answers = texts.answer_ids(forge, comments)
     kept = [each for each in comments if each.id not in answers and not is_for_tessera(each)]
-    return of(issue, kept, forge.is_trusted)
+    return text_of(issue, kept, forge.is_trusted)
 
 
-def of(issue: Issue, comments: Sequence[Comment], is_trusted: Callable[[str], bool]) -> TaskText | None:
+def text_of(issue: Issue, comments: Sequence[Comment], is_trusted: Callable[[str], bool]) -> TaskText | None:
     """Build a task's text from `issue` and the comments of trusted accounts.
 
     If the issue's author is untrusted, a trusted account must describe the task in a `/tessera` comment.

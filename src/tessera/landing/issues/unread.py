@@ -83,7 +83,9 @@ class UnreadComments:
         """
         context = candidate.context
         own = own_questions(context)
-        if advances.read(context) or any(asked.answered_at and not asked.withdrawn_at for asked in own):
+        if advances.read_advance(context) or any(
+            asked.answered_at and not asked.withdrawn_at for asked in own
+        ):
             return None
         return self.hold(candidate)
 
@@ -133,7 +135,7 @@ def _wake(store: Tessera, landing: TaskView) -> None:
             blockers.withdraw(store, asked)
 
 
-def refuse(
+def refuse_unread(
     forge: Forge, store: Tessera, issue: Issue, comments: Sequence[Comment], task_id: str, why: str
 ) -> bool:
     """Say once on the issue which text an ended task has not acted on. Return True if that was news."""

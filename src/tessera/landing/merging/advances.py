@@ -33,7 +33,7 @@ def with_files(git: Git, advance: Advance) -> Advance:
     return msgspec.structs.replace(advance, file_count=len(names), files=tuple(files))
 
 
-def save(context: Context, advance: Advance) -> None:
+def save_advance(context: Context, advance: Advance) -> None:
     """Record that the target branch is about to move to `advance.commit`.
 
     The record is stored in the current merge task's checkpoint, so it survives a crash. Do nothing if the
@@ -43,7 +43,7 @@ def save(context: Context, advance: Advance) -> None:
         checkpoint.save(context, _KEY, advance)
 
 
-def read(context: Context) -> Advance | None:
+def read_advance(context: Context) -> Advance | None:
     """Return the record that this merge task last saved before moving the target branch, or None."""
     return msgspec.convert(checkpoint.read(context, _KEY), Advance | None)
 

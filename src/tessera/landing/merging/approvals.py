@@ -53,7 +53,7 @@ def hold_for_approval(repository: Repository, candidate: Candidate, base: str) -
     work = candidate.work
     if _was_refused(candidate):
         return Refused(work.branch, "a person has refused it")
-    missing_work.require_none(candidate.context, repository, candidate.task)
+    missing_work.require_needed_work(candidate.context, repository, candidate.task)
     merged = [base, *candidate.excluded_commits(repository, base)]
     foreign = [
         each for each in work.bases if not git.is_ancestor(each, base) and git.is_ancestor(each, work.commit)

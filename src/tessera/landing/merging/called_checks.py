@@ -19,7 +19,9 @@ from tessera.repository.transcript import recording
 from tessera.worker import Context, Failed, Release
 
 
-def run(repository: Repository, checker: Checker, context: Context, say: Callable[[str], object]) -> Any:
+def run_called_check(
+    repository: Repository, checker: Checker, context: Context, say: Callable[[str], object]
+) -> Any:
     """Return the output of a check's task, or a `Release` or `Park` if it has to run later."""
     if not repository.landing.check:
         raise Failed(f"there is nothing to run: set `check` under [landing] in {config.FILE}", retry=False)

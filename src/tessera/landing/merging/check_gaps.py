@@ -43,7 +43,7 @@ def hold_for_known_failures(
     target = repository.target
     names = sorted(set(result.named(Status.FAILED)))
     steps = _stopped_steps(repository, commit, result)
-    missing = sorted({*names, *steps} - known_failures.read(state).agreed)
+    missing = sorted({*names, *steps} - known_failures.read_known_failures(state).agreed)
     if not missing:
         return None
     lines = [
@@ -56,7 +56,7 @@ def hold_for_known_failures(
     facts = {"branch": candidate.work.branch, "target": target, "failing": "\n".join(missing)}
     held = approvals.ask(candidate, "\n".join(lines), facts)
     if held is None:
-        known_failures.agree(state, missing)
+        known_failures.accept_failures(state, missing)
         _pass_on_agreement(candidate)
     return held
 

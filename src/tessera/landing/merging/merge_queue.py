@@ -240,7 +240,7 @@ class MergeQueue:
             work = candidate.work
             commit = base.tip and provenance.landed_as(git, work.commit, base.tip, *work.bases)
             commit = base.commit if candidate.is_unchanged else commit
-            advance = advances.read(candidate.context)
+            advance = advances.read_advance(candidate.context)
             if advance and base.tip and git.is_ancestor(advance.commit, base.tip):
                 commit = advance.commit
             if commit and self._ticks.is_missing(base.commit, candidate):
@@ -323,7 +323,7 @@ class MergeQueue:
         merged = self._merged[tip, work.commit]
         if not candidate.task.children and not git.changed_files(tip, merged):
             return Redundant()
-        if clash := migrations.clash(git, candidate, tip, merged):
+        if clash := migrations.migration_clash(git, candidate, tip, merged):
             return clash
         held = gating.hold_at_gates(self._repository, candidate, tip, merged)
         return held or hold_git_programs(self._repository, candidate, tip, merged) or merged
@@ -435,7 +435,7 @@ class MergeQueue:
                 advance = msgspec.structs.replace(advance, tested=tested)
             if call_in(candidate.task.brief).change:
                 advance = advances.with_files(self._repository.clone.git, advance)
-            advances.save(candidate.context, advance)
+            advances.save_advance(candidate.context, advance)
             base = commit
         if lost := [each for each in group if not advances.announce_move(each.context, batch.tips[each])]:
             advances.retract_moves(each.context for each in group)

@@ -23,7 +23,7 @@ _PARENT: Final = re.compile(r"""^down_revision\b[^=\n]*= *["'](\w+)""", re.MULTI
 _Position = tuple[str, object]  # a directory, and a place in its sequence
 
 
-def clash(git: Git, candidate: Candidate, tip: str, merged: str) -> NeedsChanges | None:
+def migration_clash(git: Git, candidate: Candidate, tip: str, merged: str) -> NeedsChanges | None:
     """Return the request to renumber, if merging `candidate` onto `tip` gives two migrations one position.
 
     Only migrations that the change's author has not seen count, so a deliberate duplicate goes back once.

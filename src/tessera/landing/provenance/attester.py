@@ -171,7 +171,7 @@ def _statement_for(
         _fetch_head(repository, landed.head)
         method = "pull-request"
         base = _base_of_pull_request(git, commit, landed.head)
-    elif (advance := advances.read(candidate.context)) and advance.commit == commit:
+    elif (advance := advances.read_advance(candidate.context)) and advance.commit == commit:
         if advance.check:
             check = Run(redact(advance.check), advance.tested.result, advance.tip)
         if advance.base != commit:

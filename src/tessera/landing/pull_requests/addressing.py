@@ -9,7 +9,7 @@ from typing import Final
 from tessera.landing.pull_requests import texts
 from tessera.repository.forges.model import Comment, Forge
 
-PREFIX: Final = "/tessera"
+COMMAND_PREFIX: Final = "/tessera"
 RETRY: Final = "retry"
 ACCEPT: Final = "accept"
 ARGUMENTS_MAX: Final = 3  # of another bot's command
@@ -21,7 +21,7 @@ _ASSISTANT: Final = re.compile(
     r"|sourcery-ai",
     re.IGNORECASE,
 )
-_PREFIX: Final = re.compile(rf"\s*[/@]{PREFIX[1:]}\b[:,]?\s*", re.IGNORECASE)
+_PREFIX: Final = re.compile(rf"\s*[/@]{COMMAND_PREFIX[1:]}\b[:,]?\s*", re.IGNORECASE)
 _ADDRESS: Final = re.compile(r"(?:/?(?:cc|fyi|ping|ptal)\b:?\s*)?((?:@[\w/\[\]-]+[\s,:]*)+)(.*)", re.I | re.S)
 _SLASH_COMMAND: Final = re.compile(rf"(?:/[a-z][\w-]*|bors)(?: +\S+){{0,{ARGUMENTS_MAX}}}")
 _PLEASANTRY: Final = re.compile(

@@ -22,7 +22,7 @@ from tessera.landing.pull_requests.activity import (
     describe_messages,
     objectors,
 )
-from tessera.landing.pull_requests.addressing import ACCEPT, PREFIX, RETRY
+from tessera.landing.pull_requests.addressing import ACCEPT, COMMAND_PREFIX, RETRY
 from tessera.landing.pull_requests.reconcile import Progress
 from tessera.landing.pull_requests.visit import Visit
 from tessera.repository import blockers
@@ -50,7 +50,7 @@ class Round:
         self._activity = activity
         self._pull_request = activity.pull_request
         self._suffix = f":{activity.pull_request.head[:12]}"  # of the keys that apply to one commit
-        self._jobs = target_ci.jobs_of(visit, activity)
+        self._jobs = target_ci.target_jobs(visit, activity)
         self._feedback = visit.feedback_in(activity)
         self._messages = visit.read_issue()
         approvals = approving_reviews(visit.forge, activity.reviews, activity.pull_request.head)
@@ -153,8 +153,8 @@ class Round:
         merges = visit.services.rules.merge and all(each.is_waivable for each in problems)
         accepts = "have it merged nevertheless" if merges else "leave it as it is"
         notice = (
-            f"This pull request {situation}\n\nFix, merge or close it. Or reply `{PREFIX} {RETRY}` to give it"
-            f" to the agent, or `{PREFIX} {ACCEPT}` to {accepts}."
+            f"This pull request {situation}\n\nFix, merge or close it. Or reply `{COMMAND_PREFIX} {RETRY}` to give it"
+            f" to the agent, or `{COMMAND_PREFIX} {ACCEPT}` to {accepts}."
         )
         count = min(self._comment_count, NOTICES_MAX)
         oldest = "".join(self._unread[:1])  # distinguishes new comments from waived ones

@@ -17,7 +17,7 @@ from tessera.core.limits import SECOND_US
 from tessera.landing.lifecycle.outcomes import Postponed
 from tessera.landing.pull_requests import ci, texts
 from tessera.landing.pull_requests.activity import Activity, pause_seconds
-from tessera.landing.pull_requests.addressing import PREFIX, RETRY
+from tessera.landing.pull_requests.addressing import COMMAND_PREFIX, RETRY
 from tessera.landing.pull_requests.visit import Visit
 from tessera.repository.forges.model import Check, Forge, ForgeError, ForgeUnavailable, PullRequest
 
@@ -29,7 +29,7 @@ _EVENT_SUFFIX: Final = re.compile(
 )
 
 
-def jobs_of(visit: Visit, activity: Activity) -> ci.Jobs:
+def target_jobs(visit: Visit, activity: Activity) -> ci.Jobs:
     """Return a pull request's CI jobs, together with the target's results for those that have failed.
 
     If a job fails on both, explain in a comment why the pull request waits.
@@ -134,7 +134,7 @@ def _announce_wait(visit: Visit, pull_request: PullRequest, target: ci.Target) -
     text = (
         f"No agent is asked to fix {jobs}, which also failed on `{target.name}`. This pull request continues"
         f" by itself once `{target.name}` is repaired.\n\nIf it is meant to be that repair, describe the"
-        f" change in a comment, or reply `{PREFIX} {RETRY}` to give it to the agent."
+        f" change in a comment, or reply `{COMMAND_PREFIX} {RETRY}` to give it to the agent."
     )
     if visit.services.drains:
         text += f" With `--drain`, the agent gets it anyway after {DRAIN_WAIT_MINUTES} minutes."

@@ -111,7 +111,7 @@ class Checker:
         """
         repository = self._repository
         with locked(repository.clone.state / "result.lock"):  # another process may be checking these files
-            known = known_failures.read(repository.clone.state).failing
+            known = known_failures.read_known_failures(repository.clone.state).failing
             branches = (repository.target, repository.parent_branch)
             excused = frozenset(excused).union(*(known.get(name, ()) for name in branches))
             earlier = self.stored(commit)
@@ -154,7 +154,9 @@ class Checker:
         """Remember the tests that fail in `result` as the target branch's."""
         if result.parts:
             repository = self._repository
-            known_failures.record(repository.clone.state, repository.target, result.named(Status.FAILED))
+            known_failures.record_failures(
+                repository.clone.state, repository.target, result.named(Status.FAILED)
+            )
 
     def _run_in(
         self,

@@ -23,28 +23,28 @@ class KnownFailures(Struct, frozen=True):
     agreed: frozenset[str] = frozenset()  # tests, and the steps of the check that they keep from running
 
 
-def read(state: Path) -> KnownFailures:
+def read_known_failures(state: Path) -> KnownFailures:
     """Return what is stored in the state directory `state`."""
     return lenient.read(state / _FILE, KnownFailures) or KnownFailures()
 
 
-def failing(state: Path, target: str) -> tuple[str, ...]:
+def known_failing_tests(state: Path, target: str) -> tuple[str, ...]:
     """Return the tests that failed when the branch `target` was last checked."""
-    return read(state).failing.get(target, ())
+    return read_known_failures(state).failing.get(target, ())
 
 
-def record(state: Path, target: str, names: Sequence[str]) -> None:
+def record_failures(state: Path, target: str, names: Sequence[str]) -> None:
     """Store the tests that fail on `target`."""
     with locked(state / f"{_FILE}.lock"):
-        known = read(state)
+        known = read_known_failures(state)
         if known.failing.get(target, ()) != tuple(names):
             _write(state, KnownFailures(known.failing | {target: tuple(names)}, known.agreed))
 
 
-def agree(state: Path, names: Iterable[str]) -> None:
+def accept_failures(state: Path, names: Iterable[str]) -> None:
     """Store that changes may land while these tests fail on their target branch too."""
     with locked(state / f"{_FILE}.lock"):
-        known = read(state)
+        known = read_known_failures(state)
         _write(state, KnownFailures(known.failing, known.agreed.union(names)))
 
 

@@ -45,7 +45,7 @@ class Busy(Exception):
 
 
 @contextmanager
-def held(worktrees: Worktrees, runtime: Runtime, other_locks: Iterable[Path] = ()) -> Iterator[None]:
+def hold_locks(worktrees: Worktrees, runtime: Runtime, other_locks: Iterable[Path] = ()) -> Iterator[None]:
     """Lock the index and HEAD of `worktrees` at a moment when no command is writing there.
 
     Raise `Busy` if one is, or if one of `other_locks` exists. A lock would break a command that is between
@@ -54,7 +54,7 @@ def held(worktrees: Worktrees, runtime: Runtime, other_locks: Iterable[Path] = (
     pids = psutil.pids()
     _require_no_writer(worktrees, pids)
     for lock in (*locks_in(worktrees), *other_locks):
-        if lock.exists() and not is_own(lock):
+        if lock.exists() and not is_own_lock(lock):
             raise _taken(lock)
     _require_no_writer(worktrees, {*psutil.pids()} - {*pids})  # these started during the first search
     with ExitStack() as locks:
@@ -74,7 +74,7 @@ def held(worktrees: Worktrees, runtime: Runtime, other_locks: Iterable[Path] = (
 
 
 def locks_in(git_dirs: Iterable[Path]) -> list[Path]:
-    """Return the paths of the lock files that `held` creates."""
+    """Return the paths of the lock files that `hold_locks` creates."""
     return [git_dir / name for git_dir in git_dirs for name in ("index.lock", "HEAD.lock")]
 
 
@@ -94,7 +94,7 @@ def retry_while_busy(attempt: Callable[[], T], runtime: Runtime) -> T:
     )
 
 
-def is_own(lock: Path) -> bool:
+def is_own_lock(lock: Path) -> bool:
     """Return True if an update has created the file `lock`. While none runs, that update was killed."""
     try:
         return lock.stat().st_size == len(_MARK) and lock.read_bytes() == _MARK
@@ -104,7 +104,7 @@ def is_own(lock: Path) -> bool:
 
 @contextmanager
 def _locked(lock: Path) -> Iterator[None]:
-    if is_own(lock):  # it keeps the user from committing a partial update, until that is undone
+    if is_own_lock(lock):  # it keeps the user from committing a partial update, until that is undone
         yield
         return
     try:

@@ -106,7 +106,7 @@ def _recover(
             git_dir = None if update.git_dir is None else (checkout.common_dir / update.git_dir).resolve()
             _resume(checkout, update, worktrees.get(git_dir) if git_dir else None, runtime, answered)
     finally:
-        for lock in filter(checkout_locks.is_own, checkout_locks.locks_in(worktrees)):
+        for lock in filter(checkout_locks.is_own_lock, checkout_locks.locks_in(worktrees)):
             lock.unlink()
 
 
@@ -118,13 +118,13 @@ def _resume(
     answered: Collection[str],
 ) -> None:
     def attempt() -> None:
-        with checkout_locks.held(guarded, runtime):
+        with checkout_locks.hold_locks(guarded, runtime):
             undo_unless_finished(checkout, update, files, answered)
 
     guarded = {files.git_dir: files.root} if files else {}
     if not update.problem:  # a power cut can erase the mark by which Tessera knows its own locks
         stale_locks.remove(
-            filterfalse(checkout_locks.is_own, checkout_locks.locks_in(guarded)), checkout.directories()
+            filterfalse(checkout_locks.is_own_lock, checkout_locks.locks_in(guarded)), checkout.directories()
         )
     try:
         checkout_locks.retry_while_busy(attempt, runtime)

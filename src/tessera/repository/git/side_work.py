@@ -1,7 +1,7 @@
 """Find and save work that an agent left on another branch or in the stash, which end with the worktree.
 
 A live session reuses its worktree, and a setup command may use git too. Only what appears after
-`record_start` is therefore attributed to an attempt.
+`record_side_work_start` is therefore attributed to an attempt.
 """
 
 from __future__ import annotations
@@ -44,19 +44,19 @@ class SideWork:
     saved_as: str  # a branch in the user's repository
 
 
-def record_start(worktree: Worktree, branch: str) -> None:
+def record_side_work_start(worktree: Worktree, branch: str) -> None:
     """Record HEAD, the other branches and the stash before an agent starts to work on `branch`."""
     start = _Start(branch, worktree.head(), set(local_commits(worktree)))
     write_atomically(worktree.git_dir / _RECORD, msgspec.msgpack.encode(start), sync=False)
 
 
-def is_unchanged(worktree: Worktree, branch: str) -> bool:
+def is_side_work_unchanged(worktree: Worktree, branch: str) -> bool:
     """Return True if nothing is staged, and HEAD has not moved since the attempt on `branch` started."""
     start = _start_of(worktree, branch)
     return start is not None and worktree.head() == start.head and not worktree.staged_files()
 
 
-def save(worktree: Worktree, branch: str, branches: Branches) -> Iterator[SideWork]:
+def save_side_work(worktree: Worktree, branch: str, branches: Branches) -> Iterator[SideWork]:
     """Copy the attempt's work that is missing from `branch` to the user's repository, and yield it.
 
     Call this after staging the agent's changes.

@@ -107,7 +107,7 @@ class TargetBranch:
         worktree = self._find_worktree()
         staging = staged(worktree, *worktree.settings()) if worktree else None
         branch_locks = checkout_recovery.branch_locks(self.checkout, self.name)
-        with checkout_locks.held(self._worktrees_to_lock(worktree), self.runtime, branch_locks):
+        with checkout_locks.hold_locks(self._worktrees_to_lock(worktree), self.runtime, branch_locks):
             if self._find_worktree() != worktree or (
                 worktree and staging and worktree.settings() != staging.settings
             ):

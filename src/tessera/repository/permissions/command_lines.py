@@ -83,7 +83,7 @@ class CommandLine:
     def is_allowed(self, line: str, directory: str) -> bool:
         """Return True if the shell command `line`, run in `directory`, needs no approval."""
         try:
-            parts = shell.parse(line)
+            parts = shell.parse_command_line(line)
         except shell.Unsupported:
             return False
         self._directories = {resolve(self._worktree, directory)}

@@ -67,7 +67,7 @@ class Redirection(Struct, frozen=True):
     writes: bool
 
 
-def parse(line: str) -> list[Command | Redirection]:
+def parse_command_line(line: str) -> list[Command | Redirection]:
     """Return a shell command line's commands and redirections in order, or raise `Unsupported`."""
     if not line.replace("\n", "").replace("\t", "").isprintable():
         raise Unsupported

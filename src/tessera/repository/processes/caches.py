@@ -13,17 +13,17 @@ from pathlib import Path
 from tessera.repository import untrusted_files
 
 
-def environment(state: Path, names: Iterable[str]) -> dict[str, str]:
+def cache_variables(state: Path, names: Iterable[str]) -> dict[str, str]:
     """Return a `TESSERA_CACHE_NAME` environment variable for each cache, set to the cache's path."""
     return {f"TESSERA_CACHE_{name.upper().replace('-', '_')}": str(_path(state, name)) for name in names}
 
 
-def directories(state: Path, names: Iterable[str]) -> list[Path]:
+def cache_directories(state: Path, names: Iterable[str]) -> list[Path]:
     """Return the paths of the shared build caches in `names`, under the state directory `state`."""
     return [_path(state, name) for name in names]
 
 
-def link(state: Path, caches: Mapping[str, str], worktree: Path) -> list[str]:
+def link_caches(state: Path, caches: Mapping[str, str], worktree: Path) -> list[str]:
     """Create the shared cache directories, and link them into `worktree`. Return the links' paths.
 
     `caches` maps each cache's name to a path in the worktree. A file that already exists at that path is not

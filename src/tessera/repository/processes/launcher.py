@@ -81,8 +81,8 @@ class Launcher:
         settings = self._settings
         inherited = environment.inherited(self._repository.root, path, has_setup=bool(settings.commands))
         inherited = self.without_tokens(inherited)
-        env = self._inherit(inherited) | strays.marks(path) | ports.environment(self.worktree)
-        env |= caches.environment(self._repository.clone.state, settings.caches)
+        env = self._inherit(inherited) | strays.marks(path) | ports.port_variables(self.worktree)
+        env |= caches.cache_variables(self._repository.clone.state, settings.caches)
         for name, value in settings.env.items():
             env[name] = environment.expand(value, {**inherited, **env, **extra})
         env |= extra

@@ -29,14 +29,14 @@ _ADDRESSES: Final = (
 )
 
 
-def lease(worktree: Worktree, count: int) -> None:
+def lease_ports(worktree: Worktree, count: int) -> None:
     """Reserve `count` consecutive free TCP ports for a worktree. Raise `OSError` on failure.
 
     Do nothing if the worktree already has exactly that many ports reserved.
     """
     if len(_read(worktree.git_dir / _LEASE)) == count:
         return
-    release(worktree)
+    release_ports(worktree)
     if count == 0:
         return
     directory = state_home() / "ports"
@@ -47,12 +47,12 @@ def lease(worktree: Worktree, count: int) -> None:
         write_atomically(worktree.git_dir / _LEASE, b"%d %d" % (block.start, block.stop), sync=False)
 
 
-def release(worktree: Worktree) -> None:
+def release_ports(worktree: Worktree) -> None:
     """Free the TCP ports that are reserved for a worktree, if any."""
     (worktree.git_dir / _LEASE).unlink(missing_ok=True)
 
 
-def environment(worktree: Worktree) -> dict[str, str]:
+def port_variables(worktree: Worktree) -> dict[str, str]:
     """Return `TESSERA_PORT_COUNT`, and each port as `TESSERA_PORT_0`, `TESSERA_PORT_1` and so on."""
     block = _read(worktree.git_dir / _LEASE)
     env = {f"TESSERA_PORT_{index}": str(port) for index, port in enumerate(block)}

@@ -156,7 +156,7 @@ class SandboxLauncher(Launcher):
         home.add_links(self.home, real_home, [*read, *write])
         temporary.mkdir(exist_ok=True)
         git_read, git_write = self.worktree.agent.sandbox_paths()
-        shared = caches.directories(self._repository.clone.state, self._settings.caches)
+        shared = caches.cache_directories(self._repository.clone.state, self._settings.caches)
         private = [real_home, checkout.root, *(real_home / name for name in toolchains.CREDENTIALS)]
         parts = (part for known in PROGRAMS.values() for part in known.directories if part.logins)
         private += [part.path(os.environ).absolute() for part in parts]  # they also hold conversations

@@ -18,7 +18,7 @@ def command_in(arguments: Any) -> str | None:
     return None
 
 
-def described(name: str, arguments: Any) -> str:
+def describe_tool_call(name: str, arguments: Any) -> str:
     """Format a tool call as text: the tool's name, then a `key: value` line for each argument.
 
     A multi-line value, such as a file's content, starts on its own line.

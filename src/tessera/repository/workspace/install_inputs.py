@@ -50,7 +50,7 @@ class _Package(msgspec.Struct):
     scripts: dict[str, object] = {}
 
 
-def key_of(worktree: Worktree, settings: config.Workspace, sandbox: config.Sandbox | None) -> str | None:
+def install_key(worktree: Worktree, settings: config.Workspace, sandbox: config.Sandbox | None) -> str | None:
     """Return a digest of what `install` reads in `worktree`, or None if it must run in every worktree."""
     listed = worktree.git.fields("ls-files", "-z", "--cached", "--others", "--exclude-standard")
     names = sorted({*listed, *worktree.copied_files()})
@@ -66,7 +66,7 @@ def key_of(worktree: Worktree, settings: config.Workspace, sandbox: config.Sandb
     return hashlib.sha256(msgspec.msgpack.encode((used, files))).hexdigest()[:32]
 
 
-def can_repeat(scripts: Mapping[str, object]) -> bool:
+def can_repeat_install(scripts: Mapping[str, object]) -> bool:
     """Return True if `setup` can do all that the install scripts among a package's `scripts` do."""
     texts = (str(scripts[name]) for name in REPEATED_SCRIPTS if name in scripts)
     commands = (command.strip() for text in texts for command in re.split(r"&&|\|\|", text))
@@ -84,7 +84,7 @@ def _installs_project(manifests: Mapping[str, bytes], setup: str) -> bool:
             with suppress(msgspec.MsgspecError):  # `install` reports it
                 scripts = msgspec.json.decode(strip_bom(text), type=_Package).scripts
             is_rerun = all(f"run {each}" in setup for each in REPEATED_SCRIPTS if each in scripts)
-            if not (is_rerun and can_repeat(scripts)):
+            if not (is_rerun and can_repeat_install(scripts)):
                 return True
     return False
 

@@ -27,7 +27,7 @@ from tessera.core.locations.git_layout import REPOSITORIES
 from tessera.core.system.file_lock import locked
 from tessera.repository.git.state_directory import remove_tree, state_home, worktrees_home
 from tessera.repository.git.worktree import Worktree
-from tessera.repository.workspace.installation import RECORD, Installation, Owner, untracked
+from tessera.repository.workspace.installations import RECORD, Installation, Owner, untracked
 
 Run = Callable[[Literal["install", "setup"]], None]  # raises if the command fails
 SLOTS_MAX: Final = {"check": 2, "agents": 4}

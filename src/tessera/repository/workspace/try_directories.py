@@ -155,7 +155,7 @@ def _set_up(workspaces: Workspaces, worktree: Worktree, commit: str, say: Callab
     if own.stop(worktree):
         say("The servers that the setup started have been stopped.")
     remove_tree(worktree.private / "mirror")
-    _copy_shared_files(worktree.path, caches.directories(repository.clone.state, settings.caches))
+    _copy_shared_files(worktree.path, caches.cache_directories(repository.clone.state, settings.caches))
     return failure
 
 

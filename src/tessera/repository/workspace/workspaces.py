@@ -166,7 +166,7 @@ class Workspaces:
             if previous is not None and not again and self._is_current(previous):
                 return
             self._tear_down(worktree)
-            ports.lease(worktree, self.settings.ports)
+            ports.lease_ports(worktree, self.settings.ports)
             self._set_up(worktree, reuse, env, partial(self._run, worktree, env, should_stop, announce))
         except (OSError, GitError) as error:
             raise SetupFailed(f"cannot prepare the worktree {worktree.path}: {error}") from error
@@ -180,7 +180,7 @@ class Workspaces:
         self.launcher(worktree).end_processes()
         try:
             self._tear_down(worktree)
-            ports.release(worktree)
+            ports.release_ports(worktree)
             Pool(worktree.area).take_back(worktree)
         except (OSError, GitError, GitKilled) as error:
             self._say(f"could not clean up after the worktree {worktree.path}: {error}")
@@ -227,7 +227,7 @@ class Workspaces:
     def _set_up(self, worktree: Worktree, reuse: Reuse | None, env: Mapping[str, str], run: Run) -> None:
         settings = self.settings
         repository = self.repository
-        worktree.ignore(caches.link(repository.clone.state, settings.caches, worktree.path))
+        worktree.ignore(caches.link_caches(repository.clone.state, settings.caches, worktree.path))
         if not worktree.is_disposable:
             included_files.copy(repository.checkout, worktree, settings)
         self._learn_secrets(worktree)
@@ -238,7 +238,7 @@ class Workspaces:
             launcher.provide_siblings()
             launcher.create_home()
         key = (
-            install_inputs.key_of(worktree, settings, self.sandbox_settings)
+            install_inputs.install_key(worktree, settings, self.sandbox_settings)
             if reuse and settings.install
             else None
         )

@@ -39,7 +39,7 @@ from tessera.repository.git.markerless_conflicts import UNDECIDED_NOTE
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.git.worktrees import name_of
-from tessera.repository.workspace import installation
+from tessera.repository.workspace import installations
 from tessera.repository.workspace.installation_pool import Reuse
 from tessera.repository.workspace.workspaces import SetupFailed, Workspaces
 from tessera.team.agents import prompts
@@ -113,7 +113,7 @@ class Attempts:
         worktree.refresh_agent()
         worktree.git.run("reset", "--quiet", "--hard", tip)
         saved.worktree = msgspec.structs.replace(saved.worktree, base=tip)
-        side_work.record_start(worktree, saved.worktree.branch)
+        side_work.record_side_work_start(worktree, saved.worktree.branch)
         return ["Your worktree now has what landed while you waited. Read a file again before you edit it."]
 
     def begin(
@@ -256,14 +256,14 @@ class Attempts:
             context.shows_life(lambda: False)
         if has_setup:
             context.progress("working")
-        key = installation.key_in(worktree)
+        key = installations.key_in(worktree)
         if worktree.is_disposable and not is_resumed:
             notes += prompts.missing_setup(settings, has_dependencies=key is not None)
         elif key and not has_work and repository.landing.parts:
             self._warm_check(context, repository, key)
         if not is_resumed:
             ignored_files.record(worktree)
-            side_work.record_start(worktree, saved.worktree.branch)
+            side_work.record_side_work_start(worktree, saved.worktree.branch)
         if saved.answer is None:
             blockers.resolve(context, keep=Kind.PROGRAM)
         return notes

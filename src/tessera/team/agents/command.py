@@ -112,11 +112,13 @@ class ShellCommandHandler(TaskHandler):
     def _command_in(self, worktree: Worktree) -> tuple[tuple[str, ...], Access]:
         """Return the agent's command line, and the sandbox access needed to read its program files."""
         if not self._settings.spec.argv:
-            line, access = named_programs.locate_in_shell(self._block.runs, self._workspaces, worktree)
+            line, access = named_programs.locate_programs_in_shell(
+                self._block.runs, self._workspaces, worktree
+            )
             return ("/bin/sh", "-c", line), access
         program, *args = self._settings.spec.argv
         program = os.path.abspath(program) if os.sep in program else program
-        argv, access = named_programs.locate((program, *args), self._workspaces, worktree)
+        argv, access = named_programs.locate_programs((program, *args), self._workspaces, worktree)
         return tuple(argv), access
 
     def _start(

@@ -174,7 +174,7 @@ def first(
         how = _on_snapshot(call.snapshot, place, rules)
     else:
         target = repository.toward(call.change)
-        failing = known_failures.failing(target.clone.state, target.parent_branch)
+        failing = known_failures.known_failing_tests(target.clone.state, target.parent_branch)
         template = rules.read_only if call.is_read_only else rules.writing
         how = template.format(
             landing=_landing_rules(spec, failing) + (_of_change(call.change) if call.change else ""),

@@ -73,7 +73,7 @@ class Scratch:
 
 
 @contextmanager
-def created(directory: Path | None) -> Iterator[Scratch]:
+def scratch_directory(directory: Path | None) -> Iterator[Scratch]:
     """Context manager that creates the demo in `directory` (default: a temporary directory).
 
     It changes `os.environ`, so that the demo ignores the user's settings, and stops the demo's agents at the

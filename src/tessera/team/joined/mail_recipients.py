@@ -15,7 +15,9 @@ def find(mail: Mail, to: str, sender: str | None, read_agents: Callable[[], Agen
     if _exists(mail, to):
         return to
     return (
-        user_address.register(mail) if user_address.is_user(to) else of_agent(mail, to, sender, read_agents())
+        user_address.register_user(mail)
+        if user_address.is_user(to)
+        else of_agent(mail, to, sender, read_agents())
     )
 
 

@@ -15,10 +15,10 @@ from tessera.repository.forges import tokens
 from tessera.repository.forges.address import GITHUB
 from tessera.repository.git.checkout import Checkout
 
-Kind = Literal["github", "gitea", "forgejo"]
+ForgeKind = Literal["github", "gitea", "forgejo"]
 
 PROBE_SECONDS: Final = 2.0
-_KNOWN: Final[dict[str, Kind]] = {GITHUB: "github", "gitea.com": "gitea", "codeberg.org": "forgejo"}
+_KNOWN: Final[dict[str, ForgeKind]] = {GITHUB: "github", "gitea.com": "gitea", "codeberg.org": "forgejo"}
 _UNSUPPORTED: Final = re.compile(
     r"(.*\.)?(gitlab\.com|bitbucket\.org|sr\.ht|(azure|visualstudio|googlesource|amazonaws)\.com)"
 )
@@ -49,7 +49,7 @@ def detect_forge(checkout: Checkout, remote: str, env: Mapping[str, str]) -> con
     url = f"{found.origin}/{found.path}"
     if _UNSUPPORTED.fullmatch(found.name) or not (guess := _settings("gitea", url)):
         return None
-    kind = probe(guess.address.root)
+    kind = probe_forge(guess.address.root)
     return _settings(kind, url) if kind else None
 
 
@@ -61,7 +61,7 @@ def is_unencrypted(forge: config.Forge) -> bool:
     return forge.address.scheme == "http" and not is_loopback(urlsplit(forge.url).hostname or "")
 
 
-def probe(root: str) -> Kind | None:
+def probe_forge(root: str) -> ForgeKind | None:
     """Detect whether the server at `root` runs Gitea, Forgejo or GitHub Enterprise.
 
     No token is needed, even if the server requires a login. Return None if it is not recognized.
@@ -121,7 +121,7 @@ def _recognize(remote: _Remote, env: Mapping[str, str]) -> config.Forge | None:
     return next(filter(None, (_settings(kind, url) for kind, url in _guesses(remote, env))), None)
 
 
-def _guesses(remote: _Remote, env: Mapping[str, str]) -> Iterator[tuple[Kind, str]]:
+def _guesses(remote: _Remote, env: Mapping[str, str]) -> Iterator[tuple[ForgeKind, str]]:
     """Yield `(kind, url)` guesses for a remote's forge, from known hosts and `gh` or `tea` logins."""
     url = f"{remote.origin}/{remote.path}"
     name = remote.name.removeprefix("www.")
@@ -138,7 +138,7 @@ def _guesses(remote: _Remote, env: Mapping[str, str]) -> Iterator[tuple[Kind, st
             yield "gitea", url
 
 
-def _settings(kind: Kind, url: str) -> config.Forge | None:
+def _settings(kind: ForgeKind, url: str) -> config.Forge | None:
     try:
         return config.Forge(kind, url)
     except ValueError:

@@ -8,7 +8,7 @@ import shlex
 from typing import Any, Final, NamedTuple
 
 from tessera.agent_programs.record import table
-from tessera.repository.workspace.install_inputs import REPEATED_SCRIPTS, can_repeat
+from tessera.repository.workspace.install_inputs import REPEATED_SCRIPTS, can_repeat_install
 from tessera.repository.workspace.manifests import NOT_PROJECTS
 from tessera.team.setup.toolchain import Directory, Toolchain, matches
 
@@ -151,7 +151,9 @@ def _install_scripts(
     own = table(package, "scripts")
     others = [table(member, "scripts") for member in members.values()]
     of_members = [name for name in REPEATED_SCRIPTS if any(name in scripts for scripts in others)]
-    if manager is _BERRY or not all(map(can_repeat, (own, *others))):  # Berry keeps its state elsewhere
+    if manager is _BERRY or not all(
+        map(can_repeat_install, (own, *others))
+    ):  # Berry keeps its state elsewhere
         return None
     if of_members and manager.run_members is None:
         return None

@@ -275,7 +275,11 @@ class Records:
             return _NOT_ALLOWED if self.repository.state.parent.exists() else _MOVED
         if not self.belongs(Path(consent.root)):
             return _MOVED
-        return _UNSAFE if not consent.is_confirmed and unsafe_settings.find(consent.settings) else ""
+        return (
+            _UNSAFE
+            if not consent.is_confirmed and unsafe_settings.find_unsafe_settings(consent.settings)
+            else ""
+        )
 
     def refusal(self) -> str:
         """Return why no agent may start, with the remedy, or "" if the user allows it."""

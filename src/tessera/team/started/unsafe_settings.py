@@ -19,7 +19,7 @@ class Unsafe(NamedTuple):
     safe: object = None
 
 
-def find(settings: Mapping[str, Any]) -> list[Unsafe]:
+def find_unsafe_settings(settings: Mapping[str, Any]) -> list[Unsafe]:
     """Return the unsafe values among a team's settings."""
     sandbox = settings.get("sandbox") or {}
     copied = settings.get("workspace", {}).get("copy", ())

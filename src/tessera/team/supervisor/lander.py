@@ -127,7 +127,7 @@ def create_worker(
         turns.skip_delay()
         with recording.attempt(context, known_secrets.of_worker(spec, runtime)):
             if lease.kind == CHECK_KIND:
-                return called_checks.run(repository, lane_of(None).checker, context, say)
+                return called_checks.run_called_check(repository, lane_of(None).checker, context, say)
             change = call_in(store.task(lease.brief["task"]).brief).change if spec.addresses else None
             has_reviewer = spec.review.program or spec.review.command
             return (has_reviewer and budgets.wait_for_workflow_budget(context)) or lane_of(change).pipeline(

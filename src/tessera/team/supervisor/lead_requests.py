@@ -111,7 +111,9 @@ def _prepare(request: Start, records: Records, runtime: Runtime) -> Started:
     ignored = new_changes.ignored_files_in(checkout, directory, request.text, workspace)
     if request.worktree == "read":
         return Started(call=_snapshot(records, consent, settings, ignored, runtime), notice=notice)
-    change = new_changes.describe(checkout, directory, settings.landing, request.text, request.place, ignored)
+    change = new_changes.describe_change(
+        checkout, directory, settings.landing, request.text, request.place, ignored
+    )
     if change.is_uncommitted and (snapshot := _snapshot(records, consent, settings, (), runtime).snapshot):
         omitted = tuple(each for each in snapshot.omitted if not each.startswith(f"{FILE} "))
         change = msgspec.structs.replace(change, missing=omitted)

@@ -32,7 +32,7 @@ _QUOTED: Final = re.compile(r"""[`"]([^`"\n\0]{1,255})[`"]""")
 _WORD: Final = re.compile(r"""[^\s`"'()\[\]<>,;:#@\0]+""")
 
 
-def describe(
+def describe_change(
     checkout: Checkout, directory: Path, landing: Landing, text: str, place: Place, ignored: Sequence[str]
 ) -> Change:
     """Return the options of the change `text` for a lead in `directory` of `checkout`.

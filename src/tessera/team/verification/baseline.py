@@ -42,9 +42,9 @@ def describe_baseline(records: Records, checkout: Checkout, settings: TeamConfig
     if last.holds_changes:
         return f"It may wait, as the last verification failed:\n{_quoted(last.describe())}\n{REPAIR}"
     lines = []
-    failing = known_failures.failing(state, target)  # landings keep this more recent than `last`
+    failing = known_failures.known_failing_tests(state, target)  # landings keep this more recent than `last`
     if failing:
-        is_agreed = known_failures.read(state).agreed.issuperset(failing)
+        is_agreed = known_failures.read_known_failures(state).agreed.issuperset(failing)
         outlook = "has agreed to do without them" if is_agreed else "is asked before a change lands"
         lines += [f"Tests already failed when {target} was last checked. The user {outlook}. Tell them:"]
         lines += [_quoted(listed(failing))]

@@ -57,7 +57,7 @@ class AcpProcess:
         self._adapter_advice = program.adapter_advice
         self.log = log
         pipe = subprocess.PIPE
-        argv, named = named_programs.locate(program.command, workspaces, worktree)
+        argv, named = named_programs.locate_programs(program.command, workspaces, worktree)
         needs = program_access(
             workspaces, worktree, program.name, model=program.model, executables=program.adapter_files
         )

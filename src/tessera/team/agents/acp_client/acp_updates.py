@@ -142,7 +142,9 @@ class AcpTranscript:
         if call.diffs:
             text = "\n".join([call.label, *map(self._diff, call.diffs)])
         else:
-            text = tool_calls.described(call.label, known.raw_input.get("arguments", known.raw_input))
+            text = tool_calls.describe_tool_call(
+                call.label, known.raw_input.get("arguments", known.raw_input)
+            )
         self._recorder.add("tool", text)
 
     def _end_call(self, call: _Call, update: Any) -> None:

@@ -99,7 +99,9 @@ def finish(
     saved.save(context)  # whatever happens next, the agent is not paid again for this attempt
     if call.change and returned_in(lease.brief) and saved.outcome == "no_change":
         with suppress(GitError, OSError):  # committing reports that
-            saved.is_reply = side_work.is_unchanged(worktree, place.branch) and not worktree.has_changes()
+            saved.is_reply = (
+                side_work.is_side_work_unchanged(worktree, place.branch) and not worktree.has_changes()
+            )
             saved.save(context)
     message = commit_message.message_for(context, saved, title, answer)
     warn = partial(_warn, context, saved, title, say)
@@ -290,9 +292,9 @@ def _commit_work(
     files = [] if worktree.is_merging() else worktree.staged_files()
     if why := path_locks.refusal(context.store, lease.queue, lease.task_id, files, at_end=True):
         raise Failed(f"the agent changed files that this task may not change: {why}")
-    if left := list(side_work.save(worktree, place.branch, repository.branches)):
+    if left := list(side_work.save_side_work(worktree, place.branch, repository.branches)):
         where = "; ".join(map(_describe_side_work, left))
-        if side_work.is_unchanged(worktree, place.branch):
+        if side_work.is_side_work_unchanged(worktree, place.branch):
             raise Failed(
                 f"the agent changed nothing on the task's branch, and left its work {where}."
                 " The agent must not switch branches or use `git stash`"

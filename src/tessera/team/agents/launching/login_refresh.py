@@ -37,7 +37,9 @@ _REFRESH_TOKEN: Final = re.compile(r"refresh(_?token)?", re.I)
 
 
 @contextmanager
-def shared(program: AgentProgram, root: Path, environ: Mapping[str, str], runtime: Runtime) -> Iterator[None]:
+def shared_login(
+    program: AgentProgram, root: Path, environ: Mapping[str, str], runtime: Runtime
+) -> Iterator[None]:
     """Context manager that keeps current copies of the user's logins in a sandbox's directory `root`."""
     files = _files(program, environ)
     ended = threading.Event()
@@ -56,10 +58,10 @@ def shared(program: AgentProgram, root: Path, environ: Mapping[str, str], runtim
         while files and not ended.wait(POLL_SECONDS) and threading.main_thread().is_alive():
             action()
 
-    refresh(program, environ, runtime, early=False)
+    refresh_login(program, environ, runtime, early=False)
     copy()
     # Separate threads, because the old access token may stop working before the refreshing program exits.
-    for action in (copy, lambda: refresh(program, environ, runtime)):
+    for action in (copy, lambda: refresh_login(program, environ, runtime)):
         threading.Thread(target=poll, args=[action], name="logins", daemon=False).start()  # exit waits for it
     try:
         yield
@@ -70,7 +72,7 @@ def shared(program: AgentProgram, root: Path, environ: Mapping[str, str], runtim
                 untrusted_files.remove(root, relative)
 
 
-def refresh(
+def refresh_login(
     program: AgentProgram, environ: Mapping[str, str], runtime: Runtime, *, early: bool = True
 ) -> None:
     """Have `program` refresh the user's expired tokens, and with `early` also those that expire soon."""
@@ -165,7 +167,7 @@ def _expiry(tokens: Settings) -> float:
 
 def _without_refresh_tokens(login: Settings) -> Settings:
     """Return a copy of a login in which the refresh tokens are blank."""
-    if login.get("expires") == 0:  # opencode keeps GitHub Copilot's permanent token under `refresh`
+    if login.get("expires") == 0:  # opencode keeps GitHub Copilot's permanent token under `refresh_login`
         return login
     copy = dict(login)
     for key, value in login.items():

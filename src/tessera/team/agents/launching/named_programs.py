@@ -24,7 +24,9 @@ _LITERAL_START: Final = re.compile(rf"(?:[ \t]*{_LITERAL_WORD}(?![^\s;|&<>]))*")
 _ASSIGNMENT: Final = re.compile(r"\w+=")
 
 
-def locate(argv: Sequence[str], workspaces: Workspaces, worktree: Worktree) -> tuple[list[str], Access]:
+def locate_programs(
+    argv: Sequence[str], workspaces: Workspaces, worktree: Worktree
+) -> tuple[list[str], Access]:
     """Resolve the executable and script paths in `argv`, so that the command can run in `worktree`.
 
     Return the new command and the sandbox access needed to read those files. A relative path that is missing
@@ -48,7 +50,7 @@ def locate(argv: Sequence[str], workspaces: Workspaces, worktree: Worktree) -> t
     return argv, Access(read=tuple(readable))
 
 
-def locate_in_shell(line: str, workspaces: Workspaces, worktree: Worktree) -> tuple[str, Access]:
+def locate_programs_in_shell(line: str, workspaces: Workspaces, worktree: Worktree) -> tuple[str, Access]:
     """Resolve the executable and script paths in a shell command `line`, for running it in `worktree`.
 
     Return the new line and the sandbox access needed to read those files. Only the leading literal words are
@@ -58,7 +60,7 @@ def locate_in_shell(line: str, workspaces: Workspaces, worktree: Worktree) -> tu
     assert start is not None
     written = list(re.finditer(_LITERAL_WORD, start[0]))
     words = ["".join(shlex.split(word[0])) for word in written]
-    located, access = locate(words, workspaces, worktree)
+    located, access = locate_programs(words, workspaces, worktree)
     for word, before, after in reversed(list(zip(written, words, located, strict=True))):
         if after != before:
             line = line[: word.start()] + shlex.quote(after) + line[word.end() :]

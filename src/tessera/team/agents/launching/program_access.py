@@ -91,7 +91,7 @@ def program_access(
         readable += toolchains.of_program(Path(path).absolute(), Path.home())
     access = Access(read=tuple(readable), write=(root,)) + _model_access(program, environ, model)
     env = {**program.sandbox_env, **blanked, **_redirect(program, root, launcher.create_home(), environ)}
-    with login_refresh.shared(program, root, environ, workspaces.repository.runtime):
+    with login_refresh.shared_login(program, root, environ, workspaces.repository.runtime):
         yield Granted(access, env, root / program.config.default)
     remove_expired(workspaces.repository, workspaces.repository.runtime.now_us())
 
@@ -99,7 +99,9 @@ def program_access(
 def refresh_login(workspaces: Workspaces, name: str) -> None:
     """Refresh a program's login if it is due. Async code calls this in a thread before `program_access`."""
     if workspaces.sandbox is not None and name in PROGRAMS:
-        login_refresh.refresh(PROGRAMS[name], user_environment(workspaces), workspaces.repository.runtime)
+        login_refresh.refresh_login(
+            PROGRAMS[name], user_environment(workspaces), workspaces.repository.runtime
+        )
 
 
 def user_environment(workspaces: Workspaces) -> dict[str, str]:

@@ -57,7 +57,7 @@ class Events:
         """Append an event for a tool call."""
         command = tool_calls.command_in(arguments)
         self._labels[str(call_id)] = (command or tool)[:WINDOW_CHARS].encode(errors="replace").decode()
-        self.add("command" if command else "tool", command or tool_calls.described(tool, arguments))
+        self.add("command" if command else "tool", command or tool_calls.describe_tool_call(tool, arguments))
 
     def add_result(self, call_id: object, result: Any, code: int | None = None, failed: bool = False) -> None:
         """Append the result of the tool call `call_id`. `code` is the exit code if it ran a command."""

@@ -102,7 +102,7 @@ class LiveSession:
             scratch=self.scratch,
             output=self.scratch / "output",
             worktree=self.worktree.path,
-            caches=list(caches.environment(repository.clone.state, spec.workspace.caches).values()),
+            caches=list(caches.cache_variables(repository.clone.state, spec.workspace.caches).values()),
             tools=self.tools.command,
             environ=user_environment(settings.workspaces),
             allow=spec.agents.allow,

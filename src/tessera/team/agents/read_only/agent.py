@@ -79,7 +79,7 @@ class CommandAgent:
             self._transcript += f"\nYour answer was:\n\n{self.answer}\n\n"
         self._transcript = f"{self._transcript}{prompt}\n"
         self.answer = ""
-        line, named = named_programs.locate_in_shell(choice.runs, workspaces, worktree)
+        line, named = named_programs.locate_programs_in_shell(choice.runs, workspaces, worktree)
         recorder = recording.current()
         recorder.add("prompt", prompt)
         recorder.add("command", choice.runs)

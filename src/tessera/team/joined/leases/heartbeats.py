@@ -93,7 +93,7 @@ class Heartbeats:
 
     def report_progress(self) -> None:
         """Record that the agent has reported progress."""
-        self._work = lease_policy.reported(self._work, self._elapsed())
+        self._work = lease_policy.after_report(self._work, self._elapsed())
 
     def renew_early(self) -> None:
         """Do not put off the first renewal, because the lease is older than this object."""
@@ -127,7 +127,9 @@ class Heartbeats:
         await self.interruptions.observe(self.conversation)
         if activity in ("idle", "background", "ended") or self.interruptions.is_pending:
             await self._check_news(may_wake=activity in ("idle", "background"))
-        self._work = lease_policy.observed(self._work, activity, self._elapsed(), is_waiting=self._is_waiting)
+        self._work = lease_policy.after_observation(
+            self._work, activity, self._elapsed(), is_waiting=self._is_waiting
+        )
         verdict = lease_policy.judge(self._work, activity, self._elapsed())
         turn = await asyncio.to_thread(self._holder.last_turn, self.conversation)
         if verdict is lease_policy.Verdict.REMIND and turn.resets_us > self._runtime.now_us():
@@ -137,7 +139,7 @@ class Heartbeats:
         if verdict is lease_policy.Verdict.REMIND and await asyncio.to_thread(
             self.announcer.prompt, reminder
         ):
-            self._work = lease_policy.reminded(self._work, self._elapsed())
+            self._work = lease_policy.after_reminder(self._work, self._elapsed())
         if verdict is lease_policy.Verdict.RELEASE and self._holder.has_joined:
             await self._give_back(activity)
             return False
@@ -168,7 +170,7 @@ class Heartbeats:
         else:
             self._holder.unfinished.add(self._task_id)
         if notice and may_wake and await asyncio.to_thread(self.announcer.prompt, notice):
-            self._work = lease_policy.informed(self._work, self._elapsed())
+            self._work = lease_policy.after_notice(self._work, self._elapsed())
 
     async def read_news(self, prompts_when: Collection[Activity] = ()) -> Notice | None:
         """Find the agent's open question, and return a notice if it has not seen a note or an answer."""

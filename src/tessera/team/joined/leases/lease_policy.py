@@ -40,24 +40,24 @@ class Work(Struct, frozen=True):
     is_reminded: bool = False  # and it has not reported progress or received news since
 
 
-def observed(work: Work, activity: Activity, now: float, *, is_waiting: bool) -> Work:
+def after_observation(work: Work, activity: Activity, now: float, *, is_waiting: bool) -> Work:
     """Record the agent's current activity. It may be waiting for an answer or for delegated tasks."""
     is_active = activity in ("busy", "blocked") or is_waiting
     return replace(work, active_at=now) if is_active else work
 
 
-def reported(work: Work, now: float) -> Work:
+def after_report(work: Work, now: float) -> Work:
     """Record a progress report."""
     until = now + (PROGRESS_SECONDS << work.reminders)
     return replace(work, active_at=now, reported_until=until, is_reminded=False)
 
 
-def informed(work: Work, now: float) -> Work:
+def after_notice(work: Work, now: float) -> Work:
     """Record that the agent was woken for a note or an answer."""
     return replace(work, active_at=now, is_reminded=False)
 
 
-def reminded(work: Work, now: float) -> Work:
+def after_reminder(work: Work, now: float) -> Work:
     """Record a reminder."""
     return replace(work, active_at=now, reminders=work.reminders + 1, is_reminded=True)
 
