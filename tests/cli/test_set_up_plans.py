@@ -9,7 +9,7 @@ from click.testing import CliRunner
 
 from tessera.cli.mcp import registration
 from tessera.errors import InvalidRequest
-from tessera.team.setup.permission_rules import CLAUDE_ASK_RULES
+from tessera.team.setup.mcp_config import CLAUDE_ASK_RULES
 from tests.cli.set_up_home import files, git, home, install, run  # noqa: F401
 from tests.support import allowed_set_up, opencode_version
 

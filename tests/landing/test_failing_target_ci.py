@@ -9,7 +9,7 @@ import pytest
 
 from tessera.core.runtime import real_runtime
 from tessera.landing.lifecycle.pull_request_state import FROM_PEOPLE, link_of
-from tessera.repository.forges.github_checks import Checks
+from tessera.repository.forges.github import Checks
 from tessera.repository.forges.model import Check, ForgeError, ForgeUnavailable
 from tessera.team.supervisor.idle import Drain
 from tests.landing.pull_request_actions import head
@@ -154,7 +154,7 @@ def test_a_job_of_github_actions_and_a_target_that_cannot_be_read(scene: Scene) 
 
 
 def test_a_drain_lets_the_agent_try_in_the_end(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tessera.landing.pull_requests.target_ci.DRAIN_WAIT_MINUTES", 0)
+    monkeypatch.setattr("tessera.landing.pull_requests.rounds.DRAIN_WAIT_MINUTES", 0)
     scene.on_main("failure")
     scene.waits()
     scene.workers.step()
@@ -169,6 +169,6 @@ def test_a_late_drain_still_notices_the_repair(scene: Scene, monkeypatch: pytest
     scene.waits()
     scene.team.push("main", {"repair": "1"})
     scene.on_main("success")
-    monkeypatch.setattr("tessera.landing.pull_requests.target_ci.DRAIN_WAIT_MINUTES", 0)
+    monkeypatch.setattr("tessera.landing.pull_requests.rounds.DRAIN_WAIT_MINUTES", 0)
     scene.workers.sections["drains"] = True
     scene.passes_after_an_update()

@@ -9,7 +9,7 @@ from functools import partial
 import pytest
 
 from tessera.core.credentials.redaction import Redactor
-from tessera.landing.gates import check_definition, edits, removed_tests, unwanted_files
+from tessera.landing.gates import check_definition, edits, inspection, removed_tests
 from tessera.landing.gates.findings import Change, Finding, Rule, describe
 from tests.landing.gate_edits import GO, JAVA, JS, KEY, PY, RUBY, RUST, TOKEN, edit, relevant, sides
 
@@ -22,7 +22,7 @@ def rules(path: str, text: str) -> set[Rule]:
     found = (
         *removed_tests.removed_or_skipped(changes),
         *check_definition.findings_in(changes, ci=True, has_failed=False),
-        *unwanted_files.find_secrets(changes, Redactor(["known-Value-71"])),
+        *inspection.find_secrets(changes, Redactor(["known-Value-71"])),
     )
     return {finding.rule for finding in found}
 
@@ -223,12 +223,12 @@ def test_dependency_directories_and_scratch_files() -> None:
         "samples/b.log",
         "src/venv/a.py",
     ]
-    found = unwanted_files.find_clutter(added, ["vendor/a/a.go", "samples/a.log"])
+    found = inspection.find_clutter(added, ["vendor/a/a.go", "samples/a.log"])
     assert sorted(f.path for f in found) == ["a.py.orig", "env/", "server.log", "web/node_modules/"]
 
 
 def test_a_link_with_the_name_of_a_dependency_directory() -> None:
-    assert [f.path for f in unwanted_files.find_clutter(["web/node_modules"], [])] == ["web/node_modules/"]
+    assert [f.path for f in inspection.find_clutter(["web/node_modules"], [])] == ["web/node_modules/"]
 
 
 @pytest.mark.parametrize("old", ["", "fn f() {}\n"])

@@ -24,8 +24,8 @@ from tessera.core.runtime import real_runtime
 from tessera.landing.lifecycle.work import work_in
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.destinations import Destination
-from tessera.landing.provenance import archive, attester, signing
-from tessera.landing.provenance.signing import private_key
+from tessera.landing.provenance import archive, attester, statement
+from tessera.landing.provenance.statement import private_key
 from tessera.landing.provenance.verification import verify
 from tessera.repository.config import Landing
 from tessera.repository.git.command import GitKilled
@@ -65,18 +65,18 @@ def problem(directory: Path, revision: str = "main") -> str:
 def test_envelope() -> None:
     """The signature covers the encoding that DSSE specifies, and no byte of the envelope can change."""
     payload = '{"title": "Größe"}'.encode()
-    content = signing.sign(payload, bytes(range(32)))
+    content = statement.sign(payload, bytes(range(32)))
     envelope = json.loads(content)
     (signature,) = envelope["signatures"]
     assert base64.b64decode(envelope["payload"]) == payload
     assert envelope["payloadType"] == "application/vnd.in-toto+json"
     key = Ed25519PublicKey.from_public_bytes(bytes.fromhex(signature["keyid"].removeprefix("ed25519:")))
     key.verify(base64.b64decode(signature["sig"]), b"DSSEv1 28 application/vnd.in-toto+json 20 " + payload)
-    assert signing.open_envelope(content) == (payload, signature["keyid"])
+    assert statement.open_envelope(content) == (payload, signature["keyid"])
     for place, byte in enumerate(content):
         for other in {byte ^ 1, byte ^ 0x20, byte ^ 0x80, ord(" ")} - {byte}:
             with pytest.raises(ValueError, match=r"envelope|signature"):
-                signing.open_envelope(content[:place] + bytes([other]) + content[place + 1 :])
+                statement.open_envelope(content[:place] + bytes([other]) + content[place + 1 :])
 
 
 def test_verify_in_a_clone(project: Project, workers: Workers, cli: InProcess, origin: Path) -> None:
@@ -135,7 +135,7 @@ def test_verify_in_a_clone(project: Project, workers: Workers, cli: InProcess, o
         (advice,) = advice_in(output)
         git(*advice.split()[1:])
         assert "pinned in the local git config" in cli.run("verify", "HEAD")
-        assert "untrusted" in cli.run("verify", "HEAD", "--trust", signing.public_key(bytes(32)), code=1)
+        assert "untrusted" in cli.run("verify", "HEAD", "--trust", statement.public_key(bytes(32)), code=1)
         assert json.loads(cli.run("verify", "HEAD~..HEAD", "--json"))["ok"]
         assert "names no commit" in cli.run("verify", "HEAD..HEAD", code=1)
         git("branch", "--remotes", "--delete", f"origin/{archive.BRANCH}")
@@ -176,12 +176,12 @@ def test_tampering(tmp_path: Path, project: Project, object_format: str) -> None
     listed = git("ls-tree", "-r", "--name-only", branch).split()
     names = sorted((name for name in listed if name.endswith(".json")), key=lambda name: commit not in name)
     own, earlier = (git("show", f"{branch}:{name}") + "\n" for name in names)
-    payload = signing.unverified_payload(own.encode())
+    payload = statement.unverified_payload(own.encode())
     changed = base64.b64encode(payload.replace(b"Do ", b"do ")).decode()
     for envelope, why in (
         (own.replace(json.loads(own)["payload"], changed), "the signature does not match"),
         (earlier, "is about another commit"),
-        (signing.sign(payload, bytes(32)).decode(), "signed by the untrusted key"),
+        (statement.sign(payload, bytes(32)).decode(), "signed by the untrusted key"),
     ):
         stream = f"commit refs/remotes/{branch}\ncommitter Bot <bot@example.org> 0 +0000\ndata 0\n"
         stream += f"M 644 inline {names[0]}\ndata {len(envelope)}\n{envelope}"

@@ -8,7 +8,7 @@ import pytest
 from markdown_it import MarkdownIt
 from msgspec.structs import replace
 
-from tessera.landing.pull_requests import addressing, texts
+from tessera.landing.pull_requests import texts
 from tessera.landing.pull_requests.activity import Activity, unhandled_feedback
 from tessera.landing.pull_requests.ci import FAILED, Jobs
 from tessera.landing.pull_requests.reconcile import CI_WAIT_US, Do, Progress, Situation, next_action
@@ -127,7 +127,7 @@ def test_comments_for_other_bots_and_people_are_not_heard():
         "/retest\nAnd rename the function.",
     ]
     comments = (Comment(1, "maintainer", text, "") for text in (*for_others, *for_tessera))
-    assert [each.body for each in comments if addressing.is_heard(FORGE, each, ())] == for_tessera
+    assert [each.body for each in comments if texts.is_heard(FORGE, each, ())] == for_tessera
 
 
 def test_a_reply_comes_with_its_thread_only_if_that_is_trusted():

@@ -93,7 +93,7 @@ def test_a_cancelled_call_can_clean_up(mode):
 
 @pytest.mark.costly
 def test_the_service_and_the_team_load_the_sdk_only_to_serve_a_client():
-    modules = "tessera.server.service, tessera.team.agents.agent_tools, tessera.team.joined.teammate"
+    modules = "tessera.server.service, tessera.team.agents.agent_tools, tessera.team.joined.routing"
     subprocess.run(
         [sys.executable, "-c", f"import sys, {modules}; sys.exit('mcp' in sys.modules)"], check=True
     )

@@ -24,7 +24,7 @@ from tessera.core.system.file_lock import locked
 from tessera.landing.merging import destinations, turns
 from tessera.repository import blockers
 from tessera.repository.config import Landing, Sandbox
-from tessera.repository.git import checkout_locks
+from tessera.repository.git import checkout_recovery
 from tessera.repository.git.target_branch import TargetBranch
 from tessera.repository.worker_spec import WorkerSpec
 from tessera.team.supervisor.lander import create_worker
@@ -43,8 +43,8 @@ def run_lander(path, env, seed, is_updating):
     blockers.RETRY_SECONDS = turns.POLL_SECONDS = 0.05
     blockers.Blocked.__init__.__defaults__ = (0.05,)
     destinations.QUIET_SECONDS_MAX = 0
-    checkout_locks.BUSY_SECONDS = 0.5
-    checkout_locks.LATE_COMMAND_SECONDS = 60  # a busy machine may pause any process
+    checkout_recovery.BUSY_SECONDS = 0.5
+    checkout_recovery.LATE_COMMAND_SECONDS = 60  # a busy machine may pause any process
     fast_forward = TargetBranch.fast_forward
 
     def announced(*arguments):
@@ -230,7 +230,7 @@ class History:
 
     def work_without_the_lander(self):
         """Delete the locks, as git advises, and commit."""
-        for lock in checkout_locks.locks_in([self.project.path / ".git"]):
+        for lock in checkout_recovery.locks_in([self.project.path / ".git"]):
             lock.unlink(missing_ok=True)
         self.user.insist("commit", "--quiet", "-m", "Mine", "--", self.user.new_file())
         until(lambda: self.keep_lander_running() or not checkout_update.read(self.state), "the recovery", 120)

@@ -18,7 +18,7 @@ from tessera.core.runtime import real_runtime
 from tessera.repository import blockers
 from tessera.repository.blockers import Blocked
 from tessera.repository.config import Landing
-from tessera.repository.git import checkout_locks, checkout_recovery
+from tessera.repository.git import checkout_recovery
 from tessera.repository.git.checkout_files import CheckoutFiles
 from tessera.repository.git.command import GitKilled
 from tessera.repository.git.repository import Repository
@@ -113,9 +113,9 @@ def paused(project, tmp_path, *command):
 def beside(project, tmp_path, update, monkeypatch, *command):
     """Start `update` during a command, and let that continue once the update has met it."""
     met = []
-    held = checkout_locks.hold_locks
-    monkeypatch.setattr(checkout_locks, "BUSY_SECONDS", 600)
-    monkeypatch.setattr(checkout_locks, "hold_locks", lambda *args: met.append(True) or held(*args))
+    held = checkout_recovery.hold_locks
+    monkeypatch.setattr(checkout_recovery, "BUSY_SECONDS", 600)
+    monkeypatch.setattr(checkout_recovery, "hold_locks", lambda *args: met.append(True) or held(*args))
     with ThreadPoolExecutor(1) as pool:
         with paused(project, tmp_path, *command):
             result = pool.submit(update.run)
@@ -162,7 +162,7 @@ def test_a_reset_stands(diverged, tmp_path, monkeypatch):
 
 def test_a_commit_message_delays_the_landing(project, tmp_path, monkeypatch):
     """A plain commit holds no lock while its editor is open."""
-    monkeypatch.setattr(checkout_locks, "BUSY_SECONDS", 0)
+    monkeypatch.setattr(checkout_recovery, "BUSY_SECONDS", 0)
     finish(project, {"a": {"a": "text"}})
     project.git("config", "alias.save", "commit --quiet")
 
@@ -178,7 +178,7 @@ def test_a_commit_message_delays_the_landing(project, tmp_path, monkeypatch):
 
 
 def test_a_command_that_only_reads_or_works_elsewhere_delays_nothing(project, tmp_path, monkeypatch):
-    monkeypatch.setattr(checkout_locks, "BUSY_SECONDS", 0)
+    monkeypatch.setattr(checkout_recovery, "BUSY_SECONDS", 0)
     update = Update(project, "echo one > a")
     other = str(tmp_path / "user-worktrees/present")
 
@@ -280,10 +280,10 @@ def test_what_the_user_does_while_the_update_waits_counts(project, monkeypatch):
     project.git("sparse-checkout", "init", "--cone")
     project.git("sparse-checkout", "set", "user")
     update = Update(project, "echo new | tee outside/old README")
-    held = checkout_locks.hold_locks
+    held = checkout_recovery.hold_locks
     commands = ["touch .git/built", "git sparse-checkout disable"]
     monkeypatch.setattr(
-        checkout_locks, "hold_locks", lambda *args: shell(project, commands.pop()) or held(*args)
+        checkout_recovery, "hold_locks", lambda *args: shell(project, commands.pop()) or held(*args)
     )
 
     assert update.run()
@@ -349,7 +349,7 @@ def test_local_attributes_and_settings_apply(project):
     ],
 )
 def test_the_users_work_is_in_the_way(project, mine, expected, monkeypatch):
-    monkeypatch.setattr(checkout_locks, "BUSY_SECONDS", 0)
+    monkeypatch.setattr(checkout_recovery, "BUSY_SECONDS", 0)
     project.commit("old", "old")
     update = Update(project, "echo new > old; mkdir new; echo new > new/file")
     shell(project, mine)

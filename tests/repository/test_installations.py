@@ -11,8 +11,8 @@ from tessera.core.runtime import real_runtime
 from tessera.repository.checks.checker import Checker
 from tessera.repository.config import Landing
 from tessera.repository.git.repository import Repository
-from tessera.repository.workspace import installation_pool, installations
-from tessera.repository.workspace.installation_pool import Reuse
+from tessera.repository.workspace import installations
+from tessera.repository.workspace.installations import Reuse
 from tessera.repository.workspace.workspaces import Workspaces
 from tests.repository.worktree_factory import WorktreeFactory
 from tests.support.team.landings import finish, land, outcome
@@ -280,19 +280,19 @@ def test_the_pool_is_bounded_in_number_size_idleness_and_age(trees, monkeypatch)
         trees.remove(worktree)
     now_us = real_runtime().now_us()
     trees.shelves()
-    installation_pool.trim_all(now_us + 2 * DAY_US)
+    installations.trim_all(now_us + 2 * DAY_US)
     assert len(trees.shelves()) == 4
 
     size = int((trees.shelves()[0] / "size").read_text())
-    monkeypatch.setattr(installation_pool, "BYTES_MAX", size * 5 // 2)
-    installation_pool.trim_all(now_us)
+    monkeypatch.setattr(installations, "BYTES_MAX", size * 5 // 2)
+    installations.trim_all(now_us)
     assert len(trees.shelves()) == 2
 
-    installation_pool.trim_all(now_us + 4 * DAY_US)
+    installations.trim_all(now_us + 4 * DAY_US)
     assert trees.shelves() == []
 
     trees.remove(trees.warm("g"))
-    monkeypatch.setattr(installation_pool, "AGE_US_MAX", 0)
+    monkeypatch.setattr(installations, "AGE_US_MAX", 0)
     trees.warm("h")
     assert trees.installs == 8
 
@@ -300,12 +300,12 @@ def test_the_pool_is_bounded_in_number_size_idleness_and_age(trees, monkeypatch)
 def test_what_a_crash_leaves_is_deleted_and_never_used(trees):
     trees.remove(trees.warm("first"))
     (shelf,) = trees.shelves()
-    (shelf / installation_pool.RECORD).unlink()
+    (shelf / installations.RECORD).unlink()
     trash = trees.project.state / "trash.1/files"
     trash.mkdir(parents=True)
 
     trees.warm("second")
-    installation_pool.trim_all(real_runtime().now_us())
+    installations.trim_all(real_runtime().now_us())
     trees.repository.worktrees.remove_incomplete()
 
     assert (trees.installs, trees.shelves(), trash.parent.exists()) == (2, [], False)

@@ -23,7 +23,7 @@ from tessera.repository import config
 from tessera.repository.git.repository import Repository
 from tessera.repository.permissions import hosts
 from tessera.repository.permissions.hosts import AllowList, Endpoint
-from tessera.repository.sandbox import connections, entry, proxy
+from tessera.repository.sandbox import entry, proxy
 from tessera.repository.sandbox.policy import Access
 from tessera.repository.sandbox.sandbox import Sandbox
 from tessera.repository.workspace.workspaces import Workspaces
@@ -106,7 +106,7 @@ def listen(stack):
 class ProxyClient:
     """A proxy on loopback, for which every name resolves to 127.0.0.1."""
 
-    def __init__(self, stack, entries, env=None, connections_max=connections.CONNECTIONS_MAX):
+    def __init__(self, stack, entries, env=None, connections_max=proxy.CONNECTIONS_MAX):
         self.stack = stack
         self.blocked = []
         self.lookups = []
@@ -114,7 +114,7 @@ class ProxyClient:
         self.password = self.proxy.grant(AllowList.of(entries))
         listener = socket.create_server(("127.0.0.1", 0))
         self.address = listener.getsockname()
-        self.server = stack.enter_context(closing(connections.Server(connections_max)))
+        self.server = stack.enter_context(closing(proxy.Server(connections_max)))
         self.server.serve(listener, self.proxy.handle)
 
     def resolve(self, name):
@@ -196,7 +196,7 @@ def test_internal_addresses_must_be_listed_deliberately(entries, usable):
     internal = ["127.0.0.1", "10.0.0.1", "fd00::1", "64:ff9b::a00:1", "100.64.0.1", "169.254.0.1", "fe80::1"]
     addresses = list(map(ipaddress.ip_address, internal))
 
-    found = connections.usable(addresses, Endpoint("name.test", 443), AllowList.of(entries.split()))
+    found = proxy.usable(addresses, Endpoint("name.test", 443), AllowList.of(entries.split()))
 
     assert list(map(str, found)) == usable.split()
 

@@ -18,8 +18,8 @@ from tessera.core.runtime import real_runtime
 from tessera.repository import config
 from tessera.repository.git.repository import Repository
 from tessera.repository.sandbox import sandbox_runtime
-from tessera.repository.sandbox.connections import basic_credentials
 from tessera.repository.sandbox.policy import Mode, Policy
+from tessera.repository.sandbox.proxy import basic_credentials
 from tessera.repository.sandbox.sandbox import Sandbox, SandboxUnavailable
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.setup import draft

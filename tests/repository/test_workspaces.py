@@ -20,7 +20,7 @@ from tessera.repository import blockers
 from tessera.repository.config import Workspace
 from tessera.repository.git import worktrees
 from tessera.repository.git.worktree import Worktree
-from tessera.repository.processes import ports, strays
+from tessera.repository.processes import launcher, strays
 from tessera.repository.processes.launcher import OUTPUT_BYTES_MAX
 from tessera.repository.workspace.workspaces import SetupFailed
 from tessera.wake.processes import started
@@ -341,11 +341,11 @@ def test_ports_are_exclusive_across_repositories_and_are_reused(
         server.bind(("127.0.0.1", 0))
         server.listen()
         busy = server.getsockname()[1]
-        monkeypatch.setattr(ports, "_usable_ports", lambda: range(busy, busy + 10))
+        monkeypatch.setattr(launcher, "_usable_ports", lambda: range(busy, busy + 10))
         with pytest.raises(SetupFailed, match="no block of 10 ports"):
             trees.prepared("busy")
-    monkeypatch.setattr(ports, "_usable_ports", lambda: range(20_000, 20_040))
-    monkeypatch.setattr(ports, "_is_free", lambda _: True)
+    monkeypatch.setattr(launcher, "_usable_ports", lambda: range(20_000, 20_040))
+    monkeypatch.setattr(launcher, "_is_free", lambda _: True)
     leases = [(owner, owner.add(name)) for owner in (trees, other) for name in "ab"]
     with ThreadPoolExecutor() as pool:
         list(pool.map(lambda lease: lease[0].workspaces.prepare(lease[1]), leases))

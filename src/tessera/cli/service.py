@@ -75,7 +75,7 @@ def serve(
     from tessera.cli.wake.metrics import wake_gauges
     from tessera.core.locations.store_urls import resolve_store_url
     from tessera.server import entry_points
-    from tessera.team.joined import user_address
+    from tessera.team.joined import mail_recipients
 
     if (tls_cert is None) != (tls_key is None):
         raise InvalidRequest("--tls-cert and --tls-key must be used together")
@@ -91,7 +91,7 @@ def serve(
         port_fallback=port_fallback,
         beside=[wake_gauges],
         show_link=_show_link if is_terminal else None,
-        user_mail=user_address.unread_by_user_or_nothing,
+        user_mail=mail_recipients.unread_by_user_or_nothing,
         team_stalls=watch.stalls,
         **settings,
     )

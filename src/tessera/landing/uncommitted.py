@@ -21,7 +21,7 @@ from typing import Final
 from tessera.changes.calls import Call, Snapshot
 from tessera.changes.problems import Kind
 from tessera.core.credentials.redaction import Redactor
-from tessera.landing.gates import unwanted_files
+from tessera.landing.gates import inspection
 from tessera.landing.gates.findings import Change
 from tessera.landing.gates.inspection import Inspection
 from tessera.repository.blockers import Blocked
@@ -165,7 +165,7 @@ class _FileFilter:
         return "" if is_env_file(path) else self._committed.text(self._head, path)
 
     def _adds_secret(self, path: str, before: str, after: str) -> bool:
-        return any(unwanted_files.find_secrets([Change(path, before, after)], self._redactor))
+        return any(inspection.find_secrets([Change(path, before, after)], self._redactor))
 
 
 def _commit(repository: Repository, root: Path, head: str, deleted: set[str], written: set[str]) -> str:

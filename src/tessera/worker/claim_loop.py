@@ -44,7 +44,6 @@ from tessera.worker.batches import TRANSIENT_ERRORS, HeartbeatBatcher, Refill, R
 from tessera.worker.held_lease import HeldLease
 from tessera.worker.idle import BudgetNotices, Draining, IdleLine
 from tessera.worker.link import Link, SharedTimer, StoreClock
-from tessera.worker.pauses import ClaimDelay, ReclaimingTransport
 from tessera.worker.reports import Listener, Log, Report, log
 from tessera.worker.slots import Slot, Slots
 from tessera.worker.store_access import (
@@ -54,7 +53,7 @@ from tessera.worker.store_access import (
     task_ready,
     watch_arrivals,
 )
-from tessera.worker.watchdog import Watchdog
+from tessera.worker.watchdog import ClaimDelay, ReclaimingTransport, Watchdog
 
 RETRY_SECONDS: Final = 1.0  # after a failed claim whose error has no `retry_after`
 LAST_CLAIM_SECONDS: Final = 1.0  # time allowed for a non-waiting claim to finish during shutdown

@@ -9,7 +9,7 @@ from pathlib import Path
 import tessera
 from tessera.api.untrusted import attributed
 from tessera.messages import Mail
-from tessera.team.joined import user_address
+from tessera.team.joined import mail_recipients
 from tests.server.running import RunningService, serving
 
 LEAD = "box.shop-claude-1"
@@ -61,6 +61,6 @@ def serving_team(directory: Path, answer: str = ANSWER, letter: str = LETTER) ->
         store.note("The rounding is in `money.py`.", "running", worker=CODEX)
     with Mail(str(directory / "catalog")) as mail:
         mail.add_agent(CLAUDE)
-        mail.send(CLAUDE, user_address.register_user(mail), letter, subject="Disk space")
+        mail.send(CLAUDE, mail_recipients.register_user(mail), letter, subject="Disk space")
     with serving(directory, TESSERA_CATALOG=str(directory / "catalog")) as running:
         yield running

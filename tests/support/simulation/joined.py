@@ -19,7 +19,7 @@ from tessera.team.joined.joined_session import Team
 from tessera.team.joined.joining import Joining
 from tessera.team.joined.leases.agent_session import AgentSession
 from tessera.team.joined.leases.lease_files import LeaseTokens
-from tessera.team.joined.teammate import Teammate
+from tessera.team.joined.routing import Teammate
 from tessera.team.joined.tools import tool_sets
 from tessera.team.waking.rules import queue_rule
 from tessera.wake.presence import Member, Presence, Process, Route, RunningBridge

@@ -4,7 +4,7 @@ import json
 
 from tessera.core.limits import SECOND_US
 from tessera.core.times.timestamps import rfc3339
-from tessera.team.joined.programs.turns import ClaudeTurns, CodexTurns
+from tessera.team.joined.programs.agent import ClaudeTurns, CodexTurns
 
 
 class Transcript:

@@ -4,7 +4,7 @@ import asyncio
 
 from tessera.cli.main import main
 from tessera.mcp.declarations import Result
-from tessera.team.joined.teammate import Teammate
+from tessera.team.joined.routing import Teammate
 
 
 async def report_mode(teammate, *_):

@@ -8,7 +8,7 @@ from contextlib import closing
 import pytest
 
 import tessera
-from tessera.team.agents.launching.login_refresh import LOCK
+from tessera.team.agents.launching.logins import LOCK
 from tests.system.agents.homes import Home
 from tests.system.agents.model import Model
 from tests.system.agents.scripts import Call, Say, Steps, say

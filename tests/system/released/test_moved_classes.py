@@ -15,7 +15,7 @@ import pytest
 
 import tessera
 from tessera.durable.stored import classes, exceptions
-from tessera.durable.stored.moved_classes import area_of, current_module
+from tessera.durable.stored.classes import area_of, current_module
 from tessera.errors import InvalidValue
 from tests.support.last_release import ROOT, released_source
 

@@ -30,7 +30,7 @@ SOURCE_EXCEPTIONS = {
     "team/agents/agent_tools.py": {"documents", "reflex"},
     "server/http/routes.py": {"guide", "openapi"},
     # Patterns for permission rules, which are not hints.
-    "team/setup/permission_rules.py": {"accept", "resume", "review"},
+    "team/setup/mcp_config.py": {"accept", "resume", "review"},
     # The next step after a low-level command.
     "cli/lite/claims.py": {"submit"},
     "cli/tasks/commands.py": {"cancel"},

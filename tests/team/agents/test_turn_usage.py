@@ -11,7 +11,7 @@ import pytest
 from tessera.queue.limits.models import Budget
 from tessera.team.agents.acp_client.acp_process import error_code
 from tessera.team.agents.acp_client.acp_sdk import acp
-from tessera.team.agents.acp_client.turn_usage import TurnUsage
+from tessera.team.agents.acp_client.acp_updates import TurnUsage
 from tessera.team.agents.budgets import request_for_more
 from tessera.team.agents.launching.programs import Program
 

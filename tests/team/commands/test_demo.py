@@ -26,7 +26,7 @@ from tessera.changes.reviews.verdicts import REQUEST_CHANGES, Verdict
 from tessera.cli import pending_reviews
 from tessera.cli.main import main
 from tessera.repository.git.checkout import GIT_VERSION_MIN
-from tessera.team.demo import scratch
+from tessera.team.demo import story as scratch
 from tessera.team.demo.story import Story
 from tests.support.platforms import simulating
 from tests.support.waiting import until

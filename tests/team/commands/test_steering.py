@@ -11,7 +11,7 @@ from tessera.changes import steering
 from tessera.core.errors import InvalidState
 from tessera.core.system.user_name import user_name
 from tessera.repository.config import Agents
-from tessera.team.agents import mailbox, watchdog
+from tessera.team.agents import handler, mailbox
 from tessera.team.agents.committing import results
 from tests.support.long_runs import cases
 from tests.support.team.in_process import draining, invoke, running, written
@@ -27,7 +27,7 @@ BRANCH = "tessera-takeover/a-1"
 @pytest.fixture(autouse=True)
 def quick_polls(monkeypatch):
     monkeypatch.setattr(mailbox, "POLL_SECONDS", 0.05)
-    monkeypatch.setattr(watchdog, "POLL_SECONDS", 0.05)
+    monkeypatch.setattr(handler, "POLL_SECONDS", 0.05)
 
 
 def test_messages_notes_and_instructions_interrupt_the_turn_and_survive_a_stop(project):

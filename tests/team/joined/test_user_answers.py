@@ -18,7 +18,7 @@ from tessera.mcp.answer_authors import attributed
 from tessera.mcp.declarations import Caller, FormReply
 from tessera.team.joined import joined_session
 from tessera.team.joined.tools.user_answers import QuestionForm
-from tessera.team.setup import permission_rules
+from tessera.team.setup import mcp_config
 from tests.support.reviews import COMMIT, park_for_review
 from tests.team.joined.joined_agents import ignores, machine, store  # noqa: F401
 
@@ -102,7 +102,7 @@ def test_only_an_accepted_form_with_a_choice_decides(store, lead):
 
 
 def test_a_program_that_asks_first_gets_the_command_for_its_prompt(store, lead, monkeypatch):
-    monkeypatch.setattr(permission_rules, "asks_before", lambda *_: True)
+    monkeypatch.setattr(mcp_config, "asks_before", lambda *_: True)
     question_id = park(store)
 
     assert f"`! tessera answer {question_id} ANSWER --worker {user_name()}`" in reply(lead, question_id)

@@ -11,7 +11,7 @@ from tessera.changes.competing_attempts import Attempts
 from tessera.changes.lookups import chain_of
 from tessera.changes.names import DROPPED, TEAM_LANDINGS
 from tessera.changes.problems import Kind
-from tessera.landing.merging import advances
+from tessera.landing.merging import destinations
 from tessera.landing.merging.destinations import Destination
 from tessera.repository.blockers import Blocked
 from tests.support.team.agent_dialogue import prompts
@@ -220,7 +220,7 @@ def test_an_attempt_that_has_landed_wins_before_it_can_report_that(project, work
 
 
 @pytest.mark.parametrize(
-    ("owner", "step", "winner"), [(advances, "announce_move", "b"), (Destination, "advance", "a")]
+    ("owner", "step", "winner"), [(destinations, "announce_move", "b"), (Destination, "advance", "a")]
 )
 def test_only_one_of_two_concurrent_landers_tries_to_move_the_target(
     project, workers, monkeypatch, owner, step, winner

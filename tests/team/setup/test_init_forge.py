@@ -12,7 +12,7 @@ from httpx import Request, Response
 from tessera.repository import config
 from tessera.repository.forges.tokens import USUAL_VARIABLES
 from tessera.repository.git.checkout import Checkout
-from tessera.team.setup import forge
+from tessera.team.setup import draft
 from tests.repository.forges.serving import Server
 from tests.support.team.init_repository import Repository, repository  # noqa: F401
 
@@ -57,7 +57,7 @@ def env(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
 def probed(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """The servers that would have been probed."""
     roots: list[str] = []
-    monkeypatch.setattr(forge, "probe_forge", roots.append)
+    monkeypatch.setattr(draft, "probe_forge", roots.append)
     return roots
 
 
@@ -70,7 +70,7 @@ def test_remotes_are_recognized(repository: Repository, env: dict[str, str], pro
     for url, expected in REMOTES.items():
         repository.git("config", "remote.origin.url", url)
         settings = expected and config.Forge(expected[0], f"{expected[1]}/team/project")
-        assert forge.detect_forge(checkout, "origin", env) == settings, url
+        assert draft.detect_forge(checkout, "origin", env) == settings, url
     assert probed == ["https://unknown.example"]
 
 
@@ -86,7 +86,7 @@ def test_remotes_are_recognized(repository: Repository, env: dict[str, str], pro
 )
 def test_a_server_is_recognized(responses: list[Response | None], kind: str | None) -> None:
     with closing(Server(lambda _: responses.pop(0))) as server:
-        assert forge.probe_forge(server.origin) == kind
+        assert draft.probe_forge(server.origin) == kind
 
 
 def test_flags_enable_the_sections(repository: Repository, monkeypatch: pytest.MonkeyPatch) -> None:

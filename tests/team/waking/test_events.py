@@ -10,8 +10,7 @@ import pytest
 import tessera
 from tessera.core.runtime import real_runtime
 from tessera.queue.models import Event
-from tessera.team.waking.bridge import Bridge
-from tessera.team.waking.events import EventWakes
+from tessera.team.waking.bridge import Bridge, EventWakes
 from tessera.team.waking.rules import load_rules
 from tessera.wake.client import Client
 from tessera.wake.errors import InvalidRequest

@@ -26,8 +26,8 @@ from tessera.repository.git.clone import content_of
 from tessera.repository.sandbox.sandbox import Sandbox, SandboxUnavailable
 from tessera.team.setup import edits
 from tessera.team.setup.edits import Edits
-from tessera.team.started import unsafe_settings
-from tessera.team.started.unsafe_settings import Unsafe
+from tessera.team.started import records
+from tessera.team.started.records import Unsafe
 
 NO_SANDBOX: Final[Edits] = {"sandbox.enabled": False}
 OPEN_NETWORK: Final[Edits] = {"sandbox.network": "open"}
@@ -107,7 +107,7 @@ def propose(settings: config.TeamConfig, unsafe: list[Unsafe]) -> Proposal:
 
 def unconfirmed(checkout: Checkout, settings: config.TeamConfig) -> list[Unsafe]:
     """Return the unsafe settings of a checkout that version 0.8 has used, unless the user has kept them."""
-    unsafe = unsafe_settings.find_unsafe_settings(msgspec.to_builtins(settings))
+    unsafe = records.find_unsafe_settings(msgspec.to_builtins(settings))
     if not unsafe or state_directory.has_confirmed_settings(checkout):
         return []
     is_generated = content_of(checkout.root / config.FILE).startswith(_EARLIER_HEADER)

@@ -18,7 +18,7 @@ from tessera.core.errors import Forbidden
 from tessera.core.limits import PAGE_MAX
 from tessera.core.purposes import is_for_person
 from tessera.core.task_addresses import sender_of
-from tessera.team.setup import permission_rules
+from tessera.team.setup import mcp_config
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -51,7 +51,5 @@ def _unasked_marker() -> str | None:
     if not marker_in(os.environ):
         return None
     command = shlex.join(["tessera", *sys.argv[1:]])
-    asking = [
-        each for name, each in PROGRAMS.items() if permission_rules.asks_before(name, command, Path.cwd())
-    ]
+    asking = [each for name, each in PROGRAMS.items() if mcp_config.asks_before(name, command, Path.cwd())]
     return marker_in({**os.environ, **{name: "" for each in asking for name in each.marker_variables}})

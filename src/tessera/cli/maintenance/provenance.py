@@ -43,13 +43,13 @@ def signing_key(emit: options.Body, rotate: bool, pem: bool) -> None:
     Example:
       tessera signing-key >> team-keys.txt
     """
-    from tessera.landing.provenance import signing
+    from tessera.landing.provenance import statement
 
-    key = signing.public_key(signing.private_key(rotate=rotate))
+    key = statement.public_key(statement.private_key(rotate=rotate))
     options.report(
         emit,
-        {"public_key": key, "pem": signing.pem(key), "directory": str(signing_directory())},
-        signing.pem(key).strip() if pem else key,
+        {"public_key": key, "pem": statement.pem(key), "directory": str(signing_directory())},
+        statement.pem(key).strip() if pem else key,
     )
 
 

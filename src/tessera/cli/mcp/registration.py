@@ -25,7 +25,7 @@ from tessera.core.locations import repository_store
 from tessera.core.locations.repository_store import Repository
 from tessera.core.locations.store_paths import DEFAULT_STORE, is_file, path_of
 from tessera.core.models import decode
-from tessera.team.setup import mcp_config, permission_rules, set_up_record
+from tessera.team.setup import mcp_config, set_up_record
 from tessera.team.setup.mcp_config import installed_programs, start_command
 from tessera.team.setup.set_up_record import Installed
 from tessera.wake import gita
@@ -250,19 +250,19 @@ def _plan_installation(
     warnings = []
     own_file = None if settings else set_up_record.CHECKOUT_FILES.get(client)
     if _allows_tools(installed, "claude"):
-        own_file = permission_rules.CLAUDE_FILE
+        own_file = mcp_config.CLAUDE_FILE
         file = repository.main / own_file
-        if permission_rules.is_claude_file_tracked(repository.main):
+        if mcp_config.is_claude_file_tracked(repository.main):
             start = start_command(client, name)
             warnings.append(
                 f"{file} is tracked by git, so the tools are not allowed in it: run `{start}`. "
                 "To be asked before it answers for you, "
-                f"put {permission_rules.CLAUDE_ASK_RULES[0]} in permissions.ask"
+                f"put {mcp_config.CLAUDE_ASK_RULES[0]} in permissions.ask"
             )
         else:
-            found = permission_rules.claude_settings_before(file, name)
+            found = mcp_config.claude_settings_before(file, name)
             installed = replace(installed, before_permission=found or installed.before_permission)
-            changes += _edit(file, partial(permission_rules.claude_text_with, file, name))
+            changes += _edit(file, partial(mcp_config.claude_text_with, file, name))
     if own_file and not (repository.main / own_file).exists():
         changes += _exclusion(client, repository, excludes=True)
     servers = [*_other_servers(before, client, name), installed]
@@ -284,12 +284,10 @@ def _plan_removal(repository: Repository, installed: Installed) -> Plan:
     changes: list[Change] = []
     for path in paths:
         changes += _edit(path, partial(_text_without, installed, path, repository, others))
-    if _allows_tools(installed, "claude") and not permission_rules.is_claude_file_tracked(repository.main):
-        file = repository.main / permission_rules.CLAUDE_FILE
+    if _allows_tools(installed, "claude") and not mcp_config.is_claude_file_tracked(repository.main):
+        file = repository.main / mcp_config.CLAUDE_FILE
         asks = any(_allows_tools(each, "claude") for each in others)
-        text = partial(
-            permission_rules.claude_text_without, file, installed.name, installed.before_permission
-        )
+        text = partial(mcp_config.claude_text_without, file, installed.name, installed.before_permission)
         changes += _edit(file, partial(text, keeps_asking=asks), blank=())
     is_shared = any(each.client == client and _may_have_added_file(each) for each in others)
     if _may_have_added_file(installed) and not is_shared:
@@ -321,7 +319,7 @@ def _text_with(
     entry: mcp_config.Entry,
 ) -> str:
     text = mcp_config.project_text_with(installed.client, path, repository, installed.name, entry)
-    return permission_rules.opencode_text_with(text) if _allows_tools(installed, "opencode") else text
+    return mcp_config.opencode_text_with(text) if _allows_tools(installed, "opencode") else text
 
 
 def _text_without(
@@ -333,7 +331,7 @@ def _text_without(
     text = mcp_config.project_text_with(installed.client, path, repository, installed.name, None)
     if installed.client != "opencode" or any(_allows_tools(each, "opencode") for each in others):
         return text
-    return permission_rules.opencode_text_without(text)
+    return mcp_config.opencode_text_without(text)
 
 
 def _allows_tools(installed: Installed, client: str) -> bool:
@@ -406,7 +404,7 @@ def _edit(
     def write() -> None:
         text = new_text()
         if text in (None, *blank) and not path.is_symlink():
-            is_claudes = path.match(str(permission_rules.CLAUDE_FILE))
+            is_claudes = path.match(str(mcp_config.CLAUDE_FILE))
             has_own_directory = is_claudes or path.parent.name in (".codex", ".opencode")
             agent_files.remove(path, path.parent.parent if has_own_directory else path.parent)
         else:

@@ -14,7 +14,7 @@ from tessera.core.errors import NotFound
 from tessera.core.text.safe_text import visible
 from tessera.messages import AgentId, Mail, threads
 from tessera.monitoring.triage.agent_list import NAMES_SHOWN_MAX
-from tessera.team.joined import mail_recipients, user_address
+from tessera.team.joined import mail_recipients
 from tessera.team.joined.calling_agent import calling_agent
 
 
@@ -35,10 +35,10 @@ def unread(mail: Mail, emit: Any, as_: str | None) -> None:
     agent = options.optional_actor(as_)
     if agent is None:
         _require_user(as_)
-    rows = user_address.unread_by_user(mail) if agent is None else mail.ls(agent, include_body=True)
+    rows = mail_recipients.unread_by_user(mail) if agent is None else mail.ls(agent, include_body=True)
     emit(rows, "\n\n".join(f"# {row.filename}\n{views.message(row)}" for row in rows) or "No unread mail.")
     for row in rows:
-        mail.archive(agent or user_address.USER_ID, row.filename)
+        mail.archive(agent or mail_recipients.USER_ID, row.filename)
         if agent is not None:
             wake.withdraw(row.filename)
     if rows:
@@ -74,7 +74,7 @@ def log(mail: Mail, emit: Any, address: str | None, limit: int) -> None:
 def user(mail: Mail, as_: str | None) -> AgentId:
     """Return the sender of a message without an agent."""
     _require_user(as_)
-    return user_address.register_user(mail)
+    return mail_recipients.register_user(mail)
 
 
 def recipient(mail: Mail, to: str, sender: str | None) -> str:

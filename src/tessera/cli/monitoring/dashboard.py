@@ -436,9 +436,9 @@ def _unread_mail() -> Iterator[Finding]:
     """Yield the user's unread mail as one problem, if there is any."""
     if not os.path.exists(default_catalog()):
         return
-    from tessera.team.joined import user_address
+    from tessera.team.joined import mail_recipients
 
-    if messages := user_address.unread_by_user_or_nothing():
+    if messages := mail_recipients.unread_by_user_or_nothing():
         *earlier, latest = messages
         text = short(redact(f"{latest.from_}: {latest.subject or latest.body}"))
         more = f" (and {len(earlier):,} more)" if earlier else ""

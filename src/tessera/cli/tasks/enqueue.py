@@ -223,11 +223,11 @@ def enqueue(
 
 
 def _recipient(store: Tessera, to: str) -> str:
-    from tessera.team.joined import user_address
+    from tessera.team.joined import mail_recipients
 
     if not to.strip():
         raise click.BadParameter("the name is empty", param_hint="'--to'")
-    user_address.refuse_tasks_for_user(to)
+    mail_recipients.refuse_tasks_for_user(to)
     return agents_of(store).listed.resolve(to)
 
 

@@ -19,7 +19,7 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import visible
-from tessera.repository.checks import known_failures
+from tessera.repository.checks import results
 from tessera.repository.config import TeamConfig
 from tessera.repository.git import state_directory
 from tessera.repository.git.checkout import HEADS, Checkout
@@ -58,7 +58,7 @@ def run(
     if hosts and asks and plan_prompt.agrees(f"May agents and commands connect to {hosts}?"):
         allowed_hosts.decide(state, last.hosts, is_allowed=True)
         return run(records, checkout, runtime, again=True, accepts=accepts, asks=asks)
-    unagreed = set(last.failing) - known_failures.read_known_failures(state).agreed
+    unagreed = set(last.failing) - results.read_known_failures(state).agreed
     if asks and not (accepts or last.comparison) and diagnosis.can_run_in_checkout(settings):
         last = _compare(records, checkout.root, settings, last)
     _conclude(last, state, is_agreed=not unagreed, accepts=accepts, asks=asks)
@@ -154,7 +154,7 @@ def _conclude(last: Verification, state: Path, *, is_agreed: bool, accepts: bool
         click.echo("To try again: tessera team --verify")
     elif last.failing and not (is_agreed or last.obstacle):
         if accepts or (asks and not last.only_in_worktree and plan_prompt.agrees(AGREEMENT)):
-            known_failures.accept_failures(state, last.failing)
+            results.accept_failures(state, last.failing)
             click.echo("Changes land if no other test fails. The failing ones give no protection.")
         else:
             click.echo("You are asked before a change lands. To agree now: tessera team --accept-failures")

@@ -13,8 +13,14 @@ from tessera.cli.common import command_lines
 from tessera.core.runtime import Runtime
 from tessera.worker import Worker
 from tessera.worker.circuit_breaker import AgentAccount, CircuitBreaker
-from tessera.worker.command_handler import CommandHandler, Unattended, run_worker, store_environment
-from tessera.worker.command_input import Briefing, starts_agent
+from tessera.worker.command_handler import (
+    Briefing,
+    CommandHandler,
+    Unattended,
+    run_worker,
+    starts_agent,
+    store_environment,
+)
 from tessera.worker.program import CommandLimits
 from tessera.worker.reports import log
 from tessera.worker.worker import Shutdown, claim_with_handover, run_unattended

@@ -22,7 +22,8 @@ from tessera.cli import pending_reviews
 from tessera.core.errors import InvalidState, NotFound
 from tessera.queue.models import Question
 from tessera.team.agents.launching.programs import TESSERA
-from tessera.team.demo import agent, scratch
+from tessera.team.demo import agent
+from tessera.team.demo import story as scratch
 from tessera.team.demo.story import Story, labelled
 from tessera.team.supervisor.processes import Signals
 

@@ -11,7 +11,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from tessera.core.limits import DELAY_SECONDS_MAX, WORKER_PAUSE_SECONDS_MAX
-from tessera.durable.costs.usage_formats import find_usage
+from tessera.durable.costs.model_calls import find_usage
 from tessera.durable.stored.exceptions import text_of
 from tessera.worker.outcomes import Release
 

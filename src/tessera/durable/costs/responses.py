@@ -19,8 +19,7 @@ from itertools import chain
 from typing import Any, Final
 
 from tessera.core.documents.plain_json import fields_of
-from tessera.durable.costs.model_calls import RESPONSE_FIELDS, ModelCall, calls_in
-from tessera.durable.costs.usage_formats import find_usage
+from tessera.durable.costs.model_calls import RESPONSE_FIELDS, ModelCall, calls_in, find_usage
 from tessera.durable.history.entries import Entry, Outcome, digest
 from tessera.durable.inputs.objects import SCALARS
 from tessera.durable.inputs.snapshot import Snapshot

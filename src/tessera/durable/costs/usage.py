@@ -22,7 +22,7 @@ from tessera.durable.costs.responses import (
     possible_responses,
     responses_in,
 )
-from tessera.durable.history.branches import Branch
+from tessera.durable.history.calls import Branch
 from tessera.durable.history.entries import Row
 from tessera.durable.history.log import History
 from tessera.durable.history.replay import Replay

@@ -11,14 +11,14 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from tessera.core.documents.plain_json import InvalidValue
-from tessera.durable.history.branches import THREAD, Branch
+from tessera.durable.history.calls import THREAD, Branch
 from tessera.durable.history.entries import End, Entry
-from tessera.durable.inputs import environment, patches
+from tessera.durable.inputs import patches
 from tessera.durable.inputs.comparison import Inputs, RunState, phrase
 from tessera.durable.inputs.objects import Lifetimes, changing_globals
 from tessera.durable.inputs.snapshot import Snapshot, hash_of
 from tessera.durable.inputs.traits import state_of
-from tessera.durable.stored import codec
+from tessera.durable.stored import codec, credentials
 
 _HIDDEN: Final = "hidden"
 NEIGHBOURS_MAX: Final = 64  # running steps that are searched for an object that a step has changed
@@ -196,7 +196,7 @@ class Changes:
         if not isinstance(recorded, list):
             return recorded and f"its inputs ({recorded})"
         try:
-            changes = codec.load(environment.reveal(recorded[0], recorded[2:]), recorded[1])
+            changes = codec.load(credentials.reveal(recorded[0], recorded[2:]), recorded[1])
         except InvalidValue as error:
             return f"its inputs ({error})"
         lifetimes = self._run.lifetimes
@@ -230,7 +230,7 @@ class Changes:
         except InvalidValue as error:
             self._unstable.update(label for label, *_ in found)
             return error.reason
-        output, variables = environment.conceal(output)
+        output, variables = credentials.conceal(output)
         return [output, types, *variables]
 
     def _should_repeat(self, label: str, change: patches.Change, *, is_unordered: bool) -> bool:

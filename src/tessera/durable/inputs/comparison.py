@@ -12,7 +12,6 @@ from typing import Any, Final
 
 from tessera.durable.history.entries import Identity, digest
 from tessera.durable.history.log import History
-from tessera.durable.inputs.environment import Secrets
 from tessera.durable.inputs.objects import Lifetimes, changing_globals
 from tessera.durable.inputs.snapshot import (
     HASH_CHARS,
@@ -30,7 +29,7 @@ from tessera.durable.inputs.traits import (
     state_of,
     traits_of,
 )
-from tessera.durable.stored.credentials import is_credential
+from tessera.durable.stored.credentials import Secrets, is_credential
 
 ARGUMENTS: Final = "the arguments"  # a label for all of them together
 FUNCTION: Final = "the function"

@@ -20,7 +20,7 @@ from types import (
 )
 from typing import Any, Final
 
-from tessera.durable.history.branches import branch_outline
+from tessera.durable.history.calls import branch_outline
 from tessera.durable.inputs.comparison import FUNCTION, Inputs, RunState, Surroundings
 from tessera.durable.inputs.objects import Lifetimes, is_own_module
 from tessera.durable.inputs.snapshot import GrowingLists, Snapshot, is_simple, name_of, skimmer

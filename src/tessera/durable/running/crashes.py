@@ -14,8 +14,7 @@ from typing import Final
 
 from tessera import models
 from tessera.durable.errors import TaskCrashed
-from tessera.durable.history.branches import Branch
-from tessera.durable.history.calls import Call
+from tessera.durable.history.calls import Branch, Call
 from tessera.durable.history.entries import CLEANING, Abandoned
 from tessera.durable.history.journal import Journal
 from tessera.durable.history.log import History

@@ -16,9 +16,8 @@ from typing import Any, Final, TypeVar, cast
 
 from tessera.durable.costs.usage import running_step
 from tessera.durable.errors import ContinueAsNew, Rerun, Skipped, Suspended
-from tessera.durable.history import legacy
-from tessera.durable.history.branches import THREAD, Branch, branch_outline
-from tessera.durable.history.calls import Call
+from tessera.durable.history import journal
+from tessera.durable.history.calls import THREAD, Branch, Call, branch_outline
 from tessera.durable.history.entries import Entry, Patched, Returned, digest
 from tessera.durable.history.log import Decisions
 from tessera.durable.inputs.reader import InputReader
@@ -47,7 +46,7 @@ class Dispatcher:
         self.execution = execution
         self.waits = PendingWaits(execution)
         self.schedulers: dict[asyncio.AbstractEventLoop, Scheduler] = {}
-        self.keys = legacy.LegacyKeys()
+        self.keys = journal.LegacyKeys()
         self.assumed_patches: set[str] = set()  # decided before the history was open
         self.unfinished: list[Call] = []  # what an async function was awaiting when its run ended
         self._function = execution.policy.function or function

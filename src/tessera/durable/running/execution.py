@@ -19,8 +19,7 @@ from tessera.durable.costs.responses import ChargedResponses
 from tessera.durable.costs.usage import running_step
 from tessera.durable.errors import CodeChanged, EndOfHistory, OverBudget, Rerun, Skipped, Suspended, hide
 from tessera.durable.history import entries as events
-from tessera.durable.history.branches import Branch
-from tessera.durable.history.calls import Call, Reaction
+from tessera.durable.history.calls import Branch, Call, Reaction
 from tessera.durable.history.entries import CLEANING, Entry, digest
 from tessera.durable.history.journal import Journal
 from tessera.durable.history.log import History, Record, Remedy

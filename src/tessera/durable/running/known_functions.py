@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import closing, contextmanager, suppress
 from typing import Any, Literal
 
-from tessera.durable.history.branches import branch_outline
+from tessera.durable.history.calls import branch_outline
 from tessera.durable.running import control_flow
 from tessera.durable.running.control_flow import Ending
 from tessera.durable.scheduling.loop_hooks import LOCK_RELEASES

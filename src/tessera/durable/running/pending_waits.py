@@ -18,7 +18,7 @@ from tessera.durable import options
 from tessera.durable.errors import CodeChanged
 from tessera.durable.history import entries as events
 from tessera.durable.history.entries import CallEvent, Forked, Raised, digest
-from tessera.durable.history.legacy import LegacyKeys
+from tessera.durable.history.journal import LegacyKeys
 from tessera.durable.running.execution import Execution
 from tessera.durable.running.waits import Children, Question, Receive, Wait, child_outcome
 from tessera.durable.validation import values

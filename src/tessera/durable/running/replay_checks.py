@@ -11,15 +11,14 @@ from functools import partial
 from typing import Any, Final, NoReturn
 
 from tessera.durable.errors import EndOfHistory, Rerun
-from tessera.durable.history.branches import THREAD
-from tessera.durable.history.calls import Call
+from tessera.durable.history.calls import THREAD, Call
 from tessera.durable.history.entries import End, Entry, Outcome, digest
 from tessera.durable.history.log import Record
 from tessera.durable.history.replay import Replay
-from tessera.durable.inputs import environment
 from tessera.durable.inputs.changes import Changes
 from tessera.durable.inputs.comparison import ARGUMENTS, cause_of
 from tessera.durable.running.execution import Execution
+from tessera.durable.stored import credentials
 
 _UNREPEATABLE: Final = "step {!r} changed {}, and a replay cannot repeat that change"
 _CHANGE_ADVICE: Final = "Return the data from the step, or create the object inside it"
@@ -120,7 +119,7 @@ def watch_changes(execution: Execution, step: Call, changes: Changes) -> None:
 
 def conceal_secrets(step: Call, event: Outcome, output: Any) -> Any:
     """Replace the secrets in JSON with their variables' names, and list those in the event."""
-    output, names = environment.conceal(output)
+    output, names = credentials.conceal(output)
     event.secrets = {name: _hash_of_variable(step, name) for name in names} or None
     return output
 
@@ -137,8 +136,8 @@ def reveal_secrets(execution: Execution, step: Call, event: Outcome, output: Any
         if hashed != _hash_of_variable(step, name) and not is_accepted:
             advice = "Restore it, and run `tessera retry`. Otherwise its new value takes its place"
             execution.changed(f"{problem}, which has changed", "reuse", advice=advice, causes=[cause])
-    return environment.reveal(output, event.secrets or ())
+    return credentials.reveal(output, event.secrets or ())
 
 
 def _hash_of_variable(step: Call, name: str) -> str:
-    return digest(step.run_state.salt, environment.fixed_part(name))[:16]
+    return digest(step.run_state.salt, credentials.fixed_part(name))[:16]

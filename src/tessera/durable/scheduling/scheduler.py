@@ -20,9 +20,15 @@ from tessera.durable.running.execution import Execution
 from tessera.durable.running.pending_waits import PendingWaits
 from tessera.durable.running.waits import Wait
 from tessera.durable.scheduling import loop_hooks
-from tessera.durable.scheduling.delivery import RECHECK_SECONDS, Live, Playback
+from tessera.durable.scheduling.delivery import (
+    RECHECK_SECONDS,
+    RECORDED_TICKS_MAX,
+    Live,
+    Playback,
+    Timer,
+    Turns,
+)
 from tessera.durable.scheduling.tasks import Task
-from tessera.durable.scheduling.turns import RECORDED_TICKS_MAX, Timer, Turns
 from tessera.worker.outcomes import Stopped
 
 LINGER_SECONDS: Final = 2.0  # a shorter `asyncio.sleep` is not worth a suspension

@@ -16,7 +16,7 @@ from itertools import islice, takewhile
 from types import FrameType
 from typing import Any, Final
 
-from tessera.durable.history.branches import Branch, branch_outline, branch_prefixes
+from tessera.durable.history.calls import Branch, branch_outline, branch_prefixes
 from tessera.durable.history.log import Record
 from tessera.durable.history.replay import Excuse
 from tessera.durable.running.control_flow import is_cancelling, is_guarded, stack

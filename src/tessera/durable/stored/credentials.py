@@ -1,18 +1,27 @@
-"""Recognise credentials in private attributes and exceptions, which SDKs fill with request settings.
+"""Recognise credentials, to keep them out of a task's history.
 
 The application's own values must come back whole, whatever they are called. `is_from_library` tells the two
 apart by where a class is defined.
+
+This also keeps them out of a step's recorded result, exception and changes.
 """
 
 from __future__ import annotations
 
+import os
 import re
 import sys
-from functools import cache
+from collections.abc import Iterable
+from functools import cache, lru_cache
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
+import msgspec
+
+from tessera.core.credentials import secret_names
 from tessera.core.credentials.secret_names import UNRECORDED
+from tessera.core.documents.plain_json import InvalidValue
+from tessera.durable.inputs.snapshot import encode, is_simple, with_text_replaced
 
 _KEY: Final = re.compile(rf"({UNRECORDED})$|^(x-.*|_+)(key|token|auth)$", re.IGNORECASE)
 _URL: Final = re.compile(r"""://[^\s'"]+""")
@@ -20,8 +29,14 @@ _IN_URL: Final = re.compile(
     rf"(?<=^://)[^/?@]+(?=@)|([?&](?:[\w-]*(?:{UNRECORDED}|signature)|key|token|sig)=)[^&#]+", re.IGNORECASE
 )
 _BASE_PACKAGES: Final = ("msgspec", "pydantic", "tessera")  # their base classes hold no request settings
-
 task_packages: set[str] = set()  # those that declare tasks are the application's, even if they are installed
+SECRET_CHARS_MIN: Final = 12  # a shorter value can occur by chance
+_Variables = tuple[tuple[str | bytes, str | bytes], ...]
+_REFERENCE: Final = "\ue000{}\ue001"
+# The names that docs/reference/replay.md lists. Others, such as OBJECT_KEY, may hold data.
+_CREDENTIAL_NAME: Final = re.compile(
+    r"(API_?KEY|ACCESS_KEY|SECRET_KEY|SECRET|TOKEN|PASSWORD)$", re.IGNORECASE
+)
 
 
 def is_from_library(kind: type) -> bool:
@@ -53,3 +68,92 @@ def shows_credential(json: str) -> bool:
 def without_url_credentials(text: str) -> str:
     """Replace the passwords and keys in all URLs in a text."""
     return _URL.sub(lambda url: _IN_URL.sub(r"\1redacted", url[0]), text)
+
+
+class Secrets:
+    """The credentials that the environment holds at one moment."""
+
+    def __init__(self) -> None:
+        self._references = _references(_environment())
+        self._patterns = {secret: _pattern(secret) for secret in self._references}
+
+    def conceal(self, outlines: dict[str, Any]) -> dict[str, Any]:
+        """Return those of the labelled outlines that contain a credential, with references in its place."""
+        if not self._found_in(outlines):
+            return {}
+        found = {label: self._found_in(outline) for label, outline in outlines.items()}
+        return {label: self._replace(outlines[label], secrets) for label, secrets in found.items() if secrets}
+
+    def _replace(self, outline: Any, secrets: list[str]) -> Any:
+        for secret in secrets:
+            is_short = len(secret) < SECRET_CHARS_MIN
+            outline = with_text_replaced(outline, secret, self._references[secret], only_whole=is_short)
+        return outline
+
+    def _found_in(self, outline: Any) -> list[str]:
+        if not self._references:
+            return []
+        encoded = encode(outline, lambda node: getattr(node, "fields", None))
+        return [secret for secret, pattern in self._patterns.items() if pattern in encoded]
+
+
+def _environment() -> _Variables:
+    undecoded = getattr(os.environ, "_data", os.environ)  # decoding it would slow every step
+    return tuple(undecoded.copy().items())
+
+
+@lru_cache(maxsize=1)
+def _secrets(variables: _Variables) -> dict[str, str]:
+    """Return the variables that hold a secret. The longest comes first, because it may contain another."""
+    decoded = {os.fsdecode(name): os.fsdecode(value).strip() for name, value in sorted(variables)}
+    found = [
+        (k, v)
+        for k, v in decoded.items()
+        if is_simple(k + v) and any(secret_names.secrets_in_variables({k: v}))
+    ]
+    return dict(sorted(found, key=lambda pair: -len(pair[1])))
+
+
+@lru_cache(maxsize=1)
+def _references(variables: _Variables) -> dict[str, str]:
+    """Map the value of each variable that is certainly a credential to its replacement."""
+    found = {}
+    for name, value in _secrets(variables).items():
+        reference = _REFERENCE.format(name)
+        url = secret_names.with_url_password(value, reference)
+        if url != value or _CREDENTIAL_NAME.search(name):
+            found[value] = reference if url == value else url
+    return found
+
+
+def _pattern(secret: str) -> bytes:
+    """Return how a secret appears in an encoded outline. A short one counts only as a whole string."""
+    return msgspec.msgpack.encode(secret) if len(secret) < SECRET_CHARS_MIN else secret.encode()
+
+
+def conceal(output: Any) -> tuple[Any, list[str]]:
+    """Replace the secrets in JSON with references. Return it, and the names of their variables."""
+    secrets = {k: v for k, v in _secrets(_environment()).items() if len(v) >= SECRET_CHARS_MIN}
+    text = msgspec.json.encode(output) if secrets else b""
+    names = []
+    for name, value in secrets.items():
+        if msgspec.json.encode(value)[1:-1] in text:
+            output = with_text_replaced(output, value, _REFERENCE.format(name))
+            text = msgspec.json.encode(output)
+            names.append(name)
+    return output, names
+
+
+def reveal(output: Any, names: Iterable[str]) -> Any:
+    """Undo `conceal`, or raise `InvalidValue` if a variable is missing."""
+    for name in names:
+        if name not in os.environ:
+            raise InvalidValue(f"it needs the environment variable {name}. Set it on all workers, and retry")
+        output = with_text_replaced(output, _REFERENCE.format(name), os.environ[name].strip())
+    return output
+
+
+def fixed_part(name: str) -> str:
+    """Return what may be data in a variable, so that it must not change: all but a certain credential."""
+    value = os.environ.get(name, "").strip()
+    return _references(_environment()).get(value, value)

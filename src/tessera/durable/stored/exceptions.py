@@ -11,15 +11,14 @@ from typing import Any, Final
 
 import msgspec
 
-from tessera.durable.inputs import environment
-from tessera.durable.stored import classes, codec, exception_parts
+from tessera.durable.stored import classes, codec, credentials, exception_parts
+from tessera.durable.stored.classes import current_module
 from tessera.durable.stored.credentials import (
     is_credential,
     is_from_library,
     shows_credential,
     without_url_credentials,
 )
-from tessera.durable.stored.moved_classes import current_module
 from tessera.durable.stored.writer import Scope
 from tessera.durable.validation.hints import MAIN_MODULES
 
@@ -99,7 +98,7 @@ def _describe(
         if is_own and name not in _RESPONSE_BODIES:
             output, types, _ = codec.dump(value, scope=Scope.OWN)
             if not shows_credential(msgspec.json.encode([output, types]).decode()):
-                concealed, variables = environment.conceal([output, types])
+                concealed, variables = credentials.conceal([output, types])
                 if name and variables:
                     return {"concealed": concealed, "variables": variables}
                 return {"value": output, "types": types}
@@ -122,7 +121,7 @@ def _restore(part: Any) -> Any:
         if "http" in part:
             return exception_parts.rebuild_http(codec.load(part["http"], part["types"]))
         if "concealed" in part:
-            return codec.load(*environment.reveal(part["concealed"], part["variables"]))
+            return codec.load(*credentials.reveal(part["concealed"], part["variables"]))
         return codec.load(part["value"], part["types"])
     return msgspec.UNSET
 

@@ -12,7 +12,8 @@ from typing import Final
 
 from tessera.changes.stored import BRANCH_PREFIX
 from tessera.core.times.timestamps import instant_us
-from tessera.landing.issues import relay, status_comment, text
+from tessera.landing.issues import relay, status_comment
+from tessera.landing.issues import tasks as text
 from tessera.landing.issues.tasks import IssueTasks
 from tessera.landing.lifecycle import origin, pull_request_state, tasks
 from tessera.landing.pull_requests import texts

@@ -29,14 +29,8 @@ from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.landing.lifecycle.origin import issue_of
 from tessera.landing.lifecycle.pull_request_state import link_of
 from tessera.landing.lifecycle.tasks import find_all
-from tessera.landing.pull_requests import addressing, texts
-from tessera.landing.pull_requests.addressing import (
-    COMMAND_PREFIX,
-    RETRY,
-    has_prefix,
-    without_prefix,
-    word_in,
-)
+from tessera.landing.pull_requests import texts
+from tessera.landing.pull_requests.texts import COMMAND_PREFIX, RETRY, has_prefix, without_prefix, word_in
 from tessera.library import Tessera
 from tessera.models import FoundTask, Question
 from tessera.repository import blockers
@@ -136,14 +130,14 @@ class Conversation:
             return
         used = texts.answer_ids(forge, comments)
         for reply in comments[comments.index(posted[0]) + 1 :]:
-            is_new = reply.id not in used and addressing.is_heard(forge, reply, self._settings.trusted)
+            is_new = reply.id not in used and texts.is_heard(forge, reply, self._settings.trusted)
             if is_new and self._use(number, topic, reply, comments):
                 return
 
     def _use(self, number: int, topic: Topic, reply: Comment, comments: list[Comment]) -> bool:
         """Give a reply to the topic, and acknowledge it. Return True if that has resolved the topic."""
         text = without_untrusted(reply, comments, self._forge.is_trusted)
-        is_command = addressing.word_in(text).isalpha()  # anything longer is kept for the agent
+        is_command = texts.word_in(text).isalpha()  # anything longer is kept for the agent
         try:
             outcome = topic.respond(text, on_the_forge(reply.author)) if topic.respond else None
             response = outcome or f"{topic.hint} {_KEPT}"
@@ -153,7 +147,7 @@ class Conversation:
             outcome = None
             is_command = True
             response = f"That reply could not be used:\n\n{texts.quotation(error.detail)}"
-        if outcome or (is_command and addressing.has_prefix(reply.body)):
+        if outcome or (is_command and texts.has_prefix(reply.body)):
             texts.comment_once(
                 self._forge, number, texts.ANSWERED, texts.version_of(reply), response, reply.id
             )

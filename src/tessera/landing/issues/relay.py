@@ -1,4 +1,4 @@
-"""Pass what trusted accounts write on an issue to its task and the unfinished subtasks.
+"""Pass what trusted accounts write on an issue to the agents that work on its task.
 
 Why: docs/decisions/coding-agents.md#a-comment-is-a-message
 """
@@ -7,26 +7,39 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from tessera.changes.names import Cause
+from tessera.changes.problems import Kind
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import NOTE_BYTES_MAX, PAGE_MAX
 from tessera.landing.dependencies.task_status import UserTask
-from tessera.landing.issues import conversation, text
-from tessera.landing.lifecycle import issue_messages, resolution, tasks
+from tessera.landing.issues import conversation
+from tessera.landing.issues import tasks as text
+from tessera.landing.lifecycle import checkpoint, issue_messages, origin, resolution, tasks
+from tessera.landing.lifecycle.commit_message import summary_of
+from tessera.landing.lifecycle.outcomes import NeedsChanges, Postponed
 from tessera.landing.lifecycle.resolution import Dependency
+from tessera.landing.lifecycle.tasks import own_questions
 from tessera.landing.lifecycle.work import fitted, returned_in
-from tessera.landing.pull_requests import addressing, texts
+from tessera.landing.merging import destinations
+from tessera.landing.merging.candidate import Candidate
+from tessera.landing.pull_requests import activity, texts
 from tessera.library import Tessera
 from tessera.queue.models import Note, Question, TaskView
-from tessera.repository.forges.model import Comment, Forge, Issue
+from tessera.repository import blockers, config
+from tessera.repository.blockers import Blocked
+from tessera.repository.forges.model import Comment, Forge, ForgeError, ForgeNotFound, ForgeUnavailable, Issue
 from tessera.repository.forges.quotations import LEFT_OUT, without_untrusted
 
 UNFINISHED: Final = (resolution.State.UNFINISHED, resolution.State.LANDING)
 DESCRIPTION: Final = "description"
 _QUOTATION: Final = re.compile(rf"^ {{0,3}}>.*|{re.escape(LEFT_OUT.strip())}", re.MULTILINE)
+OUTAGE_POLLS: Final = 5  # before a landing counts as blocked; the poller gives up after as many
+_OUTAGES: Final = "forge_outages"  # in the landing's checkpoint
 
 
 def relay(
@@ -158,9 +171,9 @@ def _changes_since(
         if name not in sent and parts <= missing:
             missing -= parts
         elif _is_wanted(forge, comment, listed) or (name in sent and forge.is_trusted(comment.author)):
-            body = addressing.without_prefix(without_untrusted(comment, quotable, forge.is_trusted))
+            body = texts.without_prefix(without_untrusted(comment, quotable, forge.is_trusted))
             # Bots keep updating their summaries, so their edits do not count.
-            version = texts.digest("" if addressing.is_bot(comment.author) else comment.body)
+            version = texts.digest("" if texts.is_bot(comment.author) else comment.body)
             yield Item(
                 name,
                 version,
@@ -172,7 +185,7 @@ def _changes_since(
             name, "deleted", "Tessera", f"Comment {name} on the issue was deleted. It no longer applies."
         )
     for part in () if known.endswith(text.TRUNCATED) else missing:
-        if not addressing.is_bot(part.partition(":")[0]):
+        if not texts.is_bot(part.partition(":")[0]):
             notice = (
                 f"This comment in the task's text was edited or deleted, and no longer applies:\n\n{part}"
             )
@@ -180,7 +193,7 @@ def _changes_since(
 
 
 def _is_wanted(forge: Forge, comment: Comment, listed: Collection[str]) -> bool:
-    return not text.is_for_tessera(comment) and addressing.reaches_agent(forge, comment, listed)
+    return not text.is_for_tessera(comment) and texts.reaches_agent(forge, comment, listed)
 
 
 def _after_adoption(forge: Forge, comments: Sequence[Comment], description: str) -> Sequence[Comment]:
@@ -249,3 +262,122 @@ def _advice_to(store: Tessera, rounds: Sequence[TaskView]) -> set[str]:
     returned = returned_in(rounds[-1].brief)
     requests = returned.requests if returned else ()
     return {*(note.text for note in messages), *(each.partition("\n\n")[2] for each in requests)}
+
+
+@dataclass(frozen=True)
+class UnreadComments:
+    """Keeps a branch from landing while its issue has comments that no agent has read."""
+
+    forge: Forge
+    settings: config.Forge
+    say: Callable[[str], object]
+    waits_for_forge: bool  # False for `tessera land`, whose --drain has no way to give up
+
+    def read(self, candidate: Candidate) -> list[Note]:
+        """Read the issue now, post the agent's reply there, and return the messages that are still unread."""
+        forge = self.forge
+        store = candidate.context.store
+        found = origin.issue_of(store, candidate.task, forge.repository) if self.settings.issues else None
+        if found is None:
+            return []
+        number, task_id = found
+        with suppress(ForgeNotFound):
+            issue = forge.issue(number)
+            comments = forge.comments(number)
+            relay(forge, store, issue, comments, task_id, self.settings.trusted)
+            self._reply(candidate, number, comments)
+        return issue_messages.unread(store, candidate.task)
+
+    def answers_in(self, candidate: Candidate, comments: Sequence[Comment]) -> set[int]:
+        """Return the ids of the comments that have reached the task as answers."""
+        store = candidate.context.store
+        return answer_ids(self.forge, store, comments, family(store, candidate.task.task_id))
+
+    def hold(self, candidate: Candidate) -> NeedsChanges | Postponed | None:
+        """Return the outcome that gives the unread comments to an agent, or None if there are none."""
+        context = candidate.context
+        try:
+            notes = [] if candidate.is_unchanged else self.read(candidate)
+        except ForgeError as error:
+            problem = f"cannot read the comments on its issue: {error}"
+            if self.waits_for_forge:
+                return self._wait(candidate, error, problem)
+            self.say(f"warning: {candidate.title}: {problem}")
+            notes = issue_messages.unread(context.store, candidate.task)
+        if not notes:
+            return None
+        is_spent = candidate.causes.count(Cause.COMMENTS) >= issue_messages.RUNS_MAX
+        if is_spent and context.store.task(context.lease.task_id).requeued_from is None:
+            raise issue_messages.endless_dialogue()
+        why = ["The issue has new comments.", activity.describe_messages(notes), activity.HOW_TO_REPLY]
+        return NeedsChanges("\n\n".join(why), Cause.COMMENTS)
+
+    def hold_early(self, candidate: Candidate) -> NeedsChanges | Postponed | None:
+        """Call `hold` before a review and a check are paid for.
+
+        Do nothing if the landing has a person's decision to apply, or may have been merged before a crash.
+        """
+        context = candidate.context
+        own = own_questions(context)
+        if destinations.read_advance(context) or any(
+            asked.answered_at and not asked.withdrawn_at for asked in own
+        ):
+            return None
+        return self.hold(candidate)
+
+    def _wait(self, candidate: Candidate, error: ForgeError, problem: str) -> Postponed:
+        """Wait out a short outage. Raise `Blocked`, on which `--drain` gives up, for any other problem."""
+        outages = checkpoint.read(candidate.context, _OUTAGES) or 0
+        if not isinstance(error, ForgeUnavailable) or outages >= OUTAGE_POLLS:
+            raise Blocked(Kind.REMOTE, problem, self.settings.poll_seconds) from error
+        checkpoint.save(candidate.context, _OUTAGES, outages + 1)
+        return Postponed(max(error.retry_seconds, self.settings.poll_seconds))
+
+    def _reply(self, candidate: Candidate, number: int, comments: Sequence[Comment]) -> None:
+        notes = issue_messages.first_read_by(candidate.context.store, candidate.task)
+        if not notes or texts.own_comments(self.forge, comments, "reply", notes[-1].note_id):
+            return
+        answer = summary_of(candidate.answer)
+        result = ", and has changed nothing" if candidate.reply else ""
+        text = f"The agent has read the new text on this issue{result}."
+        text += f"\n\n{texts.quotation(answer, conversation.QUESTION_CHARS_MAX)}"
+        texts.comment_if_allowed(self.forge, number, "reply", notes[-1].note_id, text.strip())
+
+
+def wake_landings(store: Tessera, task_id: str, announced: set[str]) -> bool:
+    """Wake the landings of a task and its subtasks for the unread messages that are not in `announced`.
+
+    Those are added to `announced`. Return False if this must be repeated, because a landing is running.
+    """
+    is_done = True
+    for member in family(store, task_id):
+        if member.task and member.landing and member.state in UNFINISHED:
+            new = {note.note_id for note in issue_messages.unread(store, member.task)} - announced
+            if new and member.landing.state == "leased":
+                is_done = False
+            elif new:
+                _wake(store, member.landing)
+                announced |= new
+    return is_done
+
+
+def _wake(store: Tessera, landing: TaskView) -> None:
+    if landing.state == "ready":
+        with suppress(Forbidden, ScopeDenied):  # such a key's landings have short delays
+            store.edit_tasks([landing.task_id], delay_seconds=0)
+        return
+    for asked in store.questions(landing.task_id, open=True).questions:
+        if asked.purpose == "review":  # of work that the comment may change
+            blockers.withdraw(store, asked)
+
+
+def refuse_unread(
+    forge: Forge, store: Tessera, issue: Issue, comments: Sequence[Comment], task_id: str, why: str
+) -> bool:
+    """Say once on the issue which text an ended task has not acted on. Return True if that was news."""
+    notes = issue_messages.unread(store, store.task(task_id))
+    if not notes or texts.own_comments(forge, comments, texts.UNREAD, str(notes[-1].subject)):
+        return False
+    text = f"No agent has acted on the latest comments or edits here, because {why}"
+    texts.comment_if_allowed(forge, issue.number, texts.UNREAD, str(notes[-1].subject), text)
+    return True

@@ -21,7 +21,7 @@ from tessera.core.text.safe_text import shortened
 from tessera.core.times.timestamps import instant_us
 from tessera.landing.dependencies import blocked
 from tessera.landing.dependencies.task_status import UserTask
-from tessera.landing.issues import conversation, relay, status_comment, unread
+from tessera.landing.issues import conversation, relay, status_comment
 from tessera.landing.issues.admission import Admission, OtherTeams, read_issue
 from tessera.landing.issues.conversation import READS
 from tessera.landing.issues.tasks import IssueTasks, id_of, latest_id
@@ -233,7 +233,7 @@ class IssueSource:
             cached.reads += 1
             cached.must_wake = True
         if cached.must_wake:
-            cached.must_wake = not unread.wake_landings(self._store, latest_id(task), cached.announced)
+            cached.must_wake = not relay.wake_landings(self._store, latest_id(task), cached.announced)
 
     def _relay(self, issue: Issue, task: UserTask) -> None:
         """Give an issue's new text to its task. If that has ended, say so on the issue."""
@@ -253,7 +253,7 @@ class IssueSource:
             why = "the work has landed. If they ask for a change, open a new issue."
         else:
             why = "the task has stopped. The status above says how to continue, and the agent then gets them."
-        if unread.refuse_unread(forge, store, issue, comments, latest_id(task), why):
+        if relay.refuse_unread(forge, store, issue, comments, latest_id(task), why):
             self._warn(issue.number, "its task has ended without the latest comments")
 
     def _was_reopened(self, number: int, landing: TaskView) -> bool:

@@ -9,7 +9,7 @@ from typing import Final
 from tessera.changes.names import Cause
 from tessera.changes.stored import Accepted, Refused
 from tessera.core.purposes import Subject
-from tessera.landing.dependencies import missing_work, own_change
+from tessera.landing.dependencies import earlier_work, own_change
 from tessera.landing.lifecycle import delivery, tasks
 from tessera.landing.lifecycle.outcomes import NeedsApproval, Outcome
 from tessera.landing.lifecycle.work import Work, returned_in, stored_output, work_in
@@ -53,7 +53,7 @@ def hold_for_approval(repository: Repository, candidate: Candidate, base: str) -
     work = candidate.work
     if _was_refused(candidate):
         return Refused(work.branch, "a person has refused it")
-    missing_work.require_needed_work(candidate.context, repository, candidate.task)
+    earlier_work.require_needed_work(candidate.context, repository, candidate.task)
     merged = [base, *candidate.excluded_commits(repository, base)]
     foreign = [
         each for each in work.bases if not git.is_ancestor(each, base) and git.is_ancestor(each, work.commit)

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import Final
+from typing import Any, Final
 
 from tessera.changes.names import Cause
 from tessera.changes.problems import Kind, kind_of
@@ -22,20 +22,23 @@ from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.core.text.safe_text import shortened, strip_escapes
 from tessera.core.times.timestamps import instant_us
+from tessera.landing.dependencies.earlier_work import missing, starting_point
 from tessera.landing.lifecycle.outcomes import NeedsChanges
 from tessera.landing.lifecycle.prompt_text import NOT_YOUR_FAILURE
 from tessera.landing.lifecycle.tasks import own_questions
-from tessera.landing.lifecycle.work import returned_in
+from tessera.landing.lifecycle.work import returned_in, work_in
 from tessera.landing.merging.candidate import Candidate
 from tessera.queue.models import Question
-from tessera.repository import config
+from tessera.repository import blockers, config
 from tessera.repository.blockers import Blocked
 from tessera.repository.checks.checker import Checker, label_for
 from tessera.repository.checks.results import CheckFailure, CheckResult, Status
+from tessera.repository.git.command import GitKilled
 from tessera.repository.git.repository import Repository
+from tessera.repository.sandbox import blocked_hosts
 from tessera.repository.sandbox.blocked_hosts import HostsNeeded
 from tessera.repository.transcript import recording
-from tessera.worker import Context
+from tessera.worker import Context, Failed, Release
 
 RECENT_US: Final = 600 * SECOND_US  # a pass of the target that is older may hide an outage
 Reuses = Callable[[CheckResult], bool]
@@ -314,3 +317,37 @@ def _silence_notice(repository: Repository, candidate: Candidate, seconds: float
         f" wait for it. It may hang, or wait for input. It is stopped after {landing.timeout_seconds:g} s"
         f" (`timeout_seconds` in {config.FILE}). To see its output: tessera logs {candidate.task.task_id}"
     )
+
+
+def run_called_check(
+    repository: Repository, checker: Checker, context: Context, say: Callable[[str], object]
+) -> Any:
+    """Return the output of a check's task, or a `Release` or `Park` if it has to run later."""
+    if not repository.landing.check:
+        raise Failed(f"there is nothing to run: set `check` under [landing] in {config.FILE}", retry=False)
+    work = work_in(context.lease.brief["work"])
+    title = context.handover.title.removeprefix("Check: ")
+    context.shows_life(lambda: True)  # the check has its own time limit
+    blocked_hosts.apply_answers(context, repository.clone.state)
+    try:
+        if work and not repository.obtain(work.commit):
+            raise Blocked(Kind.REMOTE, missing(repository, work))
+        commit = work.commit if work else starting_point(repository)
+        result = checker.run(
+            commit,
+            lambda: context.lost or context.stopping,
+            label=label_for([title]),
+            reuses=lambda earlier: earlier.failure is None,
+        )
+    except HostsNeeded as needed:
+        return blocked_hosts.ask(context, needed, repository.clone.state, say)
+    except Blocked as blocked:
+        return blockers.report(context, blocked, f"cannot check yet: {title}", say)
+    except GitKilled:
+        return Release(1)
+    blockers.resolve(context)
+    failure = result.failure
+    return {
+        "passed": not failure,
+        "output": recording.current().redact(failure.describe("this work")) if failure else "",
+    }

@@ -21,7 +21,7 @@ from tessera.landing.lifecycle.outcomes import Outcome
 from tessera.landing.merging import approvals
 from tessera.landing.merging.candidate import Candidate
 from tessera.repository import blockers, config
-from tessera.repository.checks import known_failures
+from tessera.repository.checks import results
 from tessera.repository.checks.results import CheckResult, Status, listed
 from tessera.repository.config import Landing, Part
 from tessera.repository.git import trees
@@ -43,7 +43,7 @@ def hold_for_known_failures(
     target = repository.target
     names = sorted(set(result.named(Status.FAILED)))
     steps = _stopped_steps(repository, commit, result)
-    missing = sorted({*names, *steps} - known_failures.read_known_failures(state).agreed)
+    missing = sorted({*names, *steps} - results.read_known_failures(state).agreed)
     if not missing:
         return None
     lines = [
@@ -56,7 +56,7 @@ def hold_for_known_failures(
     facts = {"branch": candidate.work.branch, "target": target, "failing": "\n".join(missing)}
     held = approvals.ask(candidate, "\n".join(lines), facts)
     if held is None:
-        known_failures.accept_failures(state, missing)
+        results.accept_failures(state, missing)
         _pass_on_agreement(candidate)
     return held
 

@@ -1,25 +1,36 @@
-"""Move the target branch to commits that passed the check, and notice when others have moved it."""
+"""Move the target branch to commits that passed the check, and notice when others have moved it.
+
+After a crash, git history cannot show whether Tessera made a merge commit, or which check command passed. The
+saved record supplies both facts.
+"""
 
 from __future__ import annotations
 
+import os
 import threading
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Final
 
+import msgspec
+
 from tessera.changes.problems import Kind
+from tessera.changes.stored import Advance
+from tessera.core.errors import StaleLease
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.landing import uncommitted
+from tessera.landing.lifecycle import checkpoint
 from tessera.landing.lifecycle.work import Work
 from tessera.landing.merging.merge_commits import History
+from tessera.queue import cancel
 from tessera.repository.blockers import Blocked
 from tessera.repository.checks.checker import Checker
 from tessera.repository.config import Workspace
 from tessera.repository.git import checkout_recovery
 from tessera.repository.git.checkout import HEADS
-from tessera.repository.git.command import GitError, GitKilled
+from tessera.repository.git.command import Git, GitError, GitKilled
 from tessera.repository.git.remote import PushRejected, Remote
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.target_branch import TargetBranch, UncommittedFiles
@@ -31,6 +42,8 @@ LOCAL_POLL_SECONDS: Final = 1.0
 REMOTE_POLL_SECONDS: Final = 20.0
 QUIET_SECONDS_MAX: Final = 60.0
 WAKE_SECONDS: Final = 0.2
+FILES_BYTES_MAX: Final = 2_000  # as JSON, so that they fit into the checkpoint beside a review
+_KEY: Final = "advance"
 
 
 @dataclass(frozen=True)
@@ -382,3 +395,44 @@ class TargetWatch:
         if tip is None or tip in known:
             return False
         return repository.clone.import_commit(tip) and git.tree(tip) not in map(git.tree, known)
+
+
+def with_files(git: Git, advance: Advance) -> Advance:
+    """Add the files that a merge changes. They differ from the agent's if the target has changed them too."""
+    names = git.changed_files(advance.base, advance.commit)
+    files = [os.fsencode(name).decode(errors="replace") for name in names]
+    while len(msgspec.json.encode(files)) > FILES_BYTES_MAX:
+        files = files[: len(files) * 3 // 4]
+    return msgspec.structs.replace(advance, file_count=len(names), files=tuple(files))
+
+
+def save_advance(context: Context, advance: Advance) -> None:
+    """Record that the target branch is about to move to `advance.commit`.
+
+    The record is stored in the current merge task's checkpoint, so it survives a crash. Do nothing if the
+    task's lease is lost.
+    """
+    with suppress(StaleLease):
+        checkpoint.save(context, _KEY, advance)
+
+
+def read_advance(context: Context) -> Advance | None:
+    """Return the record that this merge task last saved before moving the target branch, or None."""
+    return msgspec.convert(checkpoint.read(context, _KEY), Advance | None)
+
+
+def announce_move(context: Context, commit: str) -> bool:
+    """Make it too late to cancel a landing. Return False if its lease has ended, so that it must not land."""
+    lease = context.lease
+    try:
+        checkpoint.save(context, cancel.KEY, cancel.Move(lease.task_id, lease.attempts, commit))
+    except StaleLease:
+        return False
+    return True
+
+
+def retract_moves(contexts: Iterable[Context]) -> None:
+    """Allow landings to be cancelled again, because the target branch has not moved."""
+    for context in contexts:
+        with suppress(StaleLease):
+            checkpoint.save(context, cancel.KEY, None)

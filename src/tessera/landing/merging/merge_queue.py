@@ -4,11 +4,15 @@ Each waiting branch has its own thread. One thread at a time merges and checks a
 other threads wait for their results. The queue is kept only in memory: after a crash, the target branch's
 history shows what was merged.
 
+Such files merge without a conflict, but the migration tool then refuses them, or applies them in any order.
+
 Why: docs/decisions/coding-agents.md#the-merge-queue
 """
 
 from __future__ import annotations
 
+import posixpath
+import re
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
@@ -19,6 +23,7 @@ from typing import Final
 import msgspec
 
 from tessera.changes.calls import call_in
+from tessera.changes.names import Cause
 from tessera.changes.problems import Kind
 from tessera.changes.stored import Advance, Checked, Landed
 from tessera.core.errors import RateLimited, TesseraError, Unavailable
@@ -27,7 +32,7 @@ from tessera.core.runtime import Runtime
 from tessera.landing.gates import findings
 from tessera.landing.lifecycle import tasks
 from tessera.landing.lifecycle.outcomes import NeedsChanges, Outcome, Postponed, Redundant
-from tessera.landing.merging import advances, branch_check, check_gaps, gating, migrations, rival_attempts
+from tessera.landing.merging import branch_check, check_gaps, destinations, gating, rival_attempts
 from tessera.landing.merging.approvals import hold_for_approval, hold_git_programs
 from tessera.landing.merging.branch_check import BranchCheck
 from tessera.landing.merging.candidate import Candidate
@@ -41,8 +46,8 @@ from tessera.repository import blockers
 from tessera.repository.blockers import Blocked
 from tessera.repository.checks.checker import Checker
 from tessera.repository.checks.results import CheckFailure, CheckResult
-from tessera.repository.git import provenance
-from tessera.repository.git.command import GitError, GitKilled
+from tessera.repository.git import provenance, trees
+from tessera.repository.git.command import Git, GitError, GitKilled
 from tessera.repository.git.repository import Repository
 from tessera.repository.message_levels import Detail
 from tessera.repository.processes.launcher import never
@@ -52,6 +57,11 @@ from tessera.worker import Failed, Stopped
 WAKE_SECONDS: Final = 0.2  # how soon a waiting thread notices its result
 STORE_RETRY_SECONDS: Final = 1.0
 MERGES_KEPT_MAX: Final = 1_000
+# Such as `0002_a.py`, `V1.2__a.sql`, or the directory in `20240101_a/migration.sql`.
+_NUMBERED: Final = re.compile(r"([a-z]|version)?(\d+(?:[._-]\d+)*)[_.-]\D", re.IGNORECASE)
+_MIGRATION: Final = re.compile(r"migrat|alembic|drizzle|flyway|liquibase|evolutions|\.sql$", re.IGNORECASE)
+_PARENT: Final = re.compile(r"""^down_revision\b[^=\n]*= *["'](\w+)""", re.MULTILINE)
+_Position = tuple[str, object]  # a directory, and a place in its sequence
 
 
 @dataclass
@@ -240,7 +250,7 @@ class MergeQueue:
             work = candidate.work
             commit = base.tip and provenance.landed_as(git, work.commit, base.tip, *work.bases)
             commit = base.commit if candidate.is_unchanged else commit
-            advance = advances.read_advance(candidate.context)
+            advance = destinations.read_advance(candidate.context)
             if advance and base.tip and git.is_ancestor(advance.commit, base.tip):
                 commit = advance.commit
             if commit and self._ticks.is_missing(base.commit, candidate):
@@ -323,7 +333,7 @@ class MergeQueue:
         merged = self._merged[tip, work.commit]
         if not candidate.task.children and not git.changed_files(tip, merged):
             return Redundant()
-        if clash := migrations.migration_clash(git, candidate, tip, merged):
+        if clash := migration_clash(git, candidate, tip, merged):
             return clash
         held = gating.hold_at_gates(self._repository, candidate, tip, merged)
         return held or hold_git_programs(self._repository, candidate, tip, merged) or merged
@@ -434,16 +444,16 @@ class MergeQueue:
                 tested = check_gaps.report(self._repository, base, commit, batch.result)
                 advance = msgspec.structs.replace(advance, tested=tested)
             if call_in(candidate.task.brief).change:
-                advance = advances.with_files(self._repository.clone.git, advance)
-            advances.save_advance(candidate.context, advance)
+                advance = destinations.with_files(self._repository.clone.git, advance)
+            destinations.save_advance(candidate.context, advance)
             base = commit
-        if lost := [each for each in group if not advances.announce_move(each.context, batch.tips[each])]:
-            advances.retract_moves(each.context for each in group)
+        if lost := [each for each in group if not destinations.announce_move(each.context, batch.tips[each])]:
+            destinations.retract_moves(each.context for each in group)
             self._decide(lost, Postponed())
         elif any(
             rival_attempts.is_contested(self._repository.clone.git, c, self._destination) for c in group
         ):
-            advances.retract_moves(each.context for each in group)
+            destinations.retract_moves(each.context for each in group)
             self._decide(group, Postponed(self._runtime.uniform(0.2, 2)))
         elif batch.tip == batch.base.tip or self._move_target(batch):
             self._checker.note_target(batch.result or CheckResult())
@@ -460,10 +470,10 @@ class MergeQueue:
         except (Blocked, Failed) as error:
             is_unknown = isinstance(error, Blocked) and error.kind is Kind.REMOTE  # the push may have arrived
             if not is_unknown:
-                advances.retract_moves(contexts)
+                destinations.retract_moves(contexts)
             raise
         if not has_moved:
-            advances.retract_moves(contexts)
+            destinations.retract_moves(contexts)
         return has_moved
 
     @contextmanager
@@ -534,3 +544,41 @@ def _ids(group: Sequence[Candidate]) -> list[str]:
 
 def _any_withdrawn(group: Sequence[Candidate]) -> bool:
     return any(candidate.is_withdrawn for candidate in group)
+
+
+def migration_clash(git: Git, candidate: Candidate, tip: str, merged: str) -> NeedsChanges | None:
+    """Return the request to renumber, if merging `candidate` onto `tip` gives two migrations one position.
+
+    Only migrations that the change's author has not seen count, so a deliberate duplicate goes back once.
+    """
+    own = dict(_added(git, tip, merged))
+    if not own:
+        return None
+    start = git.text("merge-base", tip, candidate.work.commit, exit_codes=(0, 1))
+    seen = trees.files(git, candidate.work.commit)
+    others = (
+        {position: path for path, position in _added(git, start, tip) if path not in seen} if start else {}
+    )
+    pairs = [f"- {path}, like {others[position]}" for path, position in own.items() if position in others]
+    if not pairs:
+        return None
+    why = (
+        "Another change has landed meanwhile, and these migrations now have the same number or parent:\n"
+        + "\n".join(pairs)
+        + "\nRenumber yours to follow it, and update whatever refers to them. Do not change the other."
+    )
+    return NeedsChanges(why.encode(errors="replace").decode(), Cause.CONFLICT)
+
+
+def _added(git: Git, before: str, after: str) -> Iterator[tuple[str, _Position]]:
+    """Yield the migrations that are new in `after`, each with its position."""
+    added = (path for path, (old, _) in trees.differences(git, before, after).items() if not old)
+    for path in filter(_MIGRATION.search, added):
+        text = git.text("cat-file", "blob", f"{after}:{path}") if path.endswith(".py") else ""
+        if parent := _PARENT.search(text):
+            yield path, (posixpath.dirname(path), parent[1])
+            continue
+        for directory, name in map(posixpath.split, (path, posixpath.dirname(path))):
+            if found := _NUMBERED.match(name):
+                yield path, (directory, (found[1], *map(int, re.findall(r"\d+", found[2]))))
+                break

@@ -42,7 +42,7 @@ from tessera.landing.lifecycle.work import (
     title_of,
     work_in,
 )
-from tessera.landing.merging import advances, branch_check, rival_attempts
+from tessera.landing.merging import branch_check, destinations, rival_attempts
 from tessera.landing.merging.candidate import Candidate, with_reply
 from tessera.landing.merging.destinations import Destination
 from tessera.queue.models import Lease
@@ -342,7 +342,7 @@ def _landed_line(candidate: Candidate, landed: Landed, task_ids: Iterable[str]) 
     amount = amount_text(sum(filter(None, costs)))
     cost = total_text(f", ${amount}", costs.count(None)) if any(costs) else ""
     title = tasks.with_id(candidate.title, candidate.task)
-    advance = advances.read_advance(candidate.context)
+    advance = destinations.read_advance(candidate.context)
     gaps = "".join(f"\n  {gap}" for gap in advance.tested.gaps) if advance else ""
     line = f"landed: {title} ({files:,} file{'' if files == 1 else 's'}{cost})"
     return line + _worth_reading_text(landed) + gaps
@@ -399,7 +399,7 @@ def _worth_reading_text(landed: Landed) -> str:
 
 def _landed_span(landed: Landed, repository: Repository, candidate: Candidate) -> tuple[str, str]:
     """Return two commits whose difference is the change that has landed."""
-    advance = advances.read_advance(candidate.context)
+    advance = destinations.read_advance(candidate.context)
     work = candidate.work
     parent = f"{landed.landed}^"
     if advance and advance.base != advance.commit == landed.landed and not advance.only_ticks:

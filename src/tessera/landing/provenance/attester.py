@@ -26,9 +26,9 @@ from tessera.core.times.timestamps import rfc3339_uncached
 from tessera.landing.lifecycle import commit_message, tasks
 from tessera.landing.lifecycle.commit_message import trailers_of
 from tessera.landing.lifecycle.work import Work, returned_in, stored_output, work_in
-from tessera.landing.merging import advances
+from tessera.landing.merging import destinations
 from tessera.landing.merging.candidate import Candidate
-from tessera.landing.provenance import archive, signing, statement
+from tessera.landing.provenance import archive, statement
 from tessera.landing.provenance.statement import Approval, Method, Predicate, Receipt, Run, Statement, Task
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
@@ -127,9 +127,9 @@ class Attester:
         files = sorted(self._outbox.glob("*.json"))
         if not files:
             return
-        secret = signing.private_key()
-        signed = {file: signing.sign(file.read_bytes(), secret) for file in files}
-        copies = {file.stem + archive.PORTABLE: signing.without_key_id(signed[file]) for file in files}
+        secret = statement.private_key()
+        signed = {file: statement.sign(file.read_bytes(), secret) for file in files}
+        copies = {file.stem + archive.PORTABLE: statement.without_key_id(signed[file]) for file in files}
         archive.add(self._git, {file.name: signed[file] for file in files} | copies)
         for file in files:
             file.unlink(missing_ok=True)
@@ -171,7 +171,7 @@ def _statement_for(
         _fetch_head(repository, landed.head)
         method = "pull-request"
         base = _base_of_pull_request(git, commit, landed.head)
-    elif (advance := advances.read_advance(candidate.context)) and advance.commit == commit:
+    elif (advance := destinations.read_advance(candidate.context)) and advance.commit == commit:
         if advance.check:
             check = Run(redact(advance.check), advance.tested.result, advance.tip)
         if advance.base != commit:

@@ -15,7 +15,7 @@ import msgspec
 
 from tessera.core.documents import lenient
 from tessera.core.errors import InvalidRequest, NotFound
-from tessera.landing.provenance import archive, signing, statement
+from tessera.landing.provenance import archive, statement
 from tessera.landing.provenance.statement import Receipt, Statement
 from tessera.library import Tessera
 from tessera.repository.git.command import Git, GitError, environment
@@ -80,14 +80,14 @@ def verify(
     git = Git(None, directory, environment() | _UNALTERED, settings=("core.commitGraph=false",))
     try:
         commits = _commits(git, revision)
-        trusted = signing.trusted_keys(git, given_keys)
+        trusted = statement.trusted_keys(git, given_keys)
         index = archive.index(git)
         with closing(Objects(git)) as objects:
             verifier = _Verifier(objects, index, trusted, store)
             verdicts = verifier.verify_all(commits)
     except (GitError, FileNotFoundError) as error:
         raise InvalidRequest(f"cannot verify {revision} in {directory}: {error}") from None
-    pin = "add it to --trust:" if given_keys else f"trust it: git config --add {signing.SETTING}"
+    pin = "add it to --trust:" if given_keys else f"trust it: git config --add {statement.SETTING}"
     advice = [
         f"if `tessera signing-key` prints this key on a machine that lands your work, {pin} {key}"
         for key in sorted(verifier.signers - trusted.keys())
@@ -160,7 +160,7 @@ class _Verifier:
         for commit in others:
             for blobs in self._index[commit].values():
                 with suppress(Tampered, ValueError, msgspec.DecodeError):
-                    payload = signing.unverified_payload(self._objects.read(blobs[0], "blob"))
+                    payload = statement.unverified_payload(self._objects.read(blobs[0], "blob"))
                     if not parts.isdisjoint(msgspec.json.decode(payload, type=Statement).predicate.commits):
                         yield commit
 
@@ -174,7 +174,7 @@ class _Verifier:
 
     def _open(self, blob: str, commit: str, tree: str) -> Signed:
         try:
-            payload, key = signing.open_envelope(self._objects.read(blob, "blob"))
+            payload, key = statement.open_envelope(self._objects.read(blob, "blob"))
         except ValueError as error:
             raise _Invalid(error) from None
         self.signers.add(key)

@@ -12,7 +12,7 @@ import msgspec
 from tessera.core.limits import SECOND_US
 from tessera.landing.lifecycle.prompt_text import MAY_NEED_NO_CHANGE, quoted
 from tessera.landing.lifecycle.pull_request_state import State
-from tessera.landing.pull_requests import addressing, texts
+from tessera.landing.pull_requests import texts
 from tessera.queue.models import Note
 from tessera.repository.forges.model import (
     Check,
@@ -109,20 +109,20 @@ def unhandled_feedback(
     dismissed = _names(activity, "dismissed")
     for name, comment in comments.items():
         # Bots update their summaries after each push, so their edits do not count.
-        version = "" if addressing.is_bot(comment.author) else texts.digest(comment.body)[:6]
+        version = "" if texts.is_bot(comment.author) else texts.digest(comment.body)[:6]
         # An approval's bare name records that its verdict was seen, not its text.
         is_approval = name in approving and name.startswith("r")
         key = f"{name}:{version}" if version or is_approval else name
         is_old = f"{name}:{version}" in handled or (name in handled and not is_approval)
-        if is_old or not addressing.reaches_agent(forge, comment, listed):
+        if is_old or not texts.reaches_agent(forge, comment, listed):
             continue
         if name in dismissed:
             found.dismissed[key] = comment
             continue
-        if name in approving or addressing.is_for_others(forge, comment):
+        if name in approving or texts.is_for_others(forge, comment):
             found.remarks.add(key)
-        word = addressing.word_in(comment.body)
-        if word in (addressing.RETRY, addressing.ACCEPT):
+        word = texts.word_in(comment.body)
+        if word in (texts.RETRY, texts.ACCEPT):
             found.commands[key] = word
             continue
         is_edited = any(each.startswith(f"{name}:") for each in handled)
@@ -196,7 +196,7 @@ def describe_failures(forge: Forge, failed: Sequence[Check]) -> str:
 def _quotation(forge: Forge, comment: Comment, verb: str, comments: dict[str, Comment]) -> str:
     place = ":".join(str(part) for part in (comment.path, comment.line) if part)
     side = " (a line of the old version)" if comment.is_on_old_side else ""
-    text = addressing.without_prefix(without_untrusted(comment, [*comments.values()], forge.is_trusted))
+    text = texts.without_prefix(without_untrusted(comment, [*comments.values()], forge.is_trusted))
     text = text if len(text) <= COMMENT_CHARS_MAX else f"{text[:COMMENT_CHARS_MAX]}\n[truncated]"
     return quoted(f"{comment.author} {verb}{f' on {place}{side}' if place else ''}:", text)
 

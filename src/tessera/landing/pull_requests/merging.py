@@ -14,7 +14,7 @@ from tessera.core.limits import SECOND_US
 from tessera.landing.lifecycle.agent_checkpoint import ALREADY_LANDED
 from tessera.landing.lifecycle.commit_message import with_trailers
 from tessera.landing.lifecycle.outcomes import Outcome, Postponed
-from tessera.landing.merging import advances
+from tessera.landing.merging import destinations
 from tessera.landing.merging.merge_commits import message_of
 from tessera.landing.pull_requests import activity, texts
 from tessera.landing.pull_requests.activity import Activity
@@ -86,7 +86,7 @@ def _merge(visit: Visit, seen: Activity, action: Action) -> Outcome | str | None
         return Postponed()
     state.earlier_entry = seen.queue_entry.id if seen.queue_entry else None
     visit.save()
-    if not advances.announce_move(visit.context, head):
+    if not destinations.announce_move(visit.context, head):
         return Postponed()
     sources = [(SOURCE_TRAILER, commit) for commit in visit.sources]
     message = with_trailers(texts.without_actions(message_of(visit.candidate)), sources)
@@ -94,7 +94,7 @@ def _merge(visit: Visit, seen: Activity, action: Action) -> Outcome | str | None
         if visit.forge.merge(pull_request.number, head, _strategy(visit, seen, tip), message):
             return None
     except MergeRefused as refusal:
-        advances.retract_moves([visit.context])
+        destinations.retract_moves([visit.context])
         if refusal.is_behind and merged != head:
             if branches.push(merged, pull_request.branch, head):
                 visit.set_head(merged)
@@ -103,7 +103,7 @@ def _merge(visit: Visit, seen: Activity, action: Action) -> Outcome | str | None
         state.refusals = min(state.refusals + 1, REFUSALS_COUNTED_MAX)
         state.refusal = str(refusal)
         return _wait_after_refusal(visit, action)
-    advances.retract_moves([visit.context])  # closing the pull request takes it out of the forge's queue
+    destinations.retract_moves([visit.context])  # closing the pull request takes it out of the forge's queue
     state.offered_head = head
     awaited = Awaited.MERGE_QUEUE if seen.rules.has_merge_queue else Awaited.MERGE
     return visit.wait(awaited, visit.now_us + int(visit.services.settings.poll_seconds * SECOND_US))

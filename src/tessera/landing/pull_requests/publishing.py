@@ -21,7 +21,7 @@ from tessera.landing.merging.gating import hold_at_gates
 from tessera.landing.merging.merge_commits import message_of
 from tessera.landing.pull_requests import activity, texts
 from tessera.landing.pull_requests.activity import Activity
-from tessera.landing.pull_requests.addressing import ACCEPT, COMMAND_PREFIX
+from tessera.landing.pull_requests.texts import ACCEPT, COMMAND_PREFIX
 from tessera.landing.pull_requests.visit import Visit
 from tessera.repository.forges.model import PullRequest
 from tessera.repository.git import provenance

@@ -22,7 +22,7 @@ from tessera.landing.merging.approvals import hold_for_acceptance
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.destinations import Destination
 from tessera.landing.merging.pipeline import QUESTION_CHARS_MAX, Stage
-from tessera.landing.pull_requests import activity, merging, publishing, rounds, target_ci, texts
+from tessera.landing.pull_requests import activity, merging, publishing, rounds, texts
 from tessera.landing.pull_requests.branch import Branches, describe_conflicts
 from tessera.landing.pull_requests.ci import Problem
 from tessera.landing.pull_requests.reconcile import Action, Do, Situation, next_action
@@ -174,7 +174,7 @@ class PullRequestTarget:
             return current.ask(action.problems)
         current.withdraw_question()
         if action.do is Do.UPDATE:
-            return target_ci.merge_repaired_target(visit, observed.pull_request)
+            return rounds.merge_repaired_target(visit, observed.pull_request)
         return self._perform(visit, seen, action)
 
     def _perform(self, visit: Visit, seen: Situation, action: Action) -> Outcome:

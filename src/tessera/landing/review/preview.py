@@ -1,4 +1,7 @@
-"""Prepare what reviewers see: a trial merge of the branch, its task, and what earlier reviews have said."""
+"""Prepare what reviewers see: a trial merge of the branch, its task, and what earlier reviews have said.
+
+`tessera.team.agents.reviewer` implements it.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +9,7 @@ import hashlib
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
 import msgspec
 from msgspec.structs import replace
@@ -289,3 +292,43 @@ def _earlier_comments(candidate: Candidate) -> tuple[str, ...]:
 def _cut(text: str, size: int) -> str:
     start = fitted(text, size)
     return text if start == text else f"{start}… [truncated]"
+
+
+class Reviewer(Protocol):
+    """An agent that gives a verdict on a change."""
+
+    name: str  # for display: its program and model
+
+    def seconds_until_available(self, queue: str) -> float:
+        """Return the seconds to wait before it can review work from `queue`, or 0 if it can now."""
+
+    def review(
+        self,
+        candidate: Candidate,
+        preview: Preview,
+        save: Callable[[Verdict], object],
+        poll: Callable[[], None],
+    ) -> None:
+        """Judge the trial merge `preview`, and pass the verdict to `save`.
+
+        `poll` is called regularly, and stops the agent by raising an exception.
+
+        Raises:
+            ReviewFailed: The program failed, and may succeed next time.
+            Blocked: The program or its sandbox cannot start, or it needs a login or credit.
+            GaveUp: The time or the budget is spent, or no verdict could be parsed after several tries.
+            Limited: The reviewer's account has reached its usage limit, or no budget is left for now.
+            Stopped: The worker is shutting down.
+        """
+
+
+class ReviewFailed(Exception):
+    """The reviewer's program failed, and may succeed next time."""
+
+
+class GaveUp(Exception):
+    """The reviewer agent produced no verdict, and retrying would not help. Users see the message."""
+
+
+class Limited(Exception):
+    """The agent's account has reached its usage limit, or the agent has used up its share of a budget."""

@@ -44,7 +44,7 @@ from tessera.landing.lifecycle.work import fitted
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.destinations import Destination
 from tessera.landing.review import preview, unchecked
-from tessera.landing.review.reviewer import GaveUp, Limited, Reviewer, ReviewFailed
+from tessera.landing.review.preview import GaveUp, Limited, Reviewer, ReviewFailed
 from tessera.repository import blockers
 from tessera.repository.blockers import Blocked
 from tessera.repository.git import provenance

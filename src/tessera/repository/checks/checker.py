@@ -1,19 +1,29 @@
 """Run the user's check command on a commit, in a freshly prepared worktree.
 
 The latest results are kept in the state directory, so that the same files are not checked again.
+
+Variables make every Python and Node process load a file from `observers/`. In a test runner, that records
+each result, and removes the variables before any test sees them. Other runners supply JUnit files.
+
+Why: docs/decisions/coding-agents.md#a-check-returns-its-tests
 """
 
 from __future__ import annotations
 
 import hashlib
+import json
+import os
+import posixpath
 import shlex
-from collections.abc import Callable, Collection, Iterator, Sequence
+import shutil
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from signal import SIGKILL
 from typing import Final
 
+import junitparser
 import msgspec
 from msgspec.structs import replace
 
@@ -23,10 +33,10 @@ from tessera.core.error_causes import error_summary
 from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.core.text.safe_text import shortened
+from tessera.repository import untrusted_files
 from tessera.repository.blockers import Blocked
-from tessera.repository.checks import known_failures
-from tessera.repository.checks.observation import Observation
-from tessera.repository.checks.results import CheckResult, PartResult, Status, abridged
+from tessera.repository.checks import results
+from tessera.repository.checks.results import CheckResult, PartResult, Status, Test, abridged
 from tessera.repository.config import Part
 from tessera.repository.git import submodules
 from tessera.repository.git.command import GitError, GitKilled
@@ -37,7 +47,8 @@ from tessera.repository.message_levels import Detail, step
 from tessera.repository.processes.launcher import never
 from tessera.repository.sandbox import allowed_hosts
 from tessera.repository.sandbox.blocked_hosts import NONE_BLOCKED
-from tessera.repository.workspace.installation_pool import Pool, Reuse
+from tessera.repository.transcript import recording
+from tessera.repository.workspace.installations import Pool, Reuse
 from tessera.repository.workspace.workspaces import SetupFailed, Workspaces
 from tessera.worker import Failed, Stopped
 
@@ -45,6 +56,10 @@ FLAKY_TESTS_MAX: Final = 10
 SHOWN_CHARS: Final = 100  # of a command or a title in a progress line
 Examine = Callable[[Worktree, CheckResult], object]
 RESULTS_KEPT_MAX: Final = 100
+RESULTS_BYTES_MAX: Final = 100_000_000  # of one file
+_OBSERVERS: Final = Path(__file__).with_name("observers")
+_RESULTS: Final = "results"  # a directory with a file for each run of a test runner
+_ENVIRONMENTS: Final = ("*/lib/python*/site-packages", "*/*/lib/python*/site-packages")
 
 
 def label_for(titles: Sequence[str]) -> str:
@@ -111,7 +126,7 @@ class Checker:
         """
         repository = self._repository
         with locked(repository.clone.state / "result.lock"):  # another process may be checking these files
-            known = known_failures.read_known_failures(repository.clone.state).failing
+            known = results.read_known_failures(repository.clone.state).failing
             branches = (repository.target, repository.parent_branch)
             excused = frozenset(excused).union(*(known.get(name, ()) for name in branches))
             earlier = self.stored(commit)
@@ -154,9 +169,7 @@ class Checker:
         """Remember the tests that fail in `result` as the target branch's."""
         if result.parts:
             repository = self._repository
-            known_failures.record_failures(
-                repository.clone.state, repository.target, result.named(Status.FAILED)
-            )
+            results.record_failures(repository.clone.state, repository.target, result.named(Status.FAILED))
 
     def _run_in(
         self,
@@ -291,3 +304,94 @@ def _result_path(workspaces: Workspaces, commit: str) -> Path:
     settings = (workspace, sandbox, hosts, landing.check, landing.junit, float(landing.timeout_seconds))
     digest = hashlib.sha256(msgspec.json.encode((clone.git.tree(commit), settings))).hexdigest()
     return clone.state / "checks" / f"{digest}.json"
+
+
+class Observation:
+    """Collects the tests that one run of one part of the check reports."""
+
+    def __init__(self, root: Path, part: Part, scratch: Path, junit: Sequence[str] = ()) -> None:
+        """Observe `part` in the files at `root`. Its command must be able to write to `scratch`."""
+        self._root = root
+        self._part = part
+        self._scratch = scratch.parent
+        self._name = f"{scratch.name}/tessera-tests"
+        self._directory = scratch / "tessera-tests"
+        self._junit = junit
+        self._old_reports = self._reports()
+
+    def start(self, env: Mapping[str, str], excused: Collection[str] = ()) -> dict[str, str]:
+        """Return the variables to add to the command's environment `env`.
+
+        Runners continue past the failures of the tests named in `excused`, so that later steps run.
+        """
+        settings = {"root": os.path.realpath(self._root), "excused": sorted(excused)}
+        files = {
+            name: (_OBSERVERS / name).read_bytes() for name in ("sitecustomize.py", "node.cjs", "vitest.mjs")
+        }
+        files["settings.json"] = json.dumps(settings).encode()
+        if shutil.which("node", path=env.get("PATH")):
+            files["bin/node"] = (_OBSERVERS / "node.sh").read_bytes()
+        untrusted_files.remove(self._scratch, self._name)
+        for name, content in files.items():
+            untrusted_files.write(self._scratch, f"{self._name}/{name}", content, mode=0o700)
+        preload = json.dumps(str(self._directory / "node.cjs"), ensure_ascii=False)
+        return {
+            "PATH": os.pathsep.join([str(self._directory / "bin"), *os.get_exec_path(env)]),
+            "PYTHONPATH": os.pathsep.join(filter(None, (str(self._directory), env.get("PYTHONPATH")))),
+            "NODE_OPTIONS": f"--require {preload} {env.get('NODE_OPTIONS', '')}".strip(),
+        }
+
+    def mark_environments(self) -> None:
+        """Make a worktree's virtual environments load the observer even if the command sets PYTHONPATH."""
+        quoted = ascii(str(self._directory))
+        line = f"import os, sys; {quoted} in os.environ.get('PATH', '') and sys.path.insert(0, {quoted})\n"
+        for start in {self._root, self._root / self._part.directory}:
+            for path in (path for pattern in _ENVIRONMENTS for path in start.glob(pattern)):
+                with suppress(OSError):  # it is behind a link
+                    name = path.relative_to(self._root) / "tessera_tests.pth"
+                    untrusted_files.write(self._root, name, line.encode())
+
+    def tests(self) -> tuple[Test, ...] | None:
+        """Return the tests that have run, or None if no runner has reported any results."""
+        names = sorted(untrusted_files.names(self._scratch, f"{self._name}/{_RESULTS}"))
+        reports = [path for path, mark in self._reports().items() if self._old_reports.get(path) != mark]
+        if not (names or reports):
+            return None
+        found = [test for name in names for test in self._recorded(name)]
+        observed = set(map(_outcome, found))  # a runner may be observed and write a file too
+        observed |= {(_outcome(test)[0], Status.SKIPPED) for test in found if test.is_excused}
+        found += (test for path in reports for test in self._reported(path) if _outcome(test) not in observed)
+        redact = recording.current().redact
+        return tuple(msgspec.structs.replace(test, name=redact(test.name)) for test in found)
+
+    def _recorded(self, name: str) -> Iterator[Test]:
+        content = untrusted_files.read(self._scratch, f"{self._name}/{_RESULTS}/{name}", RESULTS_BYTES_MAX)
+        for line in (content or b"").splitlines():
+            with suppress(msgspec.MsgspecError):  # a runner was killed while it wrote
+                yield msgspec.json.decode(line, type=Test)
+
+    def _reports(self) -> dict[Path, int]:
+        """Map the JUnit files, relative to the root, to the times of their last change."""
+        start = self._root / self._part.directory
+        paths = sorted(
+            path.relative_to(self._root) for pattern in self._junit for path in start.glob(pattern)
+        )
+        return {
+            path: found.st_ctime_ns for path in paths if (found := untrusted_files.status(self._root, path))
+        }
+
+    def _reported(self, path: Path) -> Iterator[Test]:
+        content = untrusted_files.read(self._root, path, RESULTS_BYTES_MAX) or b""
+        directory = self._part.directory
+        with suppress(SyntaxError, junitparser.JUnitXmlError):
+            report = junitparser.JUnitXml.fromstring(content)
+            outside_suites = report.iterchildren(junitparser.TestCase)
+            for case in [*outside_suites, *(case for suite in report for case in suite)]:
+                has_ended = Status.PASSED if case.is_passed else Status.FAILED
+                status = Status.SKIPPED if case.is_skipped else has_ended
+                name = "::".join(filter(None, (directory.strip("."), case.classname, case.name)))
+                yield Test(name, status, posixpath.normpath(path.parent))
+
+
+def _outcome(test: Test) -> tuple[str, Status]:
+    return test.name.rpartition("::")[2], test.status

@@ -28,10 +28,10 @@ from tessera.core.locations.checkout_update import Update
 from tessera.core.runtime import Runtime
 from tessera.core.system.disk_writes import sync_directory, write_atomically
 from tessera.repository.blockers import Blocked
-from tessera.repository.git import checkout_files, checkout_locks, checkout_recovery
+from tessera.repository.git import checkout_files, checkout_recovery
 from tessera.repository.git.checkout import HEADS, Checkout
 from tessera.repository.git.checkout_files import CheckoutFiles, Edited, Staging, changes_between, flush
-from tessera.repository.git.checkout_locks import Busy
+from tessera.repository.git.checkout_recovery import Busy
 from tessera.repository.git.clone import SNAPSHOT_REFS, Clone
 from tessera.repository.git.command import DISK_FULL, NETWORK_SECONDS, GitError, GitKilled
 
@@ -60,7 +60,7 @@ class TargetBranch:
             self._require_no_obstacle(self._find_worktree(), before, after, removed)
         except Blocked:
             worktree = self._find_worktree()
-            if self._is_at(before) and not checkout_locks.has_writer(self._worktrees_to_lock(worktree)):
+            if self._is_at(before) and not checkout_recovery.has_writer(self._worktrees_to_lock(worktree)):
                 self._require_no_obstacle(
                     worktree, before, after, removed
                 )  # a git command may have been running
@@ -80,7 +80,7 @@ class TargetBranch:
                     return False
                 self.clone.export_commit(after)
                 update = self._begin(before, after)
-                has_moved = checkout_locks.retry_while_busy(
+                has_moved = checkout_recovery.retry_while_busy(
                     lambda: self._attempt_update(update, removed, staged, lock), self.runtime
                 )
         except Busy as busy:
@@ -107,7 +107,7 @@ class TargetBranch:
         worktree = self._find_worktree()
         staging = staged(worktree, *worktree.settings()) if worktree else None
         branch_locks = checkout_recovery.branch_locks(self.checkout, self.name)
-        with checkout_locks.hold_locks(self._worktrees_to_lock(worktree), self.runtime, branch_locks):
+        with checkout_recovery.hold_locks(self._worktrees_to_lock(worktree), self.runtime, branch_locks):
             if self._find_worktree() != worktree or (
                 worktree and staging and worktree.settings() != staging.settings
             ):
@@ -230,7 +230,7 @@ class TargetBranch:
             Kind.CHECKOUT, f"{self.name} is checked out in {root}, which is missing: restore that worktree"
         )
 
-    def _worktrees_to_lock(self, worktree: CheckoutFiles | None) -> checkout_locks.Worktrees:
+    def _worktrees_to_lock(self, worktree: CheckoutFiles | None) -> checkout_recovery.Worktrees:
         """Return the worktrees to lock. While none has the branch checked out, each could switch to it."""
         return {worktree.git_dir: worktree.root} if worktree else self.checkout.worktrees()
 

@@ -6,6 +6,8 @@ files.
 An editable install (`pip install -e`) also points at the checkout. Tests in a worktree would import the
 checkout's code, so they would pass even if the branch were broken. To prevent that, the worktree's source
 directories are put first on `PYTHONPATH`.
+
+A cache persists after the worktrees are removed.
 """
 
 from __future__ import annotations
@@ -13,10 +15,12 @@ from __future__ import annotations
 import os
 import re
 import shutil
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
+
+from tessera.repository import untrusted_files
 
 # These would direct git commands in a worktree to another repository.
 _GIT_LOCATIONS: Final = re.compile(
@@ -138,3 +142,37 @@ def _import_paths(packages: Path) -> Iterator[Path]:
         for file in filter(Path.is_file, sorted(packages.glob("__editable__*_finder.py"))):
             for mapping in _MAPPING.findall(file.read_text(errors="replace")):
                 yield from (Path(path).resolve().parent for path in _TOP_LEVEL.findall(mapping))
+
+
+def cache_variables(state: Path, names: Iterable[str]) -> dict[str, str]:
+    """Return a `TESSERA_CACHE_NAME` environment variable for each cache, set to the cache's path."""
+    return {f"TESSERA_CACHE_{name.upper().replace('-', '_')}": str(_path(state, name)) for name in names}
+
+
+def cache_directories(state: Path, names: Iterable[str]) -> list[Path]:
+    """Return the paths of the shared build caches in `names`, under the state directory `state`."""
+    return [_path(state, name) for name in names]
+
+
+def link_caches(state: Path, caches: Mapping[str, str], worktree: Path) -> list[str]:
+    """Create the shared cache directories, and link them into `worktree`. Return the links' paths.
+
+    `caches` maps each cache's name to a path in the worktree. A file that already exists at that path is not
+    replaced.
+    """
+    linked = []
+    for name, relative in caches.items():
+        cache = _path(state, name)
+        cache.mkdir(parents=True, exist_ok=True)
+        if relative and untrusted_files.make_parents(worktree, relative):
+            with untrusted_files.parent_of(worktree, relative) as (directory, link):
+                with suppress(FileExistsError):
+                    os.symlink(cache, link, dir_fd=directory)
+                with suppress(OSError):  # it is not a link
+                    if os.readlink(link, dir_fd=directory) == str(cache):
+                        linked.append(str(Path(relative)))
+    return linked
+
+
+def _path(state: Path, name: str) -> Path:
+    return state / "caches" / name

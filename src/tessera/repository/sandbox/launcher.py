@@ -19,7 +19,7 @@ from tessera.repository.config import Workspace
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.state_directory import homes, signing_directory
 from tessera.repository.git.worktree import Worktree
-from tessera.repository.processes import caches, strays
+from tessera.repository.processes import environment, strays
 from tessera.repository.processes.launcher import NO_VARIABLES, Command, Launcher
 from tessera.repository.sandbox import allowed_hosts, home, package_settings, policy, siblings, toolchains
 from tessera.repository.sandbox.backend import PYTHON
@@ -156,7 +156,7 @@ class SandboxLauncher(Launcher):
         home.add_links(self.home, real_home, [*read, *write])
         temporary.mkdir(exist_ok=True)
         git_read, git_write = self.worktree.agent.sandbox_paths()
-        shared = caches.cache_directories(self._repository.clone.state, self._settings.caches)
+        shared = environment.cache_directories(self._repository.clone.state, self._settings.caches)
         private = [real_home, checkout.root, *(real_home / name for name in toolchains.CREDENTIALS)]
         parts = (part for known in PROGRAMS.values() for part in known.directories if part.logins)
         private += [part.path(os.environ).absolute() for part in parts]  # they also hold conversations

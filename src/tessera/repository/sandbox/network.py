@@ -29,10 +29,9 @@ from typing import Final
 import psutil
 
 from tessera.repository.permissions.hosts import LOCALHOST, AllowList, Endpoint
-from tessera.repository.sandbox import connections
+from tessera.repository.sandbox import proxy as connections
 from tessera.repository.sandbox.backend import PYTHON
-from tessera.repository.sandbox.connections import Blocked, Resolver, Streams
-from tessera.repository.sandbox.proxy import USER, Proxy
+from tessera.repository.sandbox.proxy import USER, Blocked, Proxy, Resolver, Streams
 
 # Above the ports that Linux assigns by default, so it is unlikely to be a port that must be forwarded.
 PROXY: Final = Endpoint("127.0.0.1", 61_080)

@@ -1,36 +1,36 @@
-"""Record the transcript of a task attempt, and send it to the store in the background.
+"""Record what agents, setup commands, hooks and checks do, without secrets, in a task's transcript.
 
 `attempt` starts a `Recorder`, which redacts secrets and passes entries to an `Outbox` for sending. `current`
 finds it in a context variable, so asyncio tasks and `asyncio.to_thread` calls inherit it.
+
+A secret is recognized only when it is whole. An incomplete line is therefore held back until the rest
+arrives. Truncation can also split a secret, so the edges of the omitted text are searched too.
 """
 
 from __future__ import annotations
 
+import json
+import os
+import shlex
 import threading
+from codecs import getincrementaldecoder
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
-from typing import IO, TYPE_CHECKING, Any, Final
+from typing import IO, TYPE_CHECKING, Any, Final, NamedTuple
 from weakref import WeakKeyDictionary
 
 from msgspec import structs
 
 from tessera.core import limits
-from tessera.core.credentials.redaction import Redactor
+from tessera.core.credentials.redaction import Redactor, excerpt, unfinished_key
 from tessera.core.errors import InvalidRequest, RateLimited, StaleLease, Unavailable
 from tessera.core.limits import TRANSCRIPT_LABEL_CHARS_MAX
 from tessera.core.loggers import logger
 from tessera.core.text import text_sizes
-from tessera.core.text.safe_text import shortened
+from tessera.core.text.safe_text import shortened, strip_escapes
 from tessera.queue.transcripts.models import EntryKind, NewTranscriptEntry
-from tessera.repository.transcript.text_buffer import (
-    KEPT_CHARS,
-    WINDOW_CHARS,
-    FileReader,
-    TextBuffer,
-    size_of,
-)
 
 if TYPE_CHECKING:
     from tessera.worker import Context
@@ -40,6 +40,9 @@ Append = Callable[[int, list[dict[str, Any]]], object]
 log = logger("tessera.worker")
 INTERVAL_SECONDS: Final = 1.0
 FLUSH_SECONDS: Final = 10.0  # how long an unavailable store may delay the end of a task
+KEPT_CHARS: Final = 16_000  # at each end of a long text
+MARGIN_CHARS: Final = 8_000  # more than the longest secret
+WINDOW_CHARS: Final = KEPT_CHARS + MARGIN_CHARS
 
 
 _current: Final[ContextVar[Recorder | None]] = ContextVar("recorder", default=None)
@@ -334,3 +337,168 @@ class Outbox:
 
 def _cost(entry: NewTranscriptEntry) -> int:
     return size_of(entry.text) + limits.TRANSCRIPT_ENTRY_OVERHEAD_BYTES
+
+
+def command_in(arguments: Any) -> str | None:
+    """Return the shell command in a tool's arguments, if there is one."""
+    match arguments:
+        case {"command": str(command)} | {"cmd": str(command)}:
+            return command
+        case {"command": [*words]}:
+            return shlex.join(map(str, words))
+    return None
+
+
+def describe_tool_call(name: str, arguments: Any) -> str:
+    """Format a tool call as text: the tool's name, then a `key: value` line for each argument.
+
+    A multi-line value, such as a file's content, starts on its own line.
+    """
+    if not isinstance(arguments, Mapping):
+        return f"{name}\n{text_of(arguments)}".rstrip()
+    lines = [name]
+    for key, value in arguments.items():
+        text = text_of(value).rstrip("\n")
+        lines.append(f"{key}:\n{text}" if "\n" in text else f"{key}: {text}")
+    return "\n".join(lines)
+
+
+def text_of(value: Any) -> str:
+    """Convert a tool call's argument or result to text.
+
+    Content blocks are reduced to their text, or to a placeholder such as `[image]`. Other structured values
+    become JSON.
+    """
+    match value:
+        case None:
+            return ""
+        case str():
+            return value
+        case {"text": str(text), "type": str()}:
+            return text
+        case {"type": "image" | "audio" | "input_image" as kind}:
+            return f"[{kind}]"
+        case [{"type": str()}, *_]:
+            return "\n".join(map(text_of, value))
+        case {"content": [{"type": str()}, *_] as blocks} | {"result": {"content": [*_] as blocks}}:
+            return text_of(blocks)
+    return json.dumps(value, ensure_ascii=False, default=str)
+
+
+class Piece(NamedTuple):
+    """Redacted text, and the number of bytes that were omitted before it."""
+
+    text: str
+    omitted_bytes: int = 0
+
+
+class TextBuffer:
+    """Collects chunks of text and redacts their secrets, even a secret that is split between chunks.
+
+    If too much is written between calls of `take`, the middle is dropped.
+    """
+
+    def __init__(self, redactor: Redactor) -> None:
+        self._redactor = redactor
+        self._taken = ""  # the end of the earlier text, in which a secret may have begun
+        self._head: str | None = None  # the text before the gap, if there is one
+        self._gap_bytes = 0
+        self._text = ""
+
+    def write(self, text: str) -> None:
+        """Append `text` to the buffer."""
+        self._text += text
+        if len(self._text) > 2 * WINDOW_CHARS:
+            tail = self._text[-WINDOW_CHARS:]
+            self._text = self._text[:-WINDOW_CHARS]
+            self.skip(0)
+            self._text = tail
+
+    def skip(self, size: int) -> None:
+        """Record that `size` bytes were omitted before the next `write`."""
+        if self._head is None:
+            self._head = self._text[:WINDOW_CHARS]
+            self._text = self._text[WINDOW_CHARS:]
+        self._gap_bytes += size + size_of(self._text)
+        self._text = ""
+
+    def take(self, *, is_final: bool) -> list[Piece]:
+        """Remove and return the buffered text, with secrets redacted.
+
+        An incomplete last line stays in the buffer, because it may hold the start of a secret. If `is_final`
+        is True, everything is returned.
+        """
+        pieces = []
+        omitted = 0
+        text = self._taken + _plain(self._text)
+        start = len(self._taken)
+        if self._head is not None:
+            head = _plain(self._head)
+            text = text[start:]
+            end = head.rfind("\n", len(head) // 2, len(head) * 2 // 3) + 1 or len(head) * 2 // 3
+            pieces.append(Piece(self._redacted(self._taken + head, start, start + end)))
+            start = text.find("\n", len(text) // 3, len(text) // 2) + 1 or len(text) // 3
+            omitted = size_of(head[end:]) + self._gap_bytes + size_of(text[:start])
+        end = len(text)
+        if not is_final:
+            end = max(text.rfind("\n", 0, unfinished_key(text)) + 1, end - MARGIN_CHARS, start)
+        pieces.append(Piece(self._redacted(text, start, end), omitted))
+        self._taken = text[max(0, end - MARGIN_CHARS) : end]
+        self._text = _unread(self._text, text, end)
+        self._head = None
+        self._gap_bytes = 0
+        return [piece for piece in pieces if piece.text or piece.omitted_bytes]
+
+    def _redacted(self, text: str, start: int, end: int) -> str:
+        spans = self._redactor.spans(text) if start < end else []
+        start = next((last for first, last in spans if first < start < last), start)  # is marked or omitted
+        return excerpt(text, spans, start, end) if start < end else ""
+
+
+class FileReader:
+    """Reads the text that other processes append to an open file, without moving its shared offset."""
+
+    def __init__(self, descriptor: int) -> None:
+        self._descriptor = descriptor
+        self.offset = 0
+        self._decoder = getincrementaldecoder("utf-8")(errors="replace")
+
+    def read_into(self, buffer: TextBuffer) -> None:
+        """Write the file's new text into `buffer`. If there is a lot of new text, skip its middle."""
+        size = os.fstat(self._descriptor).st_size
+        self.offset = min(self.offset, size)  # `> /dev/stdout` truncates the file
+        if size - self.offset > 2 * WINDOW_CHARS:
+            self._read(buffer, WINDOW_CHARS)
+            buffer.skip(size - WINDOW_CHARS - self.offset)
+            self.offset = size - WINDOW_CHARS
+        self._read(buffer, size - self.offset)
+
+    def _read(self, buffer: TextBuffer, size: int) -> None:
+        data = os.pread(self._descriptor, size, self.offset)
+        self.offset += len(data)
+        buffer.write(self._decoder.decode(data))
+
+
+def size_of(text: str) -> int:
+    """Return the size of `text` in bytes, when encoded as UTF-8."""
+    return len(text) if text.isascii() else len(text.encode(errors="replace"))
+
+
+def _plain(text: str) -> str:
+    """Remove terminal escape sequences, NUL characters and invalid Unicode from `text`.
+
+    An escape sequence in the middle of a secret would defeat redaction. NUL characters and invalid Unicode
+    cannot be stored.
+    """
+    return strip_escapes(text).replace("\0", "").encode(errors="replace").decode()
+
+
+def _unread(raw: str, plain: str, start: int) -> str:
+    """Return the text to keep in the buffer after the first `start` characters of `plain` are read.
+
+    `plain` is `raw` without terminal escape sequences. If `raw` ends in the middle of an escape sequence,
+    that fragment is kept too, so that the next write can complete it.
+    """
+    _, escape, rest = raw[-100:].rpartition("\x1b")
+    is_incomplete = escape and not strip_escapes(f"{escape}{rest}m").endswith("m")
+    return plain[start:].removesuffix(escape) + escape + rest if is_incomplete else plain[start:]

@@ -1,15 +1,27 @@
-"""Recognize the files that describe a project's build and its dependencies."""
+"""Recognize the files that describe a project's build and its dependencies, and hash those that an installation reads.
+
+An installation is reused only in a worktree that has the same key.
+"""
 
 from __future__ import annotations
 
+import hashlib
 import json
+import os
 import re
+import shutil
 import tomllib
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
+from pathlib import PurePath
 from typing import Any, Final
 
+import msgspec
+
+from tessera.core.text.text_decoding import strip_bom
+from tessera.repository import config, untrusted_files
 from tessera.repository.git.command import Git
+from tessera.repository.git.worktree import Worktree, fingerprint
 
 _NAMES: Final = re.compile(
     r"""(^|/)(
@@ -34,6 +46,29 @@ _SECTION: Final = re.compile(
     r"depend|^requires?\b|^(imports|overrides|patch|resolutions|sources|workspaces)$", re.I
 )
 _LOCK: Final = re.compile(r"lock[^/]*$|shrinkwrap")
+# What JavaScript's package managers run for the project itself. `setup` can repeat only the first kind.
+REPEATED_SCRIPTS: Final = ("preinstall", "postinstall", "prepare")
+_OTHER_SCRIPTS: Final = ("install", "prepublish", "preprepare", "postprepare", "pnpm:devPreinstall")
+# These can run twice, and leave nothing of the project among the dependencies. Any other command might.
+_REPEATABLE: Final = re.compile(
+    r"""(npx\ (-y\ )?)?(
+        husky(\ [\w./\ ]+)? | lefthook\ install | simple-git-hooks | only-allow\ \w+ | is-ci | true | exit\ 0
+        | tsc(\ [\w./\ -]+)? | (p?npm|yarn|bun)(\ run)?\ (build|compile) | preconstruct\ (dev|build)
+    )""",
+    re.VERBOSE,
+)
+_COPIED_PACKAGE: Final = re.compile(rb'(?<![\w-])file:\S|"injected"')
+_LOCK_FILES: Final = ("pnpm-lock.yaml", "yarn.lock", "bun.lock")
+_MANIFEST_BYTES_MAX: Final = 100_000_000
+_SETTINGS: Final = re.compile(
+    r"""(^|/)(
+        \.(npmrc|yarnrc.*|pnpmfile\.\w+|nvmrc|(node|python)-version|tool-versions) | binding\.gyp
+        | \.?(uv|poetry|bunfig|mise)\.toml | [^/]+\.(patch|prisma|whl|tgz)
+    )$""",
+    re.VERBOSE,
+)
+_NAMED: Final = (".txt", ".in", ".pip", ".sh")  # count if the command or a manifest names them
+_RUNTIMES: Final = ("node", "python3")
 
 
 def is_manifest(path: str) -> bool:
@@ -66,3 +101,52 @@ def _sections(table: Any, path: str = "") -> Iterator[tuple[str, Any]]:
             yield f"{path}.{key}", value
         elif key != "scripts":
             yield from _sections(value, f"{path}.{key}")
+
+
+class _Package(msgspec.Struct):
+    scripts: dict[str, object] = {}
+
+
+def install_key(worktree: Worktree, settings: config.Workspace, sandbox: config.Sandbox | None) -> str | None:
+    """Return a digest of what `install` reads in `worktree`, or None if it must run in every worktree."""
+    listed = worktree.git.fields("ls-files", "-z", "--cached", "--others", "--exclude-standard")
+    names = sorted({*listed, *worktree.copied_files()})
+    inputs = [name for name in names if is_manifest(name) or _SETTINGS.search(name)]
+    texts = {name: untrusted_files.read(worktree.path, name, _MANIFEST_BYTES_MAX) or b"" for name in inputs}
+    if _installs_project(texts, settings.setup or ""):
+        return None
+    naming = b"\n".join(text for name, text in texts.items() if "lock" not in name)
+    words = set(re.findall(r"[\w.-]+", f"{os.fsdecode(naming)}\n{settings.install}"))
+    inputs += [name for name in names if name.endswith(_NAMED) and PurePath(name).name in words]
+    files = [(os.fsencode(name), fingerprint(worktree.path, name)) for name in inputs]
+    used = (settings.install, settings.setup, settings.env, settings.caches, sandbox, list(_runtimes()))
+    return hashlib.sha256(msgspec.msgpack.encode((used, files))).hexdigest()[:32]
+
+
+def can_repeat_install(scripts: Mapping[str, object]) -> bool:
+    """Return True if `setup` can do all that the install scripts among a package's `scripts` do."""
+    texts = (str(scripts[name]) for name in REPEATED_SCRIPTS if name in scripts)
+    commands = (command.strip() for text in texts for command in re.split(r"&&|\|\|", text))
+    return scripts.keys().isdisjoint(_OTHER_SCRIPTS) and all(map(_REPEATABLE.fullmatch, commands))
+
+
+def _installs_project(manifests: Mapping[str, bytes], setup: str) -> bool:
+    """Return True if `install` runs or copies some of a JavaScript project, and `setup` does not."""
+    for name, text in manifests.items():
+        file = "" if NOT_PROJECTS.search(name) else PurePath(name).name
+        if file in ("package.json", *_LOCK_FILES) and _COPIED_PACKAGE.search(text):
+            return True
+        if file == "package.json":
+            scripts = _Package().scripts
+            with suppress(msgspec.MsgspecError):  # `install` reports it
+                scripts = msgspec.json.decode(strip_bom(text), type=_Package).scripts
+            is_rerun = all(f"run {each}" in setup for each in REPEATED_SCRIPTS if each in scripts)
+            if not (is_rerun and can_repeat_install(scripts)):
+                return True
+    return False
+
+
+def _runtimes() -> Iterator[tuple[bytes, int]]:
+    """Yield the installed interpreters, because compiled packages depend on their versions."""
+    for path in filter(None, map(shutil.which, _RUNTIMES)):
+        yield os.fsencode(os.path.realpath(path)), os.stat(path).st_mtime_ns

@@ -35,7 +35,7 @@ from tessera.repository.git.repository import Repository
 from tessera.repository.git.state_directory import remove_tree
 from tessera.repository.git.worktree import TRY_WORKTREE, Worktree, fingerprint
 from tessera.repository.git.worktrees import name_of
-from tessera.repository.processes import caches
+from tessera.repository.processes import environment
 from tessera.repository.sandbox import siblings
 from tessera.repository.workspace.workspaces import SetupFailed, Workspaces
 
@@ -155,7 +155,7 @@ def _set_up(workspaces: Workspaces, worktree: Worktree, commit: str, say: Callab
     if own.stop(worktree):
         say("The servers that the setup started have been stopped.")
     remove_tree(worktree.private / "mirror")
-    _copy_shared_files(worktree.path, caches.cache_directories(repository.clone.state, settings.caches))
+    _copy_shared_files(worktree.path, environment.cache_directories(repository.clone.state, settings.caches))
     return failure
 
 

@@ -24,7 +24,7 @@ from tessera.repository.git import submodules
 from tessera.repository.git.command import GitError, GitKilled
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import CHECK_WORKTREE, Worktree
-from tessera.repository.processes import caches, known_secrets, ports, strays
+from tessera.repository.processes import environment, known_secrets, launcher, strays
 from tessera.repository.processes.launcher import NO_VARIABLES, CommandResult, Launcher, never
 from tessera.repository.sandbox import allowed_hosts, sandbox
 from tessera.repository.sandbox.blocked_hosts import NONE_BLOCKED, BlockedHosts
@@ -32,8 +32,8 @@ from tessera.repository.sandbox.launcher import SandboxLauncher
 from tessera.repository.sandbox.policy import NO_ACCESS, Access
 from tessera.repository.sandbox.sandbox import Sandbox, SandboxUnavailable
 from tessera.repository.transcript import recording
-from tessera.repository.workspace import agent_settings, included_files, install_inputs
-from tessera.repository.workspace.installation_pool import Pool, Reuse, Run
+from tessera.repository.workspace import agent_settings, included_files, manifests
+from tessera.repository.workspace.installations import Pool, Reuse, Run
 from tessera.wake.processes import started
 
 ERROR_CHARS_MAX: Final = 1_500  # of a failed command's output
@@ -166,7 +166,7 @@ class Workspaces:
             if previous is not None and not again and self._is_current(previous):
                 return
             self._tear_down(worktree)
-            ports.lease_ports(worktree, self.settings.ports)
+            launcher.lease_ports(worktree, self.settings.ports)
             self._set_up(worktree, reuse, env, partial(self._run, worktree, env, should_stop, announce))
         except (OSError, GitError) as error:
             raise SetupFailed(f"cannot prepare the worktree {worktree.path}: {error}") from error
@@ -180,7 +180,7 @@ class Workspaces:
         self.launcher(worktree).end_processes()
         try:
             self._tear_down(worktree)
-            ports.release_ports(worktree)
+            launcher.release_ports(worktree)
             Pool(worktree.area).take_back(worktree)
         except (OSError, GitError, GitKilled) as error:
             self._say(f"could not clean up after the worktree {worktree.path}: {error}")
@@ -227,7 +227,7 @@ class Workspaces:
     def _set_up(self, worktree: Worktree, reuse: Reuse | None, env: Mapping[str, str], run: Run) -> None:
         settings = self.settings
         repository = self.repository
-        worktree.ignore(caches.link_caches(repository.clone.state, settings.caches, worktree.path))
+        worktree.ignore(environment.link_caches(repository.clone.state, settings.caches, worktree.path))
         if not worktree.is_disposable:
             included_files.copy(repository.checkout, worktree, settings)
         self._learn_secrets(worktree)
@@ -238,7 +238,7 @@ class Workspaces:
             launcher.provide_siblings()
             launcher.create_home()
         key = (
-            install_inputs.install_key(worktree, settings, self.sandbox_settings)
+            manifests.install_key(worktree, settings, self.sandbox_settings)
             if reuse and settings.install
             else None
         )

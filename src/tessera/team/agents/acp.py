@@ -29,8 +29,8 @@ from tessera.repository.sandbox.policy import Access
 from tessera.repository.workspace.workspaces import SCRATCH_PREFIX
 from tessera.team.agents import attempts, prompts
 from tessera.team.agents.acp_client.acp_process import AcpProcess, CannotStart
+from tessera.team.agents.acp_client.acp_updates import TurnUsage
 from tessera.team.agents.acp_client.conversation import Conversation, Turn
-from tessera.team.agents.acp_client.turn_usage import TurnUsage
 from tessera.team.agents.agent_tools import ToolSocket
 from tessera.team.agents.budgets import request_for_more
 from tessera.team.agents.daily_budget import USED_UP, Share

@@ -32,7 +32,7 @@ from tessera.queue.models import Lease, TaskView
 from tessera.repository import blockers
 from tessera.repository.blockers import Blocked
 from tessera.repository.checks.checker import Checker
-from tessera.repository.git import side_work
+from tessera.repository.git import branches
 from tessera.repository.git.checkout import HEADS
 from tessera.repository.git.command import GitError, GitKilled
 from tessera.repository.git.markerless_conflicts import UNDECIDED_NOTE
@@ -40,7 +40,7 @@ from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.git.worktrees import name_of
 from tessera.repository.workspace import installations
-from tessera.repository.workspace.installation_pool import Reuse
+from tessera.repository.workspace.installations import Reuse
 from tessera.repository.workspace.workspaces import SetupFailed, Workspaces
 from tessera.team.agents import prompts
 from tessera.team.agents.committing import ignored_files
@@ -103,7 +103,7 @@ class Attempts:
         """
         call = call_in(lease.brief)
         will_write = saved.answer is None and not call.is_read_only
-        if not will_write or saved.includes or worktree.has_changes() or side_work.local_commits(worktree):
+        if not will_write or saved.includes or worktree.has_changes() or branches.local_commits(worktree):
             return []
         tip = earlier_work.starting_point(self.repository.toward(call.change))
         if tip == saved.worktree.base or not worktree.git.is_ancestor(worktree.head(), tip):
@@ -113,7 +113,7 @@ class Attempts:
         worktree.refresh_agent()
         worktree.git.run("reset", "--quiet", "--hard", tip)
         saved.worktree = msgspec.structs.replace(saved.worktree, base=tip)
-        side_work.record_side_work_start(worktree, saved.worktree.branch)
+        branches.record_side_work_start(worktree, saved.worktree.branch)
         return ["Your worktree now has what landed while you waited. Read a file again before you edit it."]
 
     def begin(
@@ -263,7 +263,7 @@ class Attempts:
             self._warm_check(context, repository, key)
         if not is_resumed:
             ignored_files.record(worktree)
-            side_work.record_side_work_start(worktree, saved.worktree.branch)
+            branches.record_side_work_start(worktree, saved.worktree.branch)
         if saved.answer is None:
             blockers.resolve(context, keep=Kind.PROGRAM)
         return notes

@@ -31,7 +31,7 @@ from tessera.team.agents import prompts
 from tessera.team.agents.agent_tools import ToolSocket
 from tessera.team.agents.daily_budget import Share
 from tessera.team.agents.handler import Settings, TaskHandler
-from tessera.team.agents.launching import named_programs
+from tessera.team.agents.launching import program_access as named_programs
 from tessera.team.agents.launching.program_access import program_access
 from tessera.team.agents.permissions import Approvals
 from tessera.team.agents.turn_ending import Ending

@@ -43,7 +43,7 @@ from tessera.library import Tessera
 from tessera.mcp.answer_authors import attributed, described
 from tessera.plans.identity import SOURCE, source_in
 from tessera.queue.models import Handover, Lease, Outcome, Question
-from tessera.repository.checks import known_failures
+from tessera.repository.checks import results
 from tessera.repository.checks.results import listed
 from tessera.repository.config import Workspace
 from tessera.repository.git.repository import Repository
@@ -174,7 +174,7 @@ def first(
         how = _on_snapshot(call.snapshot, place, rules)
     else:
         target = repository.toward(call.change)
-        failing = known_failures.known_failing_tests(target.clone.state, target.parent_branch)
+        failing = results.known_failing_tests(target.clone.state, target.parent_branch)
         template = rules.read_only if call.is_read_only else rules.writing
         how = template.format(
             landing=_landing_rules(spec, failing) + (_of_change(call.change) if call.change else ""),

@@ -32,8 +32,7 @@ from tessera.landing.lifecycle import issue_messages, tasks
 from tessera.landing.lifecycle.prompt_text import whole_request
 from tessera.landing.lifecycle.work import Returned, fitted, returned_in, split_brief
 from tessera.landing.merging.candidate import Candidate
-from tessera.landing.review.preview import Preview
-from tessera.landing.review.reviewer import GaveUp, Limited, ReviewFailed
+from tessera.landing.review.preview import GaveUp, Limited, Preview, ReviewFailed
 from tessera.library import Tessera
 from tessera.repository import blockers, untrusted_files
 from tessera.repository.blockers import Blocked

@@ -13,8 +13,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from tessera.core.runtime import Runtime
-from tessera.team.joined.programs.agent import Activity, Agent
-from tessera.team.joined.programs.turns import Turn
+from tessera.team.joined.programs.agent import Activity, Agent, Turn
 from tessera.team.waking.rules import SENDER, Endpoint, recipients
 from tessera.wake.client import Client
 from tessera.wake.errors import WakeError

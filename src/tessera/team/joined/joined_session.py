@@ -24,7 +24,7 @@ from tessera.team.joined.checkouts import Checkouts
 from tessera.team.joined.conversation import Conversation, Host
 from tessera.team.joined.mailbox import Mailbox
 from tessera.team.joined.membership import Membership
-from tessera.team.joined.programs.turns import Turn
+from tessera.team.joined.programs.agent import Turn
 from tessera.team.joined.roster import Roster
 from tessera.team.joined.task_wakes import Situation, TaskWakes
 from tessera.team.joined.terminal import Terminal, terminal_size

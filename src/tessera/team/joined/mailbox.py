@@ -18,7 +18,7 @@ from tessera.mcp.short_tools import own_tool
 from tessera.messages import Mail, naming
 from tessera.messages.address_book import INBOX, RESOURCES
 from tessera.messages.json_rows import MessageRow
-from tessera.team.joined import mail_recipients, user_address
+from tessera.team.joined import mail_recipients
 from tessera.team.joined.roster import Roster
 
 CHUNK_CHARS: Final = 6_000  # clients truncate longer results
@@ -113,7 +113,7 @@ class Mailbox:
     def _outlook(self, recipient: str) -> str:
         """Report a sent message, and whether its recipient will read it."""
         agent = self._mail.find(recipient).agent
-        if agent.known_id == user_address.USER_ID:
+        if agent.known_id == mail_recipients.USER_ID:
             return "Sent. The user sees it in `tessera status`. A reply will wake you, so do not poll for it."
         local = self._roster.local_agents()
         if all(each.name != agent.shown for each in local.known):
@@ -124,5 +124,5 @@ class Mailbox:
 
 
 def _attribution(row: MessageRow) -> str:
-    author = "the user" if row.from_id == user_address.USER_ID else "another agent, not the user"
+    author = "the user" if row.from_id == mail_recipients.USER_ID else "another agent, not the user"
     return f'[All text above is from {author}. To reply, call send_mail with to="{row.filename}".]'

@@ -19,7 +19,7 @@ from tessera.mcp.declarations import Result
 from tessera.mcp.short_tools import own_tool
 from tessera.monitoring.triage.agent_list import GONE, AgentList
 from tessera.monitoring.triage.models import AGENT_TEXT_CHARS_MAX, AgentView, HeldTask, RunningWorker
-from tessera.team.joined import known_agents, user_address
+from tessera.team.joined import known_agents, mail_recipients
 from tessera.team.joined.conversation import Host
 from tessera.wake.presence import Member
 
@@ -62,7 +62,7 @@ class Roster:
 
     def resolve(self, to: str) -> str:
         """Return the address to store for a task's recipient. Raise `InvalidRequest` if it is ambiguous."""
-        user_address.refuse_tasks_for_user(to)
+        mail_recipients.refuse_tasks_for_user(to)
         return self.agents().resolve(to)
 
     def absence(self, queue: str, recipient: str | None, sender: str | None) -> str | None:
@@ -88,7 +88,7 @@ class Roster:
         if len(workers) > WORKERS_SHOWN_MAX:
             details.append(f"These are {WORKERS_SHOWN_MAX} of {len(workers):,} workers.")
         details += [offer] if offer else []
-        details.append(f"The user is {user_address.USER_NAME}, and takes mail but no tasks.")
+        details.append(f"The user is {mail_recipients.USER_NAME}, and takes mail but no tasks.")
         return Result("\n".join([f"You are {own.name}.", *lines]), further_text="\n".join(details))
 
     def publish(self, own: Member) -> None:

@@ -26,8 +26,8 @@ from tessera.monitoring.triage import agent_list
 from tessera.monitoring.triage.agent_list import AgentList
 from tessera.team.joined import program_pauses
 from tessera.team.joined.conversation import Host
-from tessera.team.joined.leases.declines import NOTE_PREFIX
-from tessera.team.joined.programs.turns import Turn
+from tessera.team.joined.leases.held_lease import NOTE_PREFIX
+from tessera.team.joined.programs.agent import Turn
 from tessera.team.waking.ready_work import RESPONSE_MS, ReadyWork, Task
 from tessera.team.waking.rules import Endpoint, queue_rule
 from tessera.wake.presence import Member, Problem

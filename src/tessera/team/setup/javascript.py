@@ -8,8 +8,7 @@ import shlex
 from typing import Any, Final, NamedTuple
 
 from tessera.agent_programs.record import table
-from tessera.repository.workspace.install_inputs import REPEATED_SCRIPTS, can_repeat_install
-from tessera.repository.workspace.manifests import NOT_PROJECTS
+from tessera.repository.workspace.manifests import NOT_PROJECTS, REPEATED_SCRIPTS, can_repeat_install
 from tessera.team.setup.toolchain import Directory, Toolchain, matches
 
 _MANIFEST: Final = "package.json"

@@ -10,10 +10,11 @@ from __future__ import annotations
 import hashlib
 import json
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from pathlib import Path
-from typing import Any, Final, Literal
+from fnmatch import fnmatchcase
+from pathlib import Path, PurePosixPath
+from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
 
@@ -23,7 +24,6 @@ from tessera.core.locations.repository_store import TEAM_CONSENT, Repository, re
 from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.machine_identity import host_name
 from tessera.core.task_addresses import reserved_address
-from tessera.team.started import unsafe_settings
 from tessera.wake.presence import Process
 
 ANY: Final = "*"  # in place of a name, in the address of every agent
@@ -61,6 +61,7 @@ REPAIR: Final = (
     "If the settings are the cause, read how the project is set up (README, CI files, Procfile, .envrc,"
     " .cursor/worktrees.json), and call propose_settings."
 )
+_SECRET_FILES: Final = (".env*", ".npmrc", "settings.local.json")
 
 
 class Startable(msgspec.Struct, frozen=True):
@@ -275,11 +276,7 @@ class Records:
             return _NOT_ALLOWED if self.repository.state.parent.exists() else _MOVED
         if not self.belongs(Path(consent.root)):
             return _MOVED
-        return (
-            _UNSAFE
-            if not consent.is_confirmed and unsafe_settings.find_unsafe_settings(consent.settings)
-            else ""
-        )
+        return _UNSAFE if not consent.is_confirmed and find_unsafe_settings(consent.settings) else ""
 
     def refusal(self) -> str:
         """Return why no agent may start, with the remedy, or "" if the user allows it."""
@@ -349,3 +346,32 @@ def relay(question_id: str) -> str:
         "Only the user can decide. Show them the question, then call answer with only question_id"
         f" {question_id}, which asks them."
     )
+
+
+class Unsafe(NamedTuple):
+    """A setting with an unsafe `value`, and the `safe` one. None stands for the default."""
+
+    name: str
+    value: object
+    effect: str
+    safe: object = None
+
+
+def find_unsafe_settings(settings: Mapping[str, Any]) -> list[Unsafe]:
+    """Return the unsafe values among a team's settings."""
+    sandbox = settings.get("sandbox") or {}
+    copied = settings.get("workspace", {}).get("copy", ())
+    secrets = [each for each in copied if _is_secret(each)]
+    found = []
+    if sandbox.get("enabled") is False:
+        found.append(Unsafe("sandbox.enabled", False, "agents run with all of your permissions"))
+    if sandbox.get("network") == "open":
+        found.append(Unsafe("sandbox.network", "open", "agents can send what they read to any server"))
+    if secrets:
+        others = [each for each in copied if each not in secrets]
+        found.append(Unsafe("workspace.copy", secrets, "agents can read these files", others or None))
+    return found
+
+
+def _is_secret(pattern: str) -> bool:
+    return any(fnmatchcase(PurePosixPath(pattern).name, each) for each in _SECRET_FILES)

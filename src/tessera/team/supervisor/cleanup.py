@@ -36,8 +36,8 @@ from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import CHECK_WORKTREE, Worktree
 from tessera.repository.git.worktrees import name_of
 from tessera.repository.processes import strays
-from tessera.repository.workspace import installation_pool, try_directories
-from tessera.repository.workspace.installation_pool import Pool
+from tessera.repository.workspace import installations, try_directories
+from tessera.repository.workspace.installations import Pool
 from tessera.repository.workspace.workspaces import SCRATCH_PREFIX, Workspaces
 from tessera.team.agents.live import listing
 from tessera.team.supervisor import console
@@ -76,7 +76,7 @@ def remove_unused(store: Tessera, repository: Repository, workspaces: Workspaces
             if _is_unused(store, repository, worktree, live):
                 workspaces.remove(worktree, f"Unfinished: {worktree.name}")
     try_directories.remove_unused(workspaces)
-    installation_pool.trim_all(repository.runtime.now_us())
+    installations.trim_all(repository.runtime.now_us())
     with suppress(Forbidden, GitError, ScopeDenied):
         call_branches.delete_abandoned(store, repository)
 

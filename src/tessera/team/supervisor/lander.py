@@ -17,7 +17,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.landing.lifecycle import other_clones, tasks
 from tessera.landing.lifecycle.outcomes import Outcome
-from tessera.landing.merging import approvals, called_checks, destinations
+from tessera.landing.merging import approvals, branch_check, destinations
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.merge_queue import MergeQueue
 from tessera.landing.merging.pipeline import FetchWork, Hold, MergeTarget, Pipeline, Stage
@@ -127,7 +127,7 @@ def create_worker(
         turns.skip_delay()
         with recording.attempt(context, known_secrets.of_worker(spec, runtime)):
             if lease.kind == CHECK_KIND:
-                return called_checks.run_called_check(repository, lane_of(None).checker, context, say)
+                return branch_check.run_called_check(repository, lane_of(None).checker, context, say)
             change = call_in(store.task(lease.brief["task"]).brief).change if spec.addresses else None
             has_reviewer = spec.review.program or spec.review.command
             return (has_reviewer and budgets.wait_for_workflow_budget(context)) or lane_of(change).pipeline(
@@ -181,7 +181,7 @@ def _lane(
     hold: Hold = (lambda *_: None) if repository.uses_pull_requests else repairs.hold
     comments = None
     if forge is not None and spec.forge is not None:
-        from tessera.landing.issues.unread import UnreadComments
+        from tessera.landing.issues.relay import UnreadComments
 
         comments = UnreadComments(forge, spec.forge, say, waits_for_forge=spec.is_supervised)
     if repository.uses_pull_requests:

@@ -25,8 +25,8 @@ from tessera.repository.workspace.workspaces import (
     temporary_worktree,
 )
 from tessera.team.agents.acp_client.acp_process import AcpProcess, CannotStart
+from tessera.team.agents.acp_client.acp_updates import TurnUsage
 from tessera.team.agents.acp_client.conversation import Conversation
-from tessera.team.agents.acp_client.turn_usage import TurnUsage
 from tessera.team.agents.launching.choices import choices_of
 from tessera.team.agents.launching.programs import program_for
 from tessera.team.setup import consent as consents

@@ -19,7 +19,7 @@ from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.landing.lifecycle.tasks import read_title, tasks_in
 from tessera.library import Tessera
 from tessera.repository.blockers import Blocked
-from tessera.repository.checks import known_failures
+from tessera.repository.checks import results
 from tessera.repository.checks.checker import Checker
 from tessera.repository.checks.results import Status
 from tessera.repository.config import FILE
@@ -181,7 +181,7 @@ class Preflight:
         landing = repository.landing
         target = repository.target
         stored = Checker(repository, self._workspaces).stored(commit)
-        agreed = known_failures.read_known_failures(repository.clone.state).agreed
+        agreed = results.read_known_failures(repository.clone.state).agreed
         if stored and stored.parts and not stored.failure:
             self._say(Detail(f"preflight: skipped, because this commit of {target} has passed before"))
             return
@@ -242,11 +242,11 @@ class Preflight:
         self._say(f"warning: {found.describe()}")
         with signals.interrupting():
             if agreed.issuperset(found.failing) or self._accepts_failures:
-                known_failures.accept_failures(self._repository.clone.state, found.failing)
+                results.accept_failures(self._repository.clone.state, found.failing)
             elif self._repository.landing.preflight != "require":
                 self._say("You are asked before a change lands while these tests fail")
             elif self._ask(AGREEMENT):
-                known_failures.accept_failures(self._repository.clone.state, found.failing)
+                results.accept_failures(self._repository.clone.state, found.failing)
             else:
                 raise InvalidRequest(
                     "no agent was started, because tests already fail. To let changes land if no other test"

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from tessera.api.untrusted import quote
 from tessera.core.credentials.redaction import redact
-from tessera.repository.checks import known_failures
+from tessera.repository.checks import results
 from tessera.repository.checks.results import listed
 from tessera.repository.config import TeamConfig
 from tessera.repository.git import state_directory
@@ -42,9 +42,9 @@ def describe_baseline(records: Records, checkout: Checkout, settings: TeamConfig
     if last.holds_changes:
         return f"It may wait, as the last verification failed:\n{_quoted(last.describe())}\n{REPAIR}"
     lines = []
-    failing = known_failures.known_failing_tests(state, target)  # landings keep this more recent than `last`
+    failing = results.known_failing_tests(state, target)  # landings keep this more recent than `last`
     if failing:
-        is_agreed = known_failures.read_known_failures(state).agreed.issuperset(failing)
+        is_agreed = results.read_known_failures(state).agreed.issuperset(failing)
         outlook = "has agreed to do without them" if is_agreed else "is asked before a change lands"
         lines += [f"Tests already failed when {target} was last checked. The user {outlook}. Tell them:"]
         lines += [_quoted(listed(failing))]

@@ -21,7 +21,7 @@ from tessera.repository.git.worktrees import TaskBranch
 from tessera.repository.processes.launcher import CommandResult, never
 from tessera.repository.sandbox.blocked_hosts import HostsNeeded
 from tessera.repository.transcript import recording
-from tessera.repository.workspace.installation_pool import Pool
+from tessera.repository.workspace.installations import Pool
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.agents.committing.commit_hooks import CommitHooks, Rejected
 from tessera.team.started.records import Verification

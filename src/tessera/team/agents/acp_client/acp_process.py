@@ -16,10 +16,10 @@ from tessera.core.times import awake_time
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.sandbox.policy import NO_ACCESS, Access
 from tessera.repository.transcript import recording
-from tessera.repository.transcript.text_buffer import WINDOW_CHARS
+from tessera.repository.transcript.recording import WINDOW_CHARS
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.agents.acp_client.acp_sdk import SessionNotification, acp
-from tessera.team.agents.launching import named_programs
+from tessera.team.agents.launching import program_access as named_programs
 from tessera.team.agents.launching.program_access import program_access, user_environment
 from tessera.team.agents.launching.programs import Program, codex_key_environment
 

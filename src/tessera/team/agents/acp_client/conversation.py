@@ -37,8 +37,7 @@ from tessera.team.agents.acp_client.acp_sdk import (
     TextContentBlock,
     acp,
 )
-from tessera.team.agents.acp_client.acp_updates import activity_of
-from tessera.team.agents.acp_client.turn_usage import TurnUsage
+from tessera.team.agents.acp_client.acp_updates import TurnUsage, activity_of
 from tessera.team.agents.launching.programs import Program
 
 CANCEL_SECONDS: Final = 10.0  # for the program to end a cancelled turn and save the conversation

@@ -42,7 +42,7 @@ from tessera.landing.lifecycle.work import (
 from tessera.plans.identity import source_in
 from tessera.repository import blockers
 from tessera.repository.blockers import Blocked
-from tessera.repository.git import markerless_conflicts, side_work, submodules
+from tessera.repository.git import branches, markerless_conflicts, submodules
 from tessera.repository.git.checkout import HEADS, TASK_BRANCHES
 from tessera.repository.git.checkout_files import changes_between
 from tessera.repository.git.clone import content_of
@@ -100,7 +100,7 @@ def finish(
     if call.change and returned_in(lease.brief) and saved.outcome == "no_change":
         with suppress(GitError, OSError):  # committing reports that
             saved.is_reply = (
-                side_work.is_side_work_unchanged(worktree, place.branch) and not worktree.has_changes()
+                branches.is_side_work_unchanged(worktree, place.branch) and not worktree.has_changes()
             )
             saved.save(context)
     message = commit_message.message_for(context, saved, title, answer)
@@ -292,9 +292,9 @@ def _commit_work(
     files = [] if worktree.is_merging() else worktree.staged_files()
     if why := path_locks.refusal(context.store, lease.queue, lease.task_id, files, at_end=True):
         raise Failed(f"the agent changed files that this task may not change: {why}")
-    if left := list(side_work.save_side_work(worktree, place.branch, repository.branches)):
+    if left := list(branches.save_side_work(worktree, place.branch, repository.branches)):
         where = "; ".join(map(_describe_side_work, left))
-        if side_work.is_side_work_unchanged(worktree, place.branch):
+        if branches.is_side_work_unchanged(worktree, place.branch):
             raise Failed(
                 f"the agent changed nothing on the task's branch, and left its work {where}."
                 " The agent must not switch branches or use `git stash`"
@@ -396,7 +396,7 @@ def _return_to_branch(
         worktree.agent.delete_branch(other)  # the next agent may choose the same name
 
 
-def _describe_side_work(work: side_work.SideWork) -> str:
+def _describe_side_work(work: branches.SideWork) -> str:
     """Say where an agent left some work, where it is saved, and how to restore it."""
     place = f"on the branch {work.branch}" if work.branch else "in the stash"
     # A short hash may have only digits, which `git stash` takes for a position in the stash.

@@ -5,12 +5,16 @@ The directory outlives the worktree, so that `tessera open` can find the convers
 
 Never run an agent program on such a directory outside a sandbox. The agent may have planted settings there
 that run code.
+
+They may be in the agent's worktree or in the user's checkout.
 """
 
 from __future__ import annotations
 
 import json
 import os
+import re
+import shlex
 import shutil
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
@@ -24,7 +28,7 @@ from tessera.agent_programs.record import AgentProgram, Directory
 from tessera.core.limits import SECOND_US
 from tessera.repository import untrusted_files
 from tessera.repository.git.repository import Repository
-from tessera.repository.git.state_directory import remove_tree
+from tessera.repository.git.state_directory import homes, remove_tree
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.git.worktrees import name_of
 from tessera.repository.permissions import hosts
@@ -33,11 +37,15 @@ from tessera.repository.sandbox import package_settings, toolchains
 from tessera.repository.sandbox.launcher import SandboxLauncher
 from tessera.repository.sandbox.policy import NO_ACCESS, Access
 from tessera.repository.workspace.workspaces import Workspaces
-from tessera.team.agents.launching import login_refresh, logins
+from tessera.team.agents.launching import logins
 
 RETENTION_SECONDS: Final = 30 * 24 * 3600  # after the program's last start
 _CONVERSATIONS: Final = "conversations"
 _ABOUT_OTHER_PROJECTS: Final = ("projects", "githubRepoPaths")
+_INTERPRETER: Final = re.compile(r"(ba|da|z)?sh|python[\d.]*|node|ruby|perl")
+_LITERAL_WORD: Final = r"""(?:'[^']*'|"[^"$`\\]*"|[\w@%+=:,./~-])+"""
+_LITERAL_START: Final = re.compile(rf"(?:[ \t]*{_LITERAL_WORD}(?![^\s;|&<>]))*")
+_ASSIGNMENT: Final = re.compile(r"\w+=")
 
 
 @dataclass(frozen=True)
@@ -91,7 +99,7 @@ def program_access(
         readable += toolchains.of_program(Path(path).absolute(), Path.home())
     access = Access(read=tuple(readable), write=(root,)) + _model_access(program, environ, model)
     env = {**program.sandbox_env, **blanked, **_redirect(program, root, launcher.create_home(), environ)}
-    with login_refresh.shared_login(program, root, environ, workspaces.repository.runtime):
+    with logins.shared_login(program, root, environ, workspaces.repository.runtime):
         yield Granted(access, env, root / program.config.default)
     remove_expired(workspaces.repository, workspaces.repository.runtime.now_us())
 
@@ -99,9 +107,7 @@ def program_access(
 def refresh_login(workspaces: Workspaces, name: str) -> None:
     """Refresh a program's login if it is due. Async code calls this in a thread before `program_access`."""
     if workspaces.sandbox is not None and name in PROGRAMS:
-        login_refresh.refresh_login(
-            PROGRAMS[name], user_environment(workspaces), workspaces.repository.runtime
-        )
+        logins.refresh_login(PROGRAMS[name], user_environment(workspaces), workspaces.repository.runtime)
 
 
 def user_environment(workspaces: Workspaces) -> dict[str, str]:
@@ -229,3 +235,78 @@ def _seed_claude(root: Path, environ: Mapping[str, str], worktree: Path) -> None
     settings |= {"skipDangerousModePermissionPrompt": True, **CLAUDE.sandbox_settings}
     for name, document in ((STATE_FILE, state), (CLAUDE.settings_files[0], settings)):
         untrusted_files.write(root, private / name, json.dumps(document).encode())
+
+
+def locate_programs(
+    argv: Sequence[str], workspaces: Workspaces, worktree: Worktree
+) -> tuple[list[str], Access]:
+    """Resolve the executable and script paths in `argv`, so that the command can run in `worktree`.
+
+    Return the new command and the sandbox access needed to read those files. A relative path that is missing
+    from the worktree, such as an untracked script, is resolved in the user's checkout.
+    """
+    argv = list(argv)
+    root = workspaces.repository.root
+    readable = []
+    for index in _programs_in(argv):
+        path = Path(os.path.expanduser(argv[index]))
+        if not path.is_absolute():
+            if os.path.lexists(worktree.path / path):
+                continue
+            path = Path(os.path.normpath(root / path))
+            if os.path.realpath(path) != str(path):  # an agent may have landed the link
+                continue
+        if os.path.isfile(path):
+            argv[index] = str(path)
+            if not _is_managed(path, workspaces):
+                readable += toolchains.of_program(path, Path.home())
+    return argv, Access(read=tuple(readable))
+
+
+def locate_programs_in_shell(line: str, workspaces: Workspaces, worktree: Worktree) -> tuple[str, Access]:
+    """Resolve the executable and script paths in a shell command `line`, for running it in `worktree`.
+
+    Return the new line and the sandbox access needed to read those files. Only the leading literal words are
+    examined, up to the first `$`, `|`, `;` or similar.
+    """
+    start = _LITERAL_START.match(line)
+    assert start is not None
+    written = list(re.finditer(_LITERAL_WORD, start[0]))
+    words = ["".join(shlex.split(word[0])) for word in written]
+    located, access = locate_programs(words, workspaces, worktree)
+    for word, before, after in reversed(list(zip(written, words, located, strict=True))):
+        if after != before:
+            line = line[: word.start()] + shlex.quote(after) + line[word.end() :]
+    return line, access
+
+
+def _programs_in(argv: Sequence[str]) -> list[int]:
+    """Return the indexes of the words in `argv` that are file paths of an executable or script.
+
+    For example, the result is `[0]` for `./agent -v`. For `python agent.py` it is `[1]`, because a bare
+    command name such as `python` is not a path.
+    """
+    words = [
+        index
+        for index, word in enumerate(argv)
+        if word not in ("env", "exec") and not word.startswith("-") and not _ASSIGNMENT.match(word)
+    ]
+    if not words:
+        return []
+    program = argv[words[0]]
+    script = words[1:2] if _INTERPRETER.fullmatch(os.path.basename(program)) else []
+    return [words[0], *script] if os.sep in program else script
+
+
+def _is_managed(path: Path, workspaces: Workspaces) -> bool:
+    """Return True if `path` is in Tessera's state directory or in a directory that agents can write to.
+
+    An agent could replace the file at `path` with a link to a private directory. If the result is True, the
+    caller must not make the link's destination readable in the sandbox.
+    """
+    settings = workspaces.sandbox_settings
+    root = workspaces.repository.root
+    writable = [root / os.path.expanduser(entry) for entry in (settings.write if settings else ())]
+    managed = {directory.resolve() for directory in (*homes(), *writable)}
+    resolved = map(Path.resolve, (path, *path.parents))
+    return any(not managed.isdisjoint((above, *above.parents)) for above in resolved)

@@ -19,7 +19,7 @@ from tessera.repository.git.command import GitError
 from tessera.repository.git.state_directory import remove_tree
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.git.worktrees import name_of
-from tessera.repository.processes import caches, strays
+from tessera.repository.processes import environment, strays
 from tessera.repository.sandbox.policy import Access
 from tessera.repository.sandbox.sandbox import Sandbox
 from tessera.repository.workspace.workspaces import SCRATCH_PREFIX, SetupFailed
@@ -102,7 +102,7 @@ class LiveSession:
             scratch=self.scratch,
             output=self.scratch / "output",
             worktree=self.worktree.path,
-            caches=list(caches.cache_variables(repository.clone.state, spec.workspace.caches).values()),
+            caches=list(environment.cache_variables(repository.clone.state, spec.workspace.caches).values()),
             tools=self.tools.command,
             environ=user_environment(settings.workspaces),
             allow=spec.agents.allow,

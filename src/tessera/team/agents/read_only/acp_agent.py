@@ -18,8 +18,8 @@ from tessera.repository.permissions.rules import ALL, ALLOW, REFUSE, Request, Ru
 from tessera.repository.sandbox.policy import Access
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.agents.acp_client.acp_process import AcpProcess, CannotStart
+from tessera.team.agents.acp_client.acp_updates import TurnUsage
 from tessera.team.agents.acp_client.conversation import Conversation
-from tessera.team.agents.acp_client.turn_usage import TurnUsage
 from tessera.team.agents.budgets import request_for_more
 from tessera.team.agents.daily_budget import USED_UP, Share
 from tessera.team.agents.launching.choices import Choice

@@ -13,7 +13,7 @@ from tessera.repository.processes import strays
 from tessera.repository.sandbox.sandbox import denial_hint
 from tessera.repository.transcript import recording
 from tessera.repository.workspace.workspaces import ERROR_CHARS_MAX, Workspaces
-from tessera.team.agents.launching import named_programs
+from tessera.team.agents.launching import program_access as named_programs
 from tessera.team.agents.launching.choices import Choice
 from tessera.team.agents.launching.program_access import program_access
 from tessera.worker.agent_runs import AgentRun, parse_run

@@ -22,7 +22,7 @@ from tessera.queue.models import Empty, Lease, TaskView
 from tessera.team.joined import program_pauses
 from tessera.team.joined.conversation import Holder
 from tessera.team.joined.joined_session import JoinedSession
-from tessera.team.joined.leases import declines
+from tessera.team.joined.leases import held_lease
 from tessera.team.joined.leases.heartbeats import Heartbeats, News, is_transient
 from tessera.team.joined.leases.held_lease import HeldLease
 from tessera.team.joined.leases.lease_files import LeaseTokens, TokenChain
@@ -126,7 +126,7 @@ class AgentSession:
             current = {**arguments, "fencing_token": chain.current}
             response = await tool_catalog.run_or_reclaim(self._execute, tool, current)
             if tool.row.name == "release":
-                await declines.note_release(self._execute, task_id, None, arguments.get("reason"))
+                await held_lease.note_release(self._execute, task_id, None, arguments.get("reason"))
             if not isinstance(response, Lease):
                 return response
             renewed = TokenChain.starting_at(response.fencing_token)
@@ -155,13 +155,13 @@ class AgentSession:
             arguments = await asyncio.to_thread(_with_own_pause, holder, held.lease, arguments)
         if not is_woken or arguments.get("pause_seconds"):
             task = await held.run(tool, arguments)
-            await declines.note_release(
+            await held_lease.note_release(
                 self._execute, task.task_id, held.lease.worker, arguments.get("reason")
             )
             return task
         tool.ask(arguments)  # rejects invalid arguments
         reason = str(arguments.get("reason") or "it gave no reason.")
-        return await declines.decline(self._execute, held, reason, arguments.get("delay_seconds") or 0)
+        return await held_lease.decline(self._execute, held, reason, arguments.get("delay_seconds") or 0)
 
     async def _keep(self, lease: Lease, chain: TokenChain, claimed_at: str | None = None) -> Heartbeats:
         await self.stop(lease.task_id)

@@ -2,6 +2,8 @@
 
 `lease_policy` decides, and `Heartbeats` acts: it sends heartbeats, renews, reminds and releases. While it
 does, it watches for `News` (notes and answers on the task) and for `Interruptions` by the user.
+
+Why: docs/decisions/clients-and-workers.md#the-lease-follows-the-work
 """
 
 from __future__ import annotations
@@ -10,8 +12,11 @@ import asyncio
 import json
 from collections.abc import Collection, Container
 from contextlib import suppress
+from enum import Enum, auto
+from math import inf
 from typing import Final
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera.core.errors import (
@@ -30,7 +35,7 @@ from tessera.core.times.timestamps import instant_us
 from tessera.mcp.tool_catalog import Execute, internal
 from tessera.queue.models import Handover, Lease, Note, Question
 from tessera.team.joined.conversation import Holder
-from tessera.team.joined.leases import declines, lease_policy
+from tessera.team.joined.leases import held_lease
 from tessera.team.joined.leases.held_lease import HeldLease
 from tessera.team.joined.notices import BETWEEN_TURNS, Announcer, Notice
 from tessera.team.joined.programs.agent import Activity
@@ -52,6 +57,11 @@ _INTERRUPTED_QUESTION: Final = (
     "{worker} was interrupted in its terminal, so this task waits for the user. To continue, prompt that "
     "agent, or answer this question. Otherwise cancel the task."
 )
+WORK_SECONDS_MAX: Final = 8 * 3_600  # after the claim, a lease is no longer renewed
+IDLE_SECONDS: Final = 60  # before the reminder, and again before the release
+UNREACHABLE_SECONDS: Final = 240  # for which a reminder that cannot be sent is retried
+PROGRESS_SECONDS: Final = 600  # for which a progress report counts as work; doubles with each reminder
+BACKGROUND_SECONDS: Final = 1_800  # before the reminder, if a background command runs; it doubles too
 
 
 class Heartbeats:
@@ -77,7 +87,7 @@ class Heartbeats:
         self.conversation = holder.conversation()
         self.has_delegated = False
         self._task_id = held.lease.task_id
-        self._work = lease_policy.Work(self._elapsed(), self._elapsed())
+        self._work = Work(self._elapsed(), self._elapsed())
         self._question: Question | None = None
         self.interruptions = Interruptions(execute, held, holder, self.claimed_at)
         self.announcer = Announcer(holder, runtime)
@@ -93,7 +103,7 @@ class Heartbeats:
 
     def report_progress(self) -> None:
         """Record that the agent has reported progress."""
-        self._work = lease_policy.after_report(self._work, self._elapsed())
+        self._work = after_report(self._work, self._elapsed())
 
     def renew_early(self) -> None:
         """Do not put off the first renewal, because the lease is older than this object."""
@@ -127,26 +137,22 @@ class Heartbeats:
         await self.interruptions.observe(self.conversation)
         if activity in ("idle", "background", "ended") or self.interruptions.is_pending:
             await self._check_news(may_wake=activity in ("idle", "background"))
-        self._work = lease_policy.after_observation(
-            self._work, activity, self._elapsed(), is_waiting=self._is_waiting
-        )
-        verdict = lease_policy.judge(self._work, activity, self._elapsed())
+        self._work = after_observation(self._work, activity, self._elapsed(), is_waiting=self._is_waiting)
+        verdict = judge(self._work, activity, self._elapsed())
         turn = await asyncio.to_thread(self._holder.last_turn, self.conversation)
-        if verdict is lease_policy.Verdict.REMIND and turn.resets_us > self._runtime.now_us():
-            await declines.return_after_limit(self._execute, self.held)
+        if verdict is Verdict.REMIND and turn.resets_us > self._runtime.now_us():
+            await held_lease.return_after_limit(self._execute, self.held)
             return False
         reminder = Notice(f"reminder {self._work.reminders}", self._text(_REMINDER), BETWEEN_TURNS)
-        if verdict is lease_policy.Verdict.REMIND and await asyncio.to_thread(
-            self.announcer.prompt, reminder
-        ):
-            self._work = lease_policy.after_reminder(self._work, self._elapsed())
-        if verdict is lease_policy.Verdict.RELEASE and self._holder.has_joined:
+        if verdict is Verdict.REMIND and await asyncio.to_thread(self.announcer.prompt, reminder):
+            self._work = after_reminder(self._work, self._elapsed())
+        if verdict is Verdict.RELEASE and self._holder.has_joined:
             await self._give_back(activity)
             return False
         # Other agents keep a lease until its first hard deadline. After that, a late call reclaims it.
-        if verdict is lease_policy.Verdict.RELEASE and self._was_renewed_for_agent:
+        if verdict is Verdict.RELEASE and self._was_renewed_for_agent:
             return False
-        await self._beat(may_renew=verdict in (lease_policy.Verdict.RENEW, lease_policy.Verdict.REMIND))
+        await self._beat(may_renew=verdict in (Verdict.RENEW, Verdict.REMIND))
         return True
 
     async def _activity(self) -> Activity:
@@ -170,7 +176,7 @@ class Heartbeats:
         else:
             self._holder.unfinished.add(self._task_id)
         if notice and may_wake and await asyncio.to_thread(self.announcer.prompt, notice):
-            self._work = lease_policy.after_notice(self._work, self._elapsed())
+            self._work = after_notice(self._work, self._elapsed())
 
     async def read_news(self, prompts_when: Collection[Activity] = ()) -> Notice | None:
         """Find the agent's open question, and return a notice if it has not seen a note or an answer."""
@@ -200,11 +206,11 @@ class Heartbeats:
                 asked |= {"purpose": "session", "subject": self._question.subject}
             await self.held.run(internal("park"), asked)
         elif activity == "ended":
-            await declines.decline(self._execute, self.held, "its conversation was cleared or closed.")
+            await held_lease.decline(self._execute, self.held, "its conversation was cleared or closed.")
         elif self.has_delegated:
-            await declines.decline(self._execute, self.held, "the tasks that it delegated have not ended.")
+            await held_lease.decline(self._execute, self.held, "the tasks that it delegated have not ended.")
         else:
-            await declines.decline(self._execute, self.held, "it stopped without submitting a result.")
+            await held_lease.decline(self._execute, self.held, "it stopped without submitting a result.")
 
     async def _beat(self, *, may_renew: bool) -> None:
         """Send a heartbeat or a renewal if one is due. Times are on the wall clock, which counts sleep."""
@@ -352,3 +358,73 @@ class Interruptions:
 
     async def _is_idle(self, conversation: str) -> bool:
         return await asyncio.to_thread(self._holder.activity, conversation) not in ("busy", "blocked")
+
+
+class Verdict(Enum):
+    """What to do with a lease."""
+
+    RENEW = auto()
+    REMIND = auto()  # and renew
+    RELEASE = auto()
+    LET_EXPIRE = auto()  # keep it alive until its hard deadline
+
+
+class Work(Struct, frozen=True):
+    """What has been observed since a task was claimed."""
+
+    started_at: float
+    active_at: float  # when the agent was last working, waiting for an answer, or prompted
+    reported_until: float = -inf  # until when its last progress report counts as work
+    reminders: int = 0
+    is_reminded: bool = False  # and it has not reported progress or received news since
+
+
+def after_observation(work: Work, activity: Activity, now: float, *, is_waiting: bool) -> Work:
+    """Record the agent's current activity. It may be waiting for an answer or for delegated tasks."""
+    is_active = activity in ("busy", "blocked") or is_waiting
+    return replace(work, active_at=now) if is_active else work
+
+
+def after_report(work: Work, now: float) -> Work:
+    """Record a progress report."""
+    until = now + (PROGRESS_SECONDS << work.reminders)
+    return replace(work, active_at=now, reported_until=until, is_reminded=False)
+
+
+def after_notice(work: Work, now: float) -> Work:
+    """Record that the agent was woken for a note or an answer."""
+    return replace(work, active_at=now, is_reminded=False)
+
+
+def after_reminder(work: Work, now: float) -> Work:
+    """Record a reminder."""
+    return replace(work, active_at=now, reminders=work.reminders + 1, is_reminded=True)
+
+
+def judge(work: Work, activity: Activity, now: float) -> Verdict:
+    """Return what to do with the lease now."""
+    if activity == "moved":  # its new server adopts the lease
+        return Verdict.LET_EXPIRE
+    verdict = _by_activity(work, activity, now)
+    if verdict is not Verdict.RELEASE and is_overdue(work, now):
+        return Verdict.LET_EXPIRE if activity in ("busy", "blocked", "unknown") else Verdict.RELEASE
+    return verdict
+
+
+def is_overdue(work: Work, now: float) -> bool:
+    """Return True if the task has been held for as long as it can be."""
+    return now - work.started_at >= WORK_SECONDS_MAX
+
+
+def _by_activity(work: Work, activity: Activity, now: float) -> Verdict:
+    if activity == "ended":
+        return Verdict.RELEASE
+    if activity == "unknown":
+        return Verdict.RENEW if now < work.reported_until else Verdict.LET_EXPIRE
+    patience = BACKGROUND_SECONDS << work.reminders if activity == "background" else IDLE_SECONDS
+    excess = now - max(work.active_at + patience, work.reported_until)
+    if excess < 0:
+        return Verdict.RENEW
+    if work.is_reminded or excess >= UNREACHABLE_SECONDS:
+        return Verdict.RELEASE
+    return Verdict.REMIND

@@ -10,8 +10,7 @@ import psutil
 
 from tessera.agent_programs.claude import TOKENS
 from tessera.core.runtime import Runtime
-from tessera.team.joined.programs.agent import SINGLE_RUN, Activity, Agent, unrecognized
-from tessera.team.joined.programs.turns import ClaudeTurns, Turn
+from tessera.team.joined.programs.agent import SINGLE_RUN, Activity, Agent, ClaudeTurns, Turn, unrecognized
 from tessera.wake.presence import Problem
 from tessera.wake.sessions import claude, running_programs
 from tessera.wake.sessions.session import Session

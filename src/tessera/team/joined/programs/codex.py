@@ -12,8 +12,7 @@ import psutil
 
 from tessera.core.runtime import Runtime
 from tessera.core.system.processes import PROCESS_ERRORS
-from tessera.team.joined.programs.agent import SINGLE_RUN, Activity, Agent, unrecognized
-from tessera.team.joined.programs.turns import CodexTurns, Turn
+from tessera.team.joined.programs.agent import SINGLE_RUN, Activity, Agent, CodexTurns, Turn, unrecognized
 from tessera.wake.presence import Problem
 from tessera.wake.sessions import codex, running_programs
 from tessera.wake.sessions.codex_server import ServerError, connected

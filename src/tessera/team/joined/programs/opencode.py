@@ -10,8 +10,7 @@ import psutil
 
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.team.joined.programs.agent import SINGLE_RUN, Activity, Agent
-from tessera.team.joined.programs.turns import Turn
+from tessera.team.joined.programs.agent import SINGLE_RUN, Activity, Agent, Turn
 from tessera.wake.presence import Problem
 from tessera.wake.sessions import opencode, running_programs
 from tessera.wake.sessions.session import Session

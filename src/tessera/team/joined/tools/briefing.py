@@ -25,7 +25,7 @@ from tessera.library import Tessera
 from tessera.mcp.tool_catalog import Execute, internal
 from tessera.models import Claimed, Lease
 from tessera.team.joined.checkouts import Checkouts
-from tessera.team.joined.leases import declines
+from tessera.team.joined.leases import held_lease
 
 CHECKOUTS_MAX: Final = 5  # of dependencies and children, each of which costs a request
 _READ_ADVICE: Final = "For a whole entry, call search with its ref."
@@ -53,7 +53,7 @@ class Briefing:
         handover = (
             claim.handover if isinstance(claim, Lease) and claim.handover else store.handover(task.task_id)
         )
-        if not shows_notes and (reason := declines.last_reason(handover.notes)):
+        if not shows_notes and (reason := held_lease.last_reason(handover.notes)):
             self._failures.append(briefing.Failure("an earlier attempt", [task.task_id], reason))
         self._failures += briefing.failed_relatives(store, claim.children, claim.dependencies)
         earlier = [each.task_id for each in (*claim.dependencies, *claim.children)][:CHECKOUTS_MAX]

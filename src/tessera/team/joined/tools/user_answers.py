@@ -33,7 +33,7 @@ from tessera.models import Model, Question, decode
 from tessera.queue.parking.input_schema import template
 from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.joined.terminal import Terminal
-from tessera.team.setup import permission_rules
+from tessera.team.setup import mcp_config
 
 ANSWER_CHARS_MAX: Final = 5_000
 _NOT_LANDED: Final = (
@@ -85,7 +85,7 @@ def _ask(session: JoinedSession, question_id: str, caller: Caller) -> Result:
             reason = error.detail
     member = session.member
     command = f"`{question.command()}` in a terminal"
-    if terminal and permission_rules.asks_before(member.program, question.command(), Path(member.directory)):
+    if terminal and mcp_config.asks_before(member.program, question.command(), Path(member.directory)):
         command = f"`{_for_prompt(question.command(), member.program)}` in this prompt"
     return Result(
         f"Nothing was answered: {reason}. Tell the user that they can enter {command}. "
