@@ -99,7 +99,7 @@ def test_package_readme_lists_every_module(package: str) -> None:
 
 
 def test_architecture_lists_every_package() -> None:
-    """The architecture page shows the top-level packages, describes those of the team, and names real files."""
+    """The architecture page shows the top-level packages and those of the team, and names real files."""
     page = (ROOT / "docs/architecture.md").read_text(encoding="utf-8")
     tree = re.findall(r"^    (\w+)/ ", page.partition("Outside the package")[0], re.MULTILINE)
     assert set(tree) == {path.parent.name for path in ROOT.glob("src/tessera/*/__init__.py")}
