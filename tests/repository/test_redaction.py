@@ -15,7 +15,7 @@ from tessera.core.errors import NotFound, Unavailable
 from tessera.core.runtime import real_runtime
 from tessera.repository.config import Forge, Workspace
 from tessera.repository.processes import known_secrets
-from tessera.repository.transcript.recording import KEPT_CHARS, WINDOW_CHARS, Recorder, TextBuffer
+from tessera.repository.transcript import KEPT_CHARS, WINDOW_CHARS, Recorder, TextBuffer
 from tessera.repository.worker_spec import WorkerSpec
 
 BODY = "Qq7" * 30  # no other text in these tests has a `q`

@@ -32,11 +32,10 @@ from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.landing.pull_requests.watcher import Watcher
 from tessera.library import Tessera
 from tessera.queue.models import Counts, Lease
-from tessera.repository import blockers
+from tessera.repository import blockers, transcript
 from tessera.repository.forges.model import Forge, ForgeError, ForgeUnavailable
 from tessera.repository.message_levels import Detail
 from tessera.repository.processes import known_secrets
-from tessera.repository.transcript import recording
 from tessera.repository.worker_spec import WorkerSpec
 from tessera.worker import Context, Stopped, Worker, reports
 from tessera.worker.worker import survive_pauses
@@ -115,7 +114,7 @@ def running(
     @worker.handles()
     def poll(_: Lease, context: Context) -> dict[str, Any]:
         # A released task would look like work that no worker claims.
-        with suppress(Stopped), recording.attempt(context, known_secrets.of_worker(spec, runtime)):
+        with suppress(Stopped), transcript.attempt(context, known_secrets.of_worker(spec, runtime)):
             _Poller(forge, spec, context, say, runtime).run()
         return {}
 

@@ -24,6 +24,7 @@ from tessera.core.credentials.redaction import Redactor
 from tessera.landing.gates import inspection
 from tessera.landing.gates.findings import Change
 from tessera.landing.gates.inspection import Inspection
+from tessera.repository import transcript
 from tessera.repository.blockers import Blocked
 from tessera.repository.config import FILE
 from tessera.repository.git import checkout_recovery
@@ -33,7 +34,6 @@ from tessera.repository.git.command import GitError, joined
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.target_branch import UncommittedFiles
 from tessera.repository.processes.known_secrets import is_env_file
-from tessera.repository.transcript import recording
 
 TRIES_MAX: Final = 5
 NAMES_SHOWN_MAX: Final = 20
@@ -66,7 +66,7 @@ def _stable_snapshot(repository: Repository, files: UncommittedFiles) -> tuple[s
     for _ in range(TRIES_MAX):
         root = files.root()
         try:
-            taken = take_snapshot(repository, root, recording.current().redactor).after
+            taken = take_snapshot(repository, root, transcript.current().redactor).after
         except GitError as error:  # a file may have been written meanwhile
             problem = str(error)
             continue

@@ -19,7 +19,7 @@ from tessera.core.paging import all_items
 from tessera.core.times.timestamps import instant_us
 from tessera.library import Tessera
 from tessera.queue.models import Question
-from tessera.repository.transcript import recording
+from tessera.repository import transcript
 
 if TYPE_CHECKING:
     from tessera.worker import Context, Release
@@ -50,7 +50,7 @@ def report(context: Context, blocked: Blocked, summary: str, say: Callable[[str]
     """
     from tessera.worker import Release  # imported lazily: commands that read problems need no worker
 
-    message = recording.current().redact(str(blocked))
+    message = transcript.current().redact(str(blocked))
     message = message.encode(errors="replace").decode()  # file names need not be UTF-8
     if len(message) > QUESTION_CHARS_MAX:
         message = f"{message[: QUESTION_CHARS_MAX // 2]}\n…\n{message[-QUESTION_CHARS_MAX // 2 :]}"

@@ -29,7 +29,7 @@ from tessera.landing.lifecycle.tasks import own_questions
 from tessera.landing.lifecycle.work import returned_in, work_in
 from tessera.landing.merging.candidate import Candidate
 from tessera.queue.models import Question
-from tessera.repository import blockers, config
+from tessera.repository import blockers, config, transcript
 from tessera.repository.blockers import Blocked
 from tessera.repository.checks.checker import Checker, label_for
 from tessera.repository.checks.results import CheckFailure, CheckResult, Status
@@ -37,7 +37,6 @@ from tessera.repository.git.command import GitKilled
 from tessera.repository.git.repository import Repository
 from tessera.repository.sandbox import blocked_hosts
 from tessera.repository.sandbox.blocked_hosts import HostsNeeded
-from tessera.repository.transcript import recording
 from tessera.worker import Context, Failed, Release
 
 RECENT_US: Final = 600 * SECOND_US  # a pass of the target that is older may hide an outage
@@ -156,7 +155,7 @@ class BranchCheck:
         others = f" with {len(group) - 1} other branches" if len(group) > 1 else ""
 
         def announce() -> None:
-            recording.current().add(
+            transcript.current().add(
                 "notice", f"Checking {subject or 'the merged state' + others} ({commit[:12]})"
             )
             if self.is_in_background:
@@ -166,7 +165,10 @@ class BranchCheck:
             self.on_start()
 
         label = label_for([subject] if subject else [candidate.title for candidate in group])
-        with recording.shared_by([each.context for each in group]), flagged_if_silent(self.repository, group):
+        with (
+            transcript.shared_by([each.context for each in group]),
+            flagged_if_silent(self.repository, group),
+        ):
             is_cold = commit == self.base  # what fails there is excused
             return self.checker.run(
                 commit, self.should_stop, label=label, on_start=announce, reuses=reuses, is_cold=is_cold
@@ -275,7 +277,7 @@ def _failure_in(output: str) -> str:
 @contextmanager
 def flagged_if_silent(repository: Repository, group: Sequence[Candidate]) -> Iterator[None]:
     """Context manager that keeps a question open for as long as the check of `group` is silent."""
-    recorder = recording.current()
+    recorder = transcript.current()
     runtime = repository.runtime
     context = group[0].context
     finished = threading.Event()
@@ -349,5 +351,5 @@ def run_called_check(
     failure = result.failure
     return {
         "passed": not failure,
-        "output": recording.current().redact(failure.describe("this work")) if failure else "",
+        "output": transcript.current().redact(failure.describe("this work")) if failure else "",
     }

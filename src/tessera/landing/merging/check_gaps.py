@@ -20,7 +20,7 @@ from tessera.landing.gates.languages import TEST_FILES
 from tessera.landing.lifecycle.outcomes import Outcome
 from tessera.landing.merging import approvals
 from tessera.landing.merging.candidate import Candidate
-from tessera.repository import blockers, config
+from tessera.repository import blockers, config, transcript
 from tessera.repository.checks import results
 from tessera.repository.checks.results import CheckResult, Status, listed
 from tessera.repository.config import Landing, Part
@@ -28,7 +28,6 @@ from tessera.repository.git import trees
 from tessera.repository.git.command import Git
 from tessera.repository.git.repository import Repository
 from tessera.repository.permissions.rules import ALLOW
-from tessera.repository.transcript import recording
 
 NAMES_CHARS_MAX: Final = 700
 LIST_CHARS_MAX: Final = 400
@@ -107,7 +106,7 @@ def hold_for_unchecked_projects(
 
 def report(repository: Repository, before: str, after: str, result: CheckResult) -> Tested:
     """Return what the check has shown about the change `before..after`."""
-    redact = recording.current().redact
+    redact = transcript.current().redact
     gaps = tuple(map(redact, _gaps(repository, before, after, result)))
     ending = " except for known failures" if result.named(Status.FAILED) else ""
     return Tested(redact(result.summary), gaps, f"passed{ending}")

@@ -24,11 +24,11 @@ from tessera.landing.merging.branch_check import BranchCheck, flagged_if_silent
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.pipeline import QUESTION_CHARS_MAX
 from tessera.queue.models import Question, TaskView
+from tessera.repository import transcript
 from tessera.repository.checks.checker import label_for
 from tessera.repository.checks.results import NAME_CHARS_MAX, CheckResult
 from tessera.repository.git.repository import Repository
 from tessera.repository.permissions.rules import ALLOW
-from tessera.repository.transcript import recording
 
 # Of the findings, and of their lines, in a question. An agent gets ten times as many.
 PART_CHARS_MAX: Final = 450
@@ -117,7 +117,7 @@ def must_be_alone(repository: Repository, candidate: Candidate, tip: str, merged
 def is_harmless(check: BranchCheck, merged: str, result: CheckResult) -> bool:
     """Return True if a batch passes the target's tests, and all of them still run."""
     repository = check.repository
-    gates = Inspection(repository.clone.git, recording.current().redactor, repository.landing.tests)
+    gates = Inspection(repository.clone.git, transcript.current().redactor, repository.landing.tests)
     return Experiments(gates, check.base, merged, result, partial(_check_tree, check)).is_harmless()
 
 
@@ -136,7 +136,7 @@ def inspection_of(repository: Repository, candidate: Candidate) -> Inspection:
     earlier = filter(None, (returned, *(returned_in(task.brief) for task in lineage)))
     return Inspection(
         repository.clone.git,
-        recording.of(candidate.context).redactor,
+        transcript.of(candidate.context).redactor,
         repository.landing.tests,
         ci=repository.uses_pull_requests,
         failed=list(filter(repository.obtain, returned.failed if returned else ())),
@@ -165,7 +165,7 @@ def _unapproved(
 
 def _hold(repository: Repository, candidate: Candidate, found: set[Finding], lines: str) -> Outcome:
     """Send findings and their changed `lines` back to the agent, or ask a person about them."""
-    redactor = recording.of(candidate.context).redactor
+    redactor = transcript.of(candidate.context).redactor
     lines = visible(lines.expandtabs(4))
     last_cause = candidate.causes[-1] if candidate.causes else None
     earlier = (stored_output(candidate.context.store, task.task_id) for task, _ in _rounds(candidate))
@@ -232,7 +232,7 @@ def _gate_answers(questions: Sequence[Question], landing: str) -> list[Question]
 def _verdict(candidate: Candidate, judgement: Judgement, inputs: str) -> findings.Verdict:
     held = [fingerprint([edit.finding(rule)]) for edit, rule in judgement.held.items()]
     lost = [each._replace(detail=shortened(each.detail, NAME_CHARS_MAX)) for each in sorted(judgement.lost)]
-    behavior = recording.of(candidate.context).redact(", ".join(places(judgement.demanding)))
+    behavior = transcript.of(candidate.context).redact(", ".join(places(judgement.demanding)))
     return findings.Verdict(
         inputs,
         tuple(held[:FINDINGS_SAVED_MAX]),
@@ -255,14 +255,14 @@ def _check_tree(
         subject = f"test comparison for {check.group[0].title}"
 
     def announce() -> None:
-        recording.current().add("notice", "The gates are comparing the old and new tests, which may fail")
+        transcript.current().add("notice", "The gates are comparing the old and new tests, which may fail")
         for context in contexts:
             context.progress("comparing the old and new tests")
 
     def is_complete(result: CheckResult) -> bool:  # a runner may have stopped at its first failure
         return not (again or (excused and result.failure and not result.excused.issuperset(excused)))
 
-    with recording.shared_by(contexts), flagged_if_silent(check.repository, check.group):
+    with transcript.shared_by(contexts), flagged_if_silent(check.repository, check.group):
         label = label_for([subject])
         return check.checker.run(
             commit, check.should_stop, label=label, on_start=announce, reuses=is_complete, excused=excused

@@ -46,7 +46,7 @@ from tessera.landing.merging import branch_check, destinations, rival_attempts
 from tessera.landing.merging.candidate import Candidate, with_reply
 from tessera.landing.merging.destinations import Destination
 from tessera.queue.models import Lease
-from tessera.repository import blockers
+from tessera.repository import blockers, transcript
 from tessera.repository.blockers import Blocked
 from tessera.repository.git import provenance
 from tessera.repository.git.command import GitError, GitKilled
@@ -55,7 +55,6 @@ from tessera.repository.git.worktrees import name_of
 from tessera.repository.permissions.rules import ANSWER_SCHEMA
 from tessera.repository.sandbox import blocked_hosts
 from tessera.repository.sandbox.blocked_hosts import HostsNeeded
-from tessera.repository.transcript import recording
 from tessera.repository.workspace import manifests
 from tessera.worker import Context, Failed, Park, Release
 from tessera.worker.outages import wait_out_outages
@@ -191,7 +190,7 @@ class Pipeline:
         except (GitError, Failed) as error:
             blockers.resolve(context)  # whatever blocked the landing before, it has now got further
             message = f"git: {error}" if isinstance(error, GitError) else str(error)
-            raise Failed(recording.current().redact(message)) from None  # a cause would be stored
+            raise Failed(transcript.current().redact(message)) from None  # a cause would be stored
 
     def _accept(self, candidate: Candidate) -> Outcome:
         """Have a task that changed nothing accepted, and then tick its box."""
@@ -249,7 +248,7 @@ class Pipeline:
         return msgspec.to_builtins(outcome)
 
     def _send_back(self, candidate: Candidate, needs: NeedsChanges) -> Any:
-        why = recording.current().redact(needs.why)
+        why = transcript.current().redact(needs.why)
         cause = needs.cause
         work = candidate.work
         context = candidate.context
@@ -368,7 +367,7 @@ def _with_worth_reading(landed: Landed, repository: Repository, candidate: Candi
     afterwards, so it does not matter how the work landed, or who allowed it.
     """
     git = repository.clone.git
-    redactor = recording.of(candidate.context).redactor
+    redactor = transcript.of(candidate.context).redactor
     try:
         before, after = _landed_span(landed, repository, candidate)
         files = manifests.with_changed_dependencies(git, before, after)[:MANIFESTS_MAX]

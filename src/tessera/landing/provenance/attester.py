@@ -32,12 +32,12 @@ from tessera.landing.provenance import archive, statement
 from tessera.landing.provenance.statement import Approval, Method, Predicate, Receipt, Run, Statement, Task
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
+from tessera.repository import transcript
 from tessera.repository.blockers import Blocked
 from tessera.repository.config import FILE
 from tessera.repository.git.command import Git, GitError, GitKilled
 from tessera.repository.git.provenance import landed_as
 from tessera.repository.git.repository import Repository
-from tessera.repository.transcript import recording
 
 RETRY_SECONDS: Final = 60
 _OUTBOX: Final = "tessera-statements"  # in the checkout's git directory, which `down --undo` keeps
@@ -162,7 +162,7 @@ def _statement_for(
     commit = landed.landed
     store = candidate.context.store
     work = candidate.work
-    redact = recording.current().redact  # a command line can contain secrets
+    redact = transcript.current().redact  # a command line can contain secrets
     runs = [Run(redact(c.name), c.result, c.commit, c.tree) for c in landed.checked]
     check = next((run for run in runs if run.tree), None)
     method: Method = "found"

@@ -13,8 +13,8 @@ from typing import Final
 
 from tessera.api.untrusted import quote
 from tessera.core.credentials.redaction import MARK
+from tessera.repository import transcript
 from tessera.repository.forges.model import Comment, Forge, ForgeError, ForgeUnavailable
-from tessera.repository.transcript import recording
 
 CANCELLED: Final = "cancelled"  # starts the key of the comment with which Tessera closes a pull request
 ANSWERED: Final = "answered"  # likewise, of the comment that acknowledges an answer
@@ -67,7 +67,7 @@ def inert(text: str) -> str:
     Known secrets are redacted. The result cannot mention users, contain HTML or images, leave a code block
     open, or close issues with a phrase such as "Fixes #1".
     """
-    text = _MENTION.sub(rf"\1{_JOINER}", without_actions(recording.current().redact(text)))
+    text = _MENTION.sub(rf"\1{_JOINER}", without_actions(transcript.current().redact(text)))
     text = _MARKUP.sub(rf"\1{_JOINER}", text)
     from markdown_it import MarkdownIt  # deferred: a team without a forge does not need it
 
@@ -77,7 +77,7 @@ def inert(text: str) -> str:
 
 def quotation(text: str, chars_max: int = REASON_CHARS_MAX) -> str:
     """Return a block quote of an error or an agent's words, without secrets and with a long middle cut."""
-    text = _ASSIGNED_SECRET.sub(rf"\1{MARK}", recording.current().redact(text.strip()))
+    text = _ASSIGNED_SECRET.sub(rf"\1{MARK}", transcript.current().redact(text.strip()))
     text = re.sub(rf"(?<![\w/]){re.escape(str(Path.home()))}(?=/\w|/\.)", "~", text)
     if len(text) > chars_max:
         text = f"{text[: chars_max // 2]}\n…\n{text[-chars_max // 2 :]}"

@@ -34,13 +34,13 @@ from tessera.landing.merging import gating
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.merge_commits import History
 from tessera.library import Tessera
+from tessera.repository import transcript
 from tessera.repository.blockers import Blocked
 from tessera.repository.git import provenance, submodules
 from tessera.repository.git.command import GitError, joined
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.git.worktrees import REVIEW_WORKTREE
-from tessera.repository.transcript import recording
 from tessera.repository.workspace.workspaces import Workspaces, temporary_worktree
 
 SUMMARY_BYTES_MAX: Final = 2_000
@@ -112,7 +112,7 @@ def merged(
             summary = body_of(work.message) or summary
         if edits := excerpts.changes_of_tests(gating.inspection_of(repository, candidate), onto, tip):
             names = ", ".join(places([edit.finding(Rule.EXPECTATION) for edit in edits]))
-            names = fitted(recording.of(candidate.context).redact(names), SUMMARY_BYTES_MAX // 2)
+            names = fitted(transcript.of(candidate.context).redact(names), SUMMARY_BYTES_MAX // 2)
             summary = f"Tessera found edits of existing tests or their settings: {names}.\n\n{summary}"
         review = Review(
             commit=work.commit,

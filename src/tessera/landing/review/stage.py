@@ -45,10 +45,9 @@ from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.destinations import Destination
 from tessera.landing.review import preview, unchecked
 from tessera.landing.review.preview import GaveUp, Limited, Reviewer, ReviewFailed
-from tessera.repository import blockers
+from tessera.repository import blockers, transcript
 from tessera.repository.blockers import Blocked
 from tessera.repository.git import provenance
-from tessera.repository.transcript import recording
 from tessera.repository.worker_spec import WorkerSpec
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.worker import Context
@@ -210,7 +209,7 @@ class ReviewStage:
             try:
                 self._run(reviewer, candidate, session, review)
             except (ReviewFailed, Blocked, GaveUp, Limited) as error:
-                cause = one_line(recording.current().redact(str(error) or "it has reached its usage limit"))
+                cause = one_line(transcript.current().redact(str(error) or "it has reached its usage limit"))
                 self._say(f"{reviewer.name} cannot review, so another program does: {cause}")
             else:
                 blockers.resolve(candidate.context)
@@ -243,7 +242,7 @@ class ReviewStage:
             _save(context, replace(review, escalation=str(reason)))
         except ReviewFailed as error:
             failures = review.failures + 1
-            cause = shortened(recording.current().redact(str(error)), ESCALATION_BYTES_MAX)
+            cause = shortened(transcript.current().redact(str(error)), ESCALATION_BYTES_MAX)
             if failures < FAILURES_MAX:
                 _save(context, replace(review, failures=failures))
                 blockers.resolve(context)
@@ -325,7 +324,7 @@ def _result_text(checked: Checked) -> str:
         return ""
     tested = checked.tested
     result = f"`{shortened(checked.name, COMMAND_CHARS_MAX)}` {tested.result}: {tested.summary}"
-    return fitted(recording.current().redact(". ".join([result, *tested.gaps])), CHECK_BYTES_MAX)
+    return fitted(transcript.current().redact(". ".join([result, *tested.gaps])), CHECK_BYTES_MAX)
 
 
 def _answer(context: Context, review: Review) -> tuple[Verdict, str] | None:

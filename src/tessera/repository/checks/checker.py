@@ -33,7 +33,7 @@ from tessera.core.error_causes import error_summary
 from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.core.text.safe_text import shortened
-from tessera.repository import untrusted_files
+from tessera.repository import transcript, untrusted_files
 from tessera.repository.blockers import Blocked
 from tessera.repository.checks import results
 from tessera.repository.checks.results import CheckResult, PartResult, Status, Test, abridged
@@ -47,7 +47,6 @@ from tessera.repository.message_levels import Detail, step
 from tessera.repository.processes.launcher import never
 from tessera.repository.sandbox import allowed_hosts
 from tessera.repository.sandbox.blocked_hosts import NONE_BLOCKED
-from tessera.repository.transcript import recording
 from tessera.repository.workspace.installations import Pool, Reuse
 from tessera.repository.workspace.workspaces import SetupFailed, Workspaces
 from tessera.worker import Failed, Stopped
@@ -361,7 +360,7 @@ class Observation:
         observed = set(map(_outcome, found))  # a runner may be observed and write a file too
         observed |= {(_outcome(test)[0], Status.SKIPPED) for test in found if test.is_excused}
         found += (test for path in reports for test in self._reported(path) if _outcome(test) not in observed)
-        redact = recording.current().redact
+        redact = transcript.current().redact
         return tuple(msgspec.structs.replace(test, name=redact(test.name)) for test in found)
 
     def _recorded(self, name: str) -> Iterator[Test]:

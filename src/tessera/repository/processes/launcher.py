@@ -30,13 +30,13 @@ from tessera.core.system.child_process import ChildProcess, Stream
 from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.core.text.safe_text import last_lines, strip_escapes
+from tessera.repository import transcript
 from tessera.repository.config import Workspace
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.state_directory import state_home
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.processes import environment, strays
-from tessera.repository.transcript import recording
-from tessera.repository.transcript.recording import MARGIN_CHARS
+from tessera.repository.transcript import MARGIN_CHARS
 from tessera.worker import Stopped
 
 OUTPUT_BYTES_MAX: Final = 20_000  # only the end of a command's output is kept
@@ -176,7 +176,7 @@ class Launcher:
             OSError: The output file cannot be created.
         """
         argv = ["/bin/sh", "-c", command] if isinstance(command, str) else command
-        recorder = recording.current()
+        recorder = transcript.current()
         recorder.add("command", command if isinstance(command, str) else shlex.join(command), label)
         # A file, because a background process could keep a pipe open forever.
         with (
@@ -296,7 +296,7 @@ def _tail(output: IO[bytes]) -> str:
     before = min(start, MARGIN_CHARS)  # a secret may begin there
     data = os.pread(output.fileno(), before + OUTPUT_BYTES_MAX, start - before)
     margin, text = (strip_escapes(part.decode(errors="replace")) for part in (data[:before], data))
-    return excerpt(text, recording.current().redactor.spans(text), len(margin), len(text)).strip()
+    return excerpt(text, transcript.current().redactor.spans(text), len(margin), len(text)).strip()
 
 
 def lease_ports(worktree: Worktree, count: int) -> None:

@@ -16,13 +16,12 @@ from tessera.changes.problems import Kind
 from tessera.core.errors import TesseraError
 from tessera.core.text.safe_text import last_lines
 from tessera.queue.models import Question
-from tessera.repository import blockers
+from tessera.repository import blockers, transcript
 from tessera.repository.blockers import Blocked
 from tessera.repository.config import FILE
 from tessera.repository.permissions import hosts
 from tessera.repository.permissions.rules import ALLOW, ANSWER_SCHEMA, REFUSE
 from tessera.repository.sandbox import allowed_hosts
-from tessera.repository.transcript import recording
 from tessera.worker import Context, Park, Release
 
 HOSTS_SHOWN_MAX: Final = 8
@@ -105,7 +104,7 @@ def ask(context: Context, needed: HostsNeeded, state: Path, say: Callable[[str],
     lines = [f"May this repository's agents and commands connect to {', '.join(entries)}?"]
     if any(map(_is_local, entries)):
         lines.append("They would use your own server on this machine, in place of one that they start.")
-    lines.append(f"The sandbox blocked that, and {recording.current().redact(needed.failure)}")
+    lines.append(f"The sandbox blocked that, and {transcript.current().redact(needed.failure)}")
     question = "\n".join(lines).encode(errors="replace").decode()
     say(f"{blockers.NEEDS_ANSWER}: {context.handover.title or context.lease.task_id}: {question}")
     subject = {"action": _ACTION, "what": " ".join(entries)}

@@ -18,7 +18,7 @@ import msgspec
 from tessera.core.documents import lenient
 from tessera.core.system.disk_writes import write_atomically
 from tessera.core.text.safe_text import last_lines
-from tessera.repository import config
+from tessera.repository import config, transcript
 from tessera.repository.config import Workspace
 from tessera.repository.git import submodules
 from tessera.repository.git.command import GitError, GitKilled
@@ -31,7 +31,6 @@ from tessera.repository.sandbox.blocked_hosts import NONE_BLOCKED, BlockedHosts
 from tessera.repository.sandbox.launcher import SandboxLauncher
 from tessera.repository.sandbox.policy import NO_ACCESS, Access
 from tessera.repository.sandbox.sandbox import Sandbox, SandboxUnavailable
-from tessera.repository.transcript import recording
 from tessera.repository.workspace import agent_settings, included_files, manifests
 from tessera.repository.workspace.installations import Pool, Reuse, Run
 from tessera.wake.processes import started
@@ -209,7 +208,7 @@ class Workspaces:
     def _learn_secrets(self, worktree: Worktree) -> None:
         """Register the values in the worktree's copied `.env` files for redaction from the transcript."""
         found = known_secrets.in_env_files(self.repository.root, worktree.copied_files())
-        recording.current().redactor.add(found)
+        transcript.current().redactor.add(found)
 
     def _is_current(self, preparation: _Preparation) -> bool:
         """Return True if a worktree's earlier setup is still valid and need not be repeated.

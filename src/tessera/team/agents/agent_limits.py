@@ -25,9 +25,9 @@ from tessera.core.purposes import Subject
 from tessera.core.runtime import Runtime
 from tessera.core.times.timestamps import instant_us, rfc3339
 from tessera.library import Tessera
+from tessera.repository import transcript
 from tessera.repository.config import Budget
 from tessera.repository.permissions.rules import ALLOW, ANSWER_SCHEMA
-from tessera.repository.transcript import recording
 from tessera.repository.worker_spec import WorkerSpec
 from tessera.team.agents.budgets import queue_budgets, reached_limit
 from tessera.team.agents.daily_budget import Allowance, Share, is_subscription
@@ -155,7 +155,7 @@ class Accounts:
             self._outages.reset(task_id)
             return 0
         now_us = self._runtime.now_us()
-        reason = recording.current().redact(error.advice(agent) if error.remedy else error.message)
+        reason = transcript.current().redact(error.advice(agent) if error.remedy else error.message)
         state = "has reached its account's usage limit" if error.kind == "limit" else "is paused"
         seconds = account_errors.UNKNOWN_RESET_SECONDS
         if error.kind == "outage":

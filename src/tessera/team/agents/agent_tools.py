@@ -45,11 +45,11 @@ from tessera.mcp import tool_server
 from tessera.mcp.declarations import Caller, Declaration, Offer, Result, by_name, find, listing
 from tessera.mcp.tool_schemas import shortened
 from tessera.plans.identity import SOURCE
+from tessera.repository import transcript
 from tessera.repository.git.command import GitError
 from tessera.repository.processes.launcher import Launcher
 from tessera.repository.sandbox.launcher import SandboxLauncher
 from tessera.repository.sandbox.policy import Access
-from tessera.repository.transcript import recording
 from tessera.team.agents import tools_relay
 from tessera.team.agents.committing import path_locks
 from tessera.worker import Context
@@ -425,7 +425,7 @@ def run_operation(context: Context, operation: str, request: Mapping[str, Any]) 
     if context.lost or not is_held(context):
         raise StaleLease
     if operation in ("ask", "note", "park", "release", "split", "submit"):  # keeps the order of events
-        recording.of(context).flush()
+        transcript.of(context).flush()
     try:
         response = context.store.door.call(operation, request_json(operation, fields))
     except StaleLease:

@@ -22,10 +22,9 @@ from tessera.core.system.child_process import ChildProcess, Stream
 from tessera.core.system.temporary_directories import TemporaryDirectory
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Report
 from tessera.queue.limits.models import Budget
-from tessera.repository import blockers
+from tessera.repository import blockers, transcript
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.sandbox.policy import Access
-from tessera.repository.transcript import recording
 from tessera.repository.workspace.workspaces import SCRATCH_PREFIX
 from tessera.team.agents import prompts
 from tessera.team.agents.agent_tools import ToolSocket
@@ -69,7 +68,7 @@ class ShellCommandHandler(TaskHandler):
         saved.exit_decides = not self._repository.landing.gates
         ending = await asyncio.to_thread(Ending, context, saved, worktree)
         await asyncio.to_thread(ending.begin)
-        recorder = recording.current()
+        recorder = transcript.current()
         recorder.add("prompt", prompt)
         recorder.add("command", shlex.join(self._settings.spec.argv) or self._block.runs)
         with (
@@ -148,7 +147,7 @@ def _raise(program: str, error: AccountError) -> None:
 @contextmanager
 def _recorded(process: ChildProcess, files: tuple[IO[bytes], IO[bytes]]) -> Iterator[None]:
     """Context manager that adds a command's stdout, stderr and exit code to the transcript."""
-    recorder = recording.current()
+    recorder = transcript.current()
     with recorder.stream("output", file=files[0]), recorder.stream("output", file=files[1]):
         yield
     if process.wait(0):

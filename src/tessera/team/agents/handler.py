@@ -31,7 +31,7 @@ from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Report
 from tessera.landing.lifecycle.tasks import leased_title
 from tessera.landing.lifecycle.work import returned_in
 from tessera.models import Budget, Lease
-from tessera.repository import blockers
+from tessera.repository import blockers, transcript
 from tessera.repository.blockers import Blocked
 from tessera.repository.config import Agents
 from tessera.repository.git.command import GitError, GitKilled
@@ -43,8 +43,7 @@ from tessera.repository.processes.launcher import CommandResult
 from tessera.repository.sandbox import blocked_hosts
 from tessera.repository.sandbox.blocked_hosts import HostsNeeded
 from tessera.repository.sandbox.sandbox import denial_hint
-from tessera.repository.transcript import recording
-from tessera.repository.transcript.recording import MARGIN_CHARS
+from tessera.repository.transcript import MARGIN_CHARS
 from tessera.repository.worker_spec import WorkerSpec
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.agents import agent_tools, attempts, prompts
@@ -112,11 +111,11 @@ class TaskHandler(ABC):
         secrets = known_secrets.of_worker(
             self._settings.spec, self._settings.runtime, self._settings.store_env
         )
-        with recording.attempt(context, await asyncio.to_thread(list, secrets)):
+        with transcript.attempt(context, await asyncio.to_thread(list, secrets)):
             try:
                 return await self._outcome(lease, context)
             finally:
-                await asyncio.to_thread(recording.finish, context)
+                await asyncio.to_thread(transcript.finish, context)
 
     async def _outcome(self, lease: Lease, context: Context) -> Any:
         limits = self._settings.limits
@@ -132,7 +131,7 @@ class TaskHandler(ABC):
             summary = f"blocked: {leased_title(context)}"
             return await asyncio.to_thread(blockers.report, context, blocked, summary, self._settings.say)
         except (GitError, Failed) as error:
-            message = recording.current().redact(str(error))
+            message = transcript.current().redact(str(error))
             limits.failed(lease.task_id, message)
             # A cause would be stored without this redaction.
             if isinstance(error, GitError):
@@ -422,14 +421,14 @@ class TaskHandler(ABC):
             advice = logins.repair_advice(
                 cause, saved.program, context.lease.queue, is_sandboxed=is_sandboxed
             )
-            advice = recording.current().redact(advice)
+            advice = transcript.current().redact(advice)
             if self._settings.spec.is_supervised:
                 raise Blocked(Kind.PROGRAM, advice)
             raise Unfit(advice) from InvalidRequest(advice)
         logins.close_problem(context)
         seconds = limits.accounts.pause_after(cause, context.lease.task_id, choice, saved.program)
         if not seconds:
-            raise Failed(recording.current().redact(str(error)))
+            raise Failed(transcript.current().redact(str(error)))
         wait_seconds = 0 if has_fallback else min(RELEASE_SECONDS_MAX, seconds)
         if wait_seconds < seconds:
             saved.awaits_fallback = True
@@ -493,7 +492,7 @@ def _reopen(context: Context, saved: Checkpoint) -> object:
 
 def progress_line(text: str) -> str:
     """Shorten `text` and redact its secrets, for use as a task's progress message."""
-    return recording.current().redact(text[:MARGIN_CHARS])[:PROGRESS_CHARS_MAX]
+    return transcript.current().redact(text[:MARGIN_CHARS])[:PROGRESS_CHARS_MAX]
 
 
 @dataclass
@@ -545,7 +544,7 @@ class Watchdog:
         """Account for the `seconds` since the last poll, and raise or withdraw the idle flag."""
         context = self.context
         lease = self.context.lease
-        volume = recording.current().volume
+        volume = transcript.current().volume
         if context.store.task(lease.task_id).state == "cancelled":
             context.progress("stopping")  # its heartbeat fails, so the agent is stopped without delay
         questions = context.store.questions(task_id=lease.task_id, open=True).questions

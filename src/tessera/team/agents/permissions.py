@@ -29,9 +29,9 @@ from tessera.core.purposes import Subject
 from tessera.landing.lifecycle.tasks import is_held
 from tessera.library import Tessera
 from tessera.queue.models import Question
+from tessera.repository import transcript
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.permissions.rules import ALLOW, ALWAYS, REFUSE, Request, Rules
-from tessera.repository.transcript import recording
 from tessera.worker import Context
 
 POLL_SECONDS: Final = 0.25
@@ -162,7 +162,7 @@ class Asker:
             is_same = question.purpose == request.purpose and question.subject == request.subject
             if is_same and request.is_complete:
                 return question
-        recording.of(self._context).flush()  # so that the question follows what has led to it
+        transcript.of(self._context).flush()  # so that the question follows what has led to it
         question = self._context.ask(
             request.question,
             answer_schema=request.answer_schema,

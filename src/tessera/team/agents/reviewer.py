@@ -34,13 +34,12 @@ from tessera.landing.lifecycle.work import Returned, fitted, returned_in, split_
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.review.preview import GaveUp, Limited, Preview, ReviewFailed
 from tessera.library import Tessera
-from tessera.repository import blockers, untrusted_files
+from tessera.repository import blockers, transcript, untrusted_files
 from tessera.repository.blockers import Blocked
 from tessera.repository.config import Agents
 from tessera.repository.git.command import Git
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.sandbox.sandbox import SandboxUnavailable
-from tessera.repository.transcript import recording
 from tessera.repository.worker_spec import WorkerSpec
 from tessera.repository.workspace.workspaces import SCRATCH_PREFIX, Workspaces
 from tessera.team.agents.agent_limits import Accounts, LimitApprovals
@@ -143,7 +142,7 @@ class AgentReviewer:
         if request_for_more(budget_of(context, self._block)):  # by interrupted conversations
             raise GaveUp(_OVER_BUDGET)
         review_id = self._runtime.new_id("rv_")
-        recorder = recording.current()
+        recorder = transcript.current()
         recorder.add("notice", f"Review of {preview.review.short_commit} by {self.name}")
         try:
             request = self._prepare(candidate, preview, review_id)
@@ -206,7 +205,7 @@ class AgentReviewer:
         save: Callable[[Verdict], object],
         poll: Callable[[], None],
     ) -> None:
-        redact = recording.current().redact
+        redact = transcript.current().redact
 
         has_started = cache(lambda: blockers.resolve(context))
         await asyncio.to_thread(blockers.resolve, context, keep=Kind.PROGRAM)
@@ -286,7 +285,7 @@ async def _converse(agent: Agent, review_id: str, request: str) -> Verdict:
     for _ in range(ANSWERS_MAX):
         await agent.ask(request)
         try:
-            return verdict_in(review_id, recording.current().redact(agent.answer))
+            return verdict_in(review_id, transcript.current().redact(agent.answer))
         except ValueError as error:
             problem = str(error)
             request = correction_prompt(review_id, problem)

@@ -23,9 +23,9 @@ from tessera.landing.lifecycle.agent_checkpoint import ACCEPT, Checkpoint, Outco
 from tessera.landing.lifecycle.tasks import is_held
 from tessera.landing.lifecycle.work import fitted
 from tessera.queue.models import Handover, Question
+from tessera.repository import transcript
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.processes import strays
-from tessera.repository.transcript import recording
 from tessera.team.agents import prompts
 from tessera.worker import Context, Park
 
@@ -60,7 +60,7 @@ class Ending:
         self._context = context
         self._saved = saved
         self._worktree = worktree
-        self._redact = recording.current().redact
+        self._redact = transcript.current().redact
         self._is_read_only = call_in(context.lease.brief).is_read_only  # its files do not matter
         self._background: Background | None = None
         self.report: Report | None = None

@@ -20,8 +20,8 @@ from tessera.core.runtime import Runtime
 from tessera.core.system.file_lock import try_lock
 from tessera.core.text.safe_text import strip_escapes, visible
 from tessera.core.times.timestamps import rfc3339
+from tessera.repository import transcript
 from tessera.repository.message_levels import Detail, Step
-from tessera.repository.transcript import recording
 from tessera.team.supervisor import progress
 
 LOG: Final = "up.log"  # in the state directory, which sandboxes hide
@@ -72,7 +72,7 @@ class Console:
         if self._log is None:
             self._early.append(text)
             return True
-        text = recording.current().redact(strip_escapes(text))
+        text = transcript.current().redact(strip_escapes(text))
         text = redaction.for_process().redact(text)
         try:
             _append(self._log, f"{rfc3339(self._runtime.now_us())[:19]}Z {visible(text)}\n")

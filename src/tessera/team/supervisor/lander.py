@@ -27,12 +27,12 @@ from tessera.landing.provenance.attester import Attester
 from tessera.landing.review import unchecked
 from tessera.library import Tessera
 from tessera.queue.models import Lease
+from tessera.repository import transcript
 from tessera.repository.checks.checker import Checker
 from tessera.repository.forges.model import Forge
 from tessera.repository.git.command import GitError, GitKilled
 from tessera.repository.git.repository import Repository
 from tessera.repository.processes import known_secrets
-from tessera.repository.transcript import recording
 from tessera.repository.worker_spec import WorkerSpec
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.agents import budgets
@@ -125,7 +125,7 @@ def create_worker(
     @worker.handles()
     def land(lease: Lease, context: Context) -> Any:
         turns.skip_delay()
-        with recording.attempt(context, known_secrets.of_worker(spec, runtime)):
+        with transcript.attempt(context, known_secrets.of_worker(spec, runtime)):
             if lease.kind == CHECK_KIND:
                 return branch_check.run_called_check(repository, lane_of(None).checker, context, say)
             change = call_in(store.task(lease.brief["task"]).brief).change if spec.addresses else None

@@ -13,6 +13,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from tessera.core.text.safe_text import last_lines
+from tessera.repository import transcript
 from tessera.repository.blockers import Blocked
 from tessera.repository.checks.checker import Checker
 from tessera.repository.checks.results import CheckFailure, CheckResult, PartResult, Status, listed
@@ -20,7 +21,6 @@ from tessera.repository.git.worktree import Worktree
 from tessera.repository.git.worktrees import TaskBranch
 from tessera.repository.processes.launcher import CommandResult, never
 from tessera.repository.sandbox.blocked_hosts import HostsNeeded
-from tessera.repository.transcript import recording
 from tessera.repository.workspace.installations import Pool
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.agents.committing.commit_hooks import CommitHooks, Rejected
@@ -63,7 +63,7 @@ class Verifier:
         Raise `Stopped` after `should_stop`, and `Blocked` if no worktree can be created.
         """
         checker = Checker(self.workspaces.repository, self.workspaces, self.say)
-        with recording.without_task(self.secrets):
+        with transcript.without_task(self.secrets):
             try:
                 result = checker.run(
                     commit,

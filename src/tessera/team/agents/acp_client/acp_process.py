@@ -13,10 +13,10 @@ from typing import Any, Final, TypeVar
 
 from tessera.core.account_errors import ProgramError, Signal, code_of, diagnose
 from tessera.core.times import awake_time
+from tessera.repository import transcript
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.sandbox.policy import NO_ACCESS, Access
-from tessera.repository.transcript import recording
-from tessera.repository.transcript.recording import WINDOW_CHARS
+from tessera.repository.transcript import WINDOW_CHARS
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.agents.acp_client.acp_sdk import SessionNotification, acp
 from tessera.team.agents.launching import program_access as named_programs
@@ -113,7 +113,7 @@ class AcpProcess:
             code = self._child.exit_code()
             status = f"exit code {code}" if code >= 0 else f"it was killed by {signal.Signals(-code).name}"
         end = self.log.read_text(errors="replace")[-WINDOW_CHARS:]
-        stderr = recording.current().redact(end)[-STDERR_CHARS_SHOWN:].strip()
+        stderr = transcript.current().redact(end)[-STDERR_CHARS_SHOWN:].strip()
         return f"{status}: {stderr}" if stderr else status
 
     async def close(self) -> None:

@@ -21,10 +21,10 @@ from msgspec import Meta, Struct, structs
 from tessera.core.account_errors import NO_SIGNAL, ProgramError, Signal, diagnose
 from tessera.core.documents import lenient
 from tessera.queue.transcripts.models import EntryKind
+from tessera.repository import transcript
 from tessera.repository.permissions.rules import Request
 from tessera.repository.permissions.tool_calls import ToolCall
-from tessera.repository.transcript import recording
-from tessera.repository.transcript.recording import Recorder, Stream
+from tessera.repository.transcript import Recorder, Stream
 from tessera.team.agents.launching.programs import Program
 from tessera.worker.agent_runs import AgentRun
 
@@ -159,7 +159,9 @@ class AcpTranscript:
         if call.diffs:
             text = "\n".join([call.label, *map(self._diff, call.diffs)])
         else:
-            text = recording.describe_tool_call(call.label, known.raw_input.get("arguments", known.raw_input))
+            text = transcript.describe_tool_call(
+                call.label, known.raw_input.get("arguments", known.raw_input)
+            )
         self._recorder.add("tool", text)
 
     def _end_call(self, call: _Call, update: Any) -> None:
@@ -190,7 +192,7 @@ def _result(update: Any) -> str:
     match update.raw_output:
         case {"exit_code": _}:
             return text
-    return text or recording.text_of(update.raw_output)
+    return text or transcript.text_of(update.raw_output)
 
 
 def activity_of(call: ToolCall) -> str:

@@ -15,9 +15,9 @@ from tessera.agent_programs.opencode import OPENCODE
 from tessera.core.account_errors import ProgramError
 from tessera.core.names import VERSION
 from tessera.core.times import awake_time
+from tessera.repository import transcript
 from tessera.repository.permissions.rules import ALLOW, REFUSE, TOOL_SERVER, Request
 from tessera.repository.permissions.tool_calls import ToolCall
-from tessera.repository.transcript import recording
 from tessera.team.agents import agent_limits
 from tessera.team.agents.acp_client import acp_updates
 from tessera.team.agents.acp_client.acp_process import (
@@ -110,7 +110,7 @@ class Conversation:
         self._message_id: str | None = None
         self._can_resume = self._can_load = False
         self._model_option: Any = None
-        self._transcript = acp_updates.AcpTranscript(recording.current())
+        self._transcript = acp_updates.AcpTranscript(transcript.current())
         self.session_id = ""
         self.run = usage.run
         self.updated = usage.updated

@@ -40,7 +40,7 @@ from tessera.landing.lifecycle.work import (
     work_in,
 )
 from tessera.plans.identity import source_in
-from tessera.repository import blockers
+from tessera.repository import blockers, transcript
 from tessera.repository.blockers import Blocked
 from tessera.repository.git import branches, markerless_conflicts, submodules
 from tessera.repository.git.checkout import HEADS, TASK_BRANCHES
@@ -51,7 +51,6 @@ from tessera.repository.git.provenance import automatic_merge_message
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.git.worktrees import TaskBranch
-from tessera.repository.transcript import recording
 from tessera.team.agents.committing import ignored_files, path_locks
 from tessera.team.agents.committing.commit_hooks import CommitHooks, Rejected, RunCommand
 from tessera.worker import Context, Failed
@@ -183,7 +182,7 @@ def output(repository: Repository, context: Context, saved: Checkpoint, *, lands
         _enqueue_landing(context)
     return (
         output_for(
-            git, work, finished.answer, recording.of(context).redact if repository.landing.gates else str
+            git, work, finished.answer, transcript.of(context).redact if repository.landing.gates else str
         )
         | ({"justification": saved.justification} if saved.justification else {})
         | ({REMOVES_FILES: True} if saved.removes_files else {})
@@ -212,7 +211,7 @@ def _warn(
     is_routine: bool = False,
 ) -> None:
     """Add a warning to the task's result. Unless it `is_routine`, also print it, and leave it as a note."""
-    text = recording.of(context).redact(text)
+    text = transcript.of(context).redact(text)
     short = fitted(text, WARNING_BYTES_MAX)
     saved.warnings = [*(each for each in saved.warnings if each != short), short][-WARNINGS_MAX:]
     if not is_routine:
@@ -240,7 +239,7 @@ def _share(
         store = context.store
         lease = context.lease
         push = repository.lands_elsewhere or other_clones.has_other_machines(store, repository, [lease.queue])
-        gates = Inspection(repository.clone.git, recording.of(context).redactor)
+        gates = Inspection(repository.clone.git, transcript.of(context).redactor)
         if repository.landing.gates and gates.secrets(base, commit):
             if push:
                 say(

@@ -13,8 +13,8 @@ from typing import Annotated, Any, Final, Protocol
 from msgspec import Meta, Struct
 
 from tessera.queue.transcripts.models import EntryKind
-from tessera.repository.transcript import recording
-from tessera.repository.transcript.recording import WINDOW_CHARS, size_of
+from tessera.repository import transcript
+from tessera.repository.transcript import WINDOW_CHARS, size_of
 from tessera.wake.message_text import mentioned
 from tessera.wake.sessions.session import Session, Status
 
@@ -55,14 +55,14 @@ class Events:
 
     def add_call(self, call_id: object, tool: str, arguments: Any) -> None:
         """Append an event for a tool call."""
-        command = recording.command_in(arguments)
+        command = transcript.command_in(arguments)
         self._labels[str(call_id)] = (command or tool)[:WINDOW_CHARS].encode(errors="replace").decode()
-        self.add("command" if command else "tool", command or recording.describe_tool_call(tool, arguments))
+        self.add("command" if command else "tool", command or transcript.describe_tool_call(tool, arguments))
 
     def add_result(self, call_id: object, result: Any, code: int | None = None, failed: bool = False) -> None:
         """Append the result of the tool call `call_id`. `code` is the exit code if it ran a command."""
         label = self._labels.pop(str(call_id), "")
-        self.add("output", recording.text_of(result), label)
+        self.add("output", transcript.text_of(result), label)
         if code is not None or failed:
             self._found.append(Event("exit", "failed" if code is None else "", label, exit_code=code))
 

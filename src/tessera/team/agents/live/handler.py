@@ -19,10 +19,10 @@ from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Report
 from tessera.landing.lifecycle.tasks import is_held
 from tessera.library import Tessera
 from tessera.queue.limits.models import Budget
+from tessera.repository import transcript
 from tessera.repository.git.command import GitError
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.permissions.rules import Request
-from tessera.repository.transcript import recording
 from tessera.team.agents import prompts
 from tessera.team.agents.budgets import request_for_more
 from tessera.team.agents.daily_budget import Share
@@ -237,7 +237,7 @@ class LiveTask:
         self._open_question: str | None = None
         self._undelivered_answers: list[str] = []
         self._is_waiting_for_user = False
-        self._recorder = recording.current()
+        self._recorder = transcript.current()
         self._is_report_stale = False  # in the transcript, a prompt follows the last call of `report`
         self._has_started = False  # the task has reached the model
 

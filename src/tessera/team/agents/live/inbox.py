@@ -20,7 +20,7 @@ from tessera.agent_programs.record import table
 from tessera.core.account_errors import code_of
 from tessera.queue.state.stored_jobs import TOKENS
 from tessera.queue.transcripts.models import EntryKind
-from tessera.repository.transcript.recording import text_of
+from tessera.repository.transcript import text_of
 from tessera.team.agents.live.activity import Activity, ActivityReader, Events, JsonLinesTail, Screen
 from tessera.wake import states
 from tessera.wake.sessions import claude, codex, opencode, running_programs

@@ -8,10 +8,10 @@ from collections.abc import Mapping
 from typing import Final, Protocol
 
 from tessera.core.account_errors import ProgramError, diagnose_output
+from tessera.repository import transcript
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.processes import strays
 from tessera.repository.sandbox.sandbox import denial_hint
-from tessera.repository.transcript import recording
 from tessera.repository.workspace.workspaces import ERROR_CHARS_MAX, Workspaces
 from tessera.team.agents.launching import program_access as named_programs
 from tessera.team.agents.launching.choices import Choice
@@ -80,7 +80,7 @@ class CommandAgent:
         self._transcript = f"{self._transcript}{prompt}\n"
         self.answer = ""
         line, named = named_programs.locate_programs_in_shell(choice.runs, workspaces, worktree)
-        recorder = recording.current()
+        recorder = transcript.current()
         recorder.add("prompt", prompt)
         recorder.add("command", choice.runs)
         with (
