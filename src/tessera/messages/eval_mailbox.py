@@ -51,7 +51,6 @@ def send(catalog: Catalog, sender: Subject | str, to: Subject | str, draft: Draf
     Idempotency keys are not supported, and raise `InvalidRequest`. May also raise `NotFound` or
     `Unavailable`.
     """
-    draft.validate()
     if draft.idempotency_key is not None:
         raise InvalidRequest(
             "idempotency_key: not supported for mail to or from a test harness: omit the key"

@@ -519,6 +519,7 @@ class Mail:
         return change_agents.migrate_ids(self.catalog)
 
     def _send(self, book: Book, sender: Endpoint, to: Endpoint, draft: sending.Draft) -> str:
+        draft.validate()
         if isinstance(sender, Subject) and isinstance(to, Subject):
             return sending.send(self.catalog, book, sender, to, draft)
         return eval_mailbox.send(self.catalog, sender, to, draft)

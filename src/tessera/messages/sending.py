@@ -91,7 +91,6 @@ def send(catalog: Catalog, book: Book, sender: Subject, to: Subject, draft: Draf
     Raises `Unavailable` after a disk error, in which case it is safe to send again. May also raise
     `PendingStuck`, `LedgerDamaged` or `MessageCollision`.
     """
-    draft.validate()
     for subject in (sender, to):
         _require_current(subject)
     try:

@@ -26,7 +26,7 @@ from tessera.wake.server.dispatch import Dispatcher
 from tessera.wake.server.socket import peer_check
 from tessera.wake.sessions.live_sessions import LiveSessions
 from tessera.wake.storage import admission, deliveries, endpoint_registry, queries
-from tessera.wake.storage.store import Store, Transaction
+from tessera.wake.storage.store import Store, Transaction, prune_events
 from tessera.wake.storage.task_texts import remove_task_texts
 from tessera.wake.terminals.tmux import TmuxTarget
 
@@ -89,7 +89,7 @@ class Service:
         """
         self._instance = await self.run(lambda tx: str(tx.one("instance").value))
         await self.run(endpoint_registry.all_stale)
-        await self.run_blocking(self.store.prune)
+        await self.run(prune_events)
         await self.run_blocking(remove_task_texts, self.store, self.capture)
         await self.run_blocking(self._catch_up)
 

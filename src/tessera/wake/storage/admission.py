@@ -20,7 +20,7 @@ from tessera.wake.errors import (
     MetadataTooLarge,
     Unavailable,
 )
-from tessera.wake.limits import BODY_BYTES_MAX, METADATA_BYTES_MAX, TTL_MS
+from tessera.wake.limits import BODY_BYTES_MAX, METADATA_BYTES_MAX
 from tessera.wake.protocol import Retry, Send
 from tessera.wake.storage import endpoint_registry, transitions
 from tessera.wake.storage.deliveries import change, message
@@ -108,7 +108,7 @@ def retry(tx: Transaction, request: Retry) -> dict[str, Any]:
     """
     row = message(tx, request.message_id)
     old: EndpointRow = tx.one("endpoint", endpoint_id=row.endpoint_id)
-    has_ended = transitions.may_rebind_from(old, tx.now, TTL_MS)
+    has_ended = transitions.may_rebind_from(old, tx.now)
     is_stranded = has_ended and row.state == states.PENDING and row.lease_id is None
     if row.state != states.FAILED and not is_stranded:
         raise InvalidState(f"only a failed message can be retried; this one is {row.state}", state=row.state)
@@ -214,7 +214,7 @@ def _resend(tx: Transaction, existing: MessageRow, request: Send, metadata: str)
         )
     if existing.state in (states.ACKNOWLEDGED, states.INJECTED):
         return response
-    if not transitions.may_rebind_from(old, tx.now, TTL_MS):
+    if not transitions.may_rebind_from(old, tx.now):
         if wants_move:
             raise Unavailable(
                 "this prompt was already sent to a different agent session, which may still reconnect: try "

@@ -210,23 +210,22 @@ def withdraw(tx: Transaction, request: GetMessage) -> dict[str, Any]:
     return {"message_id": row.message_id, "state": row.state, "withdrawn": is_withdrawn}
 
 
-def sweep(tx: Transaction) -> int:
-    """Fail the wake-up prompt deliveries that are overdue, and return how many there were.
+def sweep(tx: Transaction) -> None:
+    """Fail the wake-up prompt deliveries that are overdue.
 
     A delivery is overdue if its lease expired, or if the agent did not acknowledge the prompt in time.
     """
     expired = tx.all("leases_over", now=tx.now, limit=EXPIRED_PER_SWEEP_MAX)
     unacknowledged = tx.all("unanswered", now=tx.now, limit=EXPIRED_PER_SWEEP_MAX)
-    if expired or unacknowledged:
-        tx.runtime.reach("wake.sweep.read")
+    if not (expired or unacknowledged):
+        return
+    tx.runtime.reach("wake.sweep.read")
     for row in expired:
         _fail(tx, row, "lease_expired", "lease_expired")
     for row in unacknowledged:
         after = transitions.unanswered(row, tx.now)
         change(tx, row, after, "attempt_failed", reason="ack_timeout")
-    if expired or unacknowledged:
-        tx.runtime.reach("wake.sweep.written")
-    return len(expired) + len(unacknowledged)
+    tx.runtime.reach("wake.sweep.written")
 
 
 def shift(tx: Transaction, by_ms: int) -> None:

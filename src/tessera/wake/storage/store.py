@@ -122,10 +122,6 @@ class Store:
             self.after_commit()
         return result
 
-    def prune(self) -> None:
-        """Delete the oldest events beyond the retention limit."""
-        self.run(_prune)
-
     def purge(self) -> None:
         """Rewrite the file and empty its log, so that they keep no trace of overwritten text."""
         try:
@@ -167,7 +163,8 @@ class Store:
         connection.execute("commit")
 
 
-def _prune(tx: Transaction) -> None:
+def prune_events(tx: Transaction) -> None:
+    """Delete the oldest events beyond the retention limit."""
     upto = tx.one("last_event").value - EVENTS_KEPT_MAX
     if upto > 0:
         tx.write("drop_events", upto=upto)

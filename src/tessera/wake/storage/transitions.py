@@ -8,7 +8,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from tessera.wake import states
-from tessera.wake.limits import DEFER_MS_MAX, LEASE_MS, RETRY_MS
+from tessera.wake.limits import DEFER_MS_MAX, LEASE_MS, RETRY_MS, TTL_MS
 from tessera.wake.storage.rows import EndpointRow, MessageRow
 
 
@@ -162,12 +162,12 @@ def rebound(row: MessageRow, now: int, endpoint: EndpointRow) -> MessageRow:
     return replace(moved, state=states.PENDING, next_attempt_at=now)
 
 
-def may_rebind_from(endpoint: EndpointRow | None, now: int, ttl_ms: int) -> bool:
+def may_rebind_from(endpoint: EndpointRow, now: int) -> bool:
     """Return True if the prompts for an agent session (`endpoint`) may be reassigned to another.
 
-    That is the case if the session has ended, or has been unreachable for more than `ttl_ms`.
+    That is the case if the session has ended, or has been unreachable for more than `TTL_MS`.
     """
-    if endpoint is None or endpoint.state in states.ENDED:
+    if endpoint.state in states.ENDED:
         return True
     away = endpoint.away_since
-    return endpoint.state == states.STALE and away is not None and now - away > ttl_ms
+    return endpoint.state == states.STALE and away is not None and now - away > TTL_MS
