@@ -10,7 +10,7 @@ from tessera.agent_programs import PROGRAMS
 from tessera.core.locations.repository_store import repository_of
 from tessera.repository.sandbox import sandbox
 from tessera.repository.sandbox.bubblewrap import Bubblewrap
-from tessera.team.setup import consent
+from tessera.team.setup import agreed_settings
 from tessera.team.started.records import Records
 from tests.cli.conftest import Cli
 
@@ -60,7 +60,7 @@ def programs(home, monkeypatch):
 
 
 def approved():
-    return consent.approved(Records(repository_of(Path.cwd())))
+    return agreed_settings.approved(Records(repository_of(Path.cwd())))
 
 
 def files(home):

@@ -12,7 +12,7 @@ from tessera.errors import InvalidRequest
 from tessera.repository import config
 from tessera.repository.git.checkout import Checkout
 from tessera.repository.sandbox.bubblewrap import Bubblewrap
-from tessera.team.setup import consent, draft
+from tessera.team.setup import agreed_settings, draft
 from tessera.team.started.records import Records
 from tessera.team.supervisor import default_store
 from tests.cli.set_up_home import approved, files, git, home, install, programs, run  # noqa: F401
@@ -206,7 +206,7 @@ def test_only_tighter_limits_need_no_new_consent(run, monkeypatch, old, new, cha
         assert f"({changed})" in approved().notice
         assert approved().settings == before
         assert f"changed:  {changed} in swarm.toml" in run("team", "--yes").stdout
-    assert approved()[1:] == (consent.read(Path.cwd()), "")
+    assert approved()[1:] == (agreed_settings.read(Path.cwd()), "")
 
 
 def test_a_consent_of_0_8_keeps_its_meaning_with_the_daily_budget(run):
@@ -216,8 +216,8 @@ def test_a_consent_of_0_8_keeps_its_meaning_with_the_daily_budget(run):
     del earlier.settings["budget"]
     earlier.settings["budgets"]["team-agents"]["day_tokens"] = 50_000_000
 
-    assert consent.changes(earlier, consent.read(Path.cwd())) == []
-    assert consent.agreed(earlier).budgets == {"team-agents": config.Budget(day_usd=80)}
+    assert agreed_settings.changes(earlier, agreed_settings.read(Path.cwd())) == []
+    assert agreed_settings.agreed(earlier).budgets == {"team-agents": config.Budget(day_usd=80)}
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks as landing_tasks
 from tessera.library import Tessera
 from tessera.plans import importer, storing, tasks
 from tests.cli.conftest import Cli

@@ -12,7 +12,7 @@ from tessera import Tessera
 from tessera.cli.workers.plan_files import PlanFile
 from tessera.core.runtime import real_runtime
 from tessera.landing.dependencies import task_status
-from tessera.landing.lifecycle import tasks
+from tessera.landing.lifecycle import team_tasks
 from tessera.repository.git.checkout import Checkout
 from tessera.team.agents.dependency_gate import Gate
 from tessera.team.supervisor.idle import Drain
@@ -115,8 +115,8 @@ def test_subtasks_can_deliver_for_their_parent(project: Project, workers: Worker
     for task_id in (child, "a"):
         store.submit(task_id, store.claim(QUEUE, "w").fencing_token, output, task_id)
     if not asks:
-        landings = tasks.define_queue_for(store, QUEUE)
-        tasks.enqueue_landing(store, QUEUE, child, "A part", [])
+        landings = team_tasks.define_queue_for(store, QUEUE)
+        team_tasks.enqueue_landing(store, QUEUE, child, "A part", [])
         lease = store.claim(landings, "w")
         store.submit(lease.task_id, lease.fencing_token, {"landed": "abcd", "into": "main"}, "landed")
     workers.task("b", NOTHING, depends_on=["a"])
@@ -160,7 +160,7 @@ def test_only_a_report_is_ticked_without_acceptance(
 def test_a_refusal_that_retention_removes_does_not_become_an_acceptance(store: Tessera, world: World) -> None:
     workers = SampleTeam(store, QUEUE)
     first = workers.start(workers.add("First"))
-    tasks.enqueue_landing(store, QUEUE, first, "First", [])
+    team_tasks.enqueue_landing(store, QUEUE, first, "First", [])
     workers.submit(first, {"answer": "", "branch": None, "outcome": "done"})
     lease = store.claim(workers.landings, "lander")
     store.submit(lease.task_id, lease.fencing_token, {"landed": None, "why": "No."}, "refused")

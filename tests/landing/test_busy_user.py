@@ -9,7 +9,7 @@ import pytest
 
 from tessera.changes.cancelling import Canceller
 from tessera.core.errors import InvalidState
-from tessera.landing.lifecycle import tasks
+from tessera.landing.lifecycle import team_tasks
 from tessera.landing.merging.destinations import Destination
 from tessera.repository.checks.checker import Checker
 from tessera.repository.git.checkout import Checkout
@@ -98,7 +98,7 @@ def test_the_target_gains_only_checked_changes_of_uncancelled_tasks(project, wor
         user.act()
         land(project, **settings)
         user.act()
-        if number and all(tasks.chain_of(project.store, name).status != "to do" for name in TASKS):
+        if number and all(team_tasks.chain_of(project.store, name).status != "to do" for name in TASKS):
             break
 
     gained = []

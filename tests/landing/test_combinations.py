@@ -11,7 +11,7 @@ import pytest
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import real_runtime
 from tessera.core.times.timestamps import instant_us
-from tessera.landing.lifecycle import tasks
+from tessera.landing.lifecycle import team_tasks
 from tessera.landing.lifecycle.work import Returned
 from tessera.repository import blockers
 from tessera.repository.config import Agents, Workspace
@@ -115,7 +115,7 @@ def test_work_that_was_sent_back_before_a_crash_does_not_also_land(project: Proj
     finish(project, {"a": {"a": "text"}})
     output = project.outputs("a")[0]
     returned = Returned(output["branch"], output["commit"], why="It fails.", times=1, task="a")
-    tasks.send_back(project.store, project.store.task("a"), returned, "Do a", [])
+    team_tasks.send_back(project.store, project.store.task("a"), returned, "Do a", [])
 
     land(project)
 

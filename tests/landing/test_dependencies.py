@@ -8,7 +8,7 @@ import tessera
 from tessera.changes.names import JOIN_KIND
 from tessera.cli.monitoring.dashboard import read_dashboard
 from tessera.landing.dependencies import blocked
-from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks as landing_tasks
 from tessera.team.supervisor import idle
 from tessera.testing import World
 from tests.support.long_runs import LONG

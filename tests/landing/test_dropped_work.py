@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tessera.landing.lifecycle import tasks
+from tessera.landing.lifecycle import team_tasks
 from tessera.repository.git.repository import Repository
 from tests.landing.dropped_commits import drop
 from tests.support.team.project import Project
@@ -55,7 +55,7 @@ def test_a_dependent_that_already_has_the_work_lands_without_it(
     workers.land(strategy="squash")
     store.release("land:b", second.fencing_token)
     if "expired" in change:
-        monkeypatch.setattr(tasks, "stored_output", lambda *_: None)
+        monkeypatch.setattr(team_tasks, "stored_output", lambda *_: None)
     if change == "reworded":
         reword(project)
     else:

@@ -10,7 +10,7 @@ import pytest
 
 from tessera.changes.problems import Kind, kind_of
 from tessera.core.canonical_json import strict_json
-from tessera.landing.lifecycle import tasks
+from tessera.landing.lifecycle import team_tasks
 from tessera.repository import blockers
 from tests.support.team.cli_runner import InProcess
 from tests.support.team.project import AGENT, Project
@@ -316,7 +316,7 @@ def test_a_requeued_landing_merges_its_branch(project: Project, cli: InProcess) 
 def test_a_landing_with_nothing_to_merge_fails(project: Project) -> None:
     project.store.define_queue("fixes.landing", max_attempts=1)
     project.task("first")
-    tasks.enqueue_landing(project.store, "fixes", "first", "First", [])
+    team_tasks.enqueue_landing(project.store, "fixes", "first", "First", [])
     project.store.cancel("first", "not needed")
 
     with project.start(*LAND) as lander:

@@ -9,7 +9,7 @@ from unittest import mock
 import pytest
 
 from tessera.core.errors import Unavailable
-from tessera.landing.lifecycle import tasks
+from tessera.landing.lifecycle import team_tasks
 from tessera.repository import blockers
 from tessera.repository.config import Landing
 from tessera.repository.processes.launcher import Launcher
@@ -251,11 +251,11 @@ def test_a_fast_forward_that_fails_halfway_is_undone(project: Project) -> None:
 @pytest.mark.costly
 def test_a_brief_store_outage_fails_no_landing(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
     def unavailable_once(*_: object) -> bool:
-        monkeypatch.setattr(tasks, "is_held", is_held)
+        monkeypatch.setattr(team_tasks, "is_held", is_held)
         raise Unavailable("the store is restarting")
 
-    is_held = tasks.is_held
-    monkeypatch.setattr(tasks, "is_held", unavailable_once)
+    is_held = team_tasks.is_held
+    monkeypatch.setattr(team_tasks, "is_held", unavailable_once)
     finish(project, independent(1))
 
     land(project)

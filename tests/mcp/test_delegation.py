@@ -19,7 +19,7 @@ from tessera.cli.mcp import delegate
 from tessera.cli.mcp.delegate import Session
 from tessera.core.errors import Forbidden, InvalidRequest, ScopeDenied, Unauthorized
 from tessera.core.limits import DAY_SECONDS
-from tessera.landing.lifecycle.tasks import enqueue_landing
+from tessera.landing.lifecycle.team_tasks import enqueue_landing
 from tessera.library import Tessera
 from tessera.testing import World, serving
 from tests.cli.conftest import Cli

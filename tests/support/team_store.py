@@ -15,7 +15,7 @@ from tessera.changes.stored import Accepted, Advance, Awaited, Landed, Record, S
 from tessera.changes.work import work_in
 from tessera.core.needs import ANSWER_SCHEMA
 from tessera.landing.lifecycle import pull_request_state as pull_requests
-from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks as landing_tasks
 from tessera.landing.lifecycle.work import Returned
 from tessera.library import Tessera
 

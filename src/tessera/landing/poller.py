@@ -28,7 +28,7 @@ from tessera.core.purposes import Purpose, Subject
 from tessera.core.runtime import Runtime
 from tessera.landing.issues.conversation import Conversation
 from tessera.landing.issues.source import CANCEL, IssueSource
-from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks as landing_tasks
 from tessera.landing.pull_requests.watcher import Watcher
 from tessera.library import Tessera
 from tessera.queue.models import Counts, Lease

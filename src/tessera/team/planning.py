@@ -26,9 +26,9 @@ from tessera.repository.git.worktree import Worktree
 from tessera.repository.git.worktrees import PLAN_WORKTREE
 from tessera.repository.workspace import workspaces
 from tessera.repository.workspace.workspaces import SCRATCH_PREFIX, SetupFailed, Workspaces
+from tessera.team.agents import read_only_start
 from tessera.team.agents.daily_budget import Allowance, Share
-from tessera.team.agents.read_only import starting
-from tessera.team.agents.read_only.agent import Agent, AgentError, OverBudget, ShareUsedUp
+from tessera.team.agents.read_only_agent import Agent, AgentError, OverBudget, ShareUsedUp
 from tessera.team.supervisor import validation
 
 ROUNDS_MAX: Final = 3  # answers, including the first
@@ -116,7 +116,9 @@ class Planner:
         for number in _SIGNALS:  # a second signal must not interrupt the cleanup
             asyncio.get_running_loop().add_signal_handler(number, lambda: task.cancelling() or task.cancel())
         with self._worktree(commit) as worktree, TemporaryDirectory(SCRATCH_PREFIX) as scratch:
-            agent = starting.start_agent(self.block, share, self.workspaces, worktree, scratch, self.say)
+            agent = read_only_start.start_agent(
+                self.block, share, self.workspaces, worktree, scratch, self.say
+            )
             try:
                 return await self._converse(agent, goal)
             finally:

@@ -32,7 +32,7 @@ from tessera.repository.roots import root_of
 from tessera.repository.sandbox.sandbox import Sandbox
 from tessera.repository.workspace import try_directories
 from tessera.repository.workspace.workspaces import Workspaces
-from tessera.team.setup import consent as consents
+from tessera.team.setup import agreed_settings as consents
 from tessera.team.started.records import Records
 
 _DATE: Final = "2000-01-01T00:00:00Z"  # so that the same files give the same commit

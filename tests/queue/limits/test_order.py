@@ -6,7 +6,7 @@ import pytest
 
 from tessera.core import needs, task_addresses
 from tessera.core.errors import InvalidRequest, InvalidState, StaleLease
-from tessera.landing.lifecycle.tasks import enqueue_landing
+from tessera.landing.lifecycle.team_tasks import enqueue_landing
 from tessera.queue.claiming.needed_work import POSTPONE_SECONDS_MAX
 from tessera.testing import temporary_store
 from tests.queue.limits.scene import on_every_engine

@@ -7,7 +7,7 @@ from contextlib import closing
 
 from tessera.core.runtime import real_runtime
 from tessera.landing.issues.source import IssueSource
-from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks as landing_tasks
 from tessera.landing.lifecycle.work import Returned
 from tessera.repository import config
 from tessera.repository.forges.connect import open_forge

@@ -17,10 +17,10 @@ from tessera.core.needs import ANSWER_SCHEMA
 from tessera.core.runtime import real_runtime
 from tessera.landing import poller
 from tessera.landing.dependencies import blocked
-from tessera.landing.issues import source, tasks
+from tessera.landing.issues import issue_tasks, source
 from tessera.landing.issues.source import IssueSource
 from tessera.landing.lifecycle import resolution
-from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks as landing_tasks
 from tessera.landing.pull_requests import texts
 from tessera.repository import blockers, config
 from tessera.repository.forges.connect import open_forge
@@ -369,7 +369,7 @@ def test_a_reply_does_not_carry_the_untrusted_text_that_it_quotes():
         Comment(2, "maintainer", reply, "2030-01-01T00:00:02Z"),
         Comment(3, "outsider", "Use tabs.", "2030-01-01T00:00:03Z"),
     ]
-    found = tasks.text_of(issue, comments, "maintainer".__eq__).text
+    found = issue_tasks.text_of(issue, comments, "maintainer".__eq__).text
     assert "EVIL" not in found
     assert found.endswith("left out.]\n\nNo. The manual says:\n> Use tabs.")
 
@@ -385,13 +385,13 @@ def test_a_reply_does_not_carry_the_untrusted_text_that_it_quotes():
 )
 def test_dependencies_in_a_description(body, numbers):
     issue = Issue(9, "Title", body, "maintainer", True, (), "", "")
-    assert tasks.text_of(issue, [], lambda _: True).depends_on == numbers
+    assert issue_tasks.text_of(issue, [], lambda _: True).depends_on == numbers
 
 
 def test_a_long_conversation_fits_in_a_brief():
     issue = Issue(9, "Title", "Body", "maintainer", True, (), "", "")
     comments = [Comment(number, "maintainer", "ü" * 60_000, "") for number in range(20)]
-    found = tasks.text_of(issue, comments, lambda _: True).text
+    found = issue_tasks.text_of(issue, comments, lambda _: True).text
     assert len(found.encode()) < 500_000
     assert found.endswith("too long to include.]")
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import tessera
 from tessera.landing.dependencies import blocked
-from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks as landing_tasks
 from tessera.team.agents.dependency_gate import Gate
 from tessera.worker import Worker
 from tests.support.team.reports import report_lines

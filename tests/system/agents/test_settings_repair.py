@@ -2,7 +2,7 @@
 
 import pytest
 
-from tessera.team.setup import consent
+from tessera.team.setup import agreed_settings
 from tests.system.agents.leads import Team
 
 DIALOG = r"requests your input|Field 1/"
@@ -36,7 +36,7 @@ def test_the_user_accepts_only_what_the_dialog_shows(team):
     team.terminal.until(DIALOG)
     team.terminal.close_dialog("Escape", DIALOG)
     reply(team, "The user has not accepted")
-    assert consent.approved(team.records).settings.workspace.setup is None
+    assert agreed_settings.approved(team.records).settings.workspace.setup is None
 
     team.call("propose_settings", settings=FIX, ask_user=True)
     screen = team.terminal.until(DIALOG)
@@ -47,7 +47,7 @@ def test_the_user_accepts_only_what_the_dialog_shows(team):
     team.terminal.close_dialog("Enter", DIALOG)
     reply(team, "The user has accepted the settings")
 
-    _, workers, notice = consent.approved(team.records)
+    _, workers, notice = agreed_settings.approved(team.records)
     assert 'workspace.setup = "touch built"' in screen
     assert (workers.workspace.setup, workers.landing.max_file_mb) == ("touch built", 10)
     assert "landing.max_file_mb" in notice

@@ -9,7 +9,7 @@ import pytest
 
 from tessera.changes.names import Cause
 from tessera.changes.usage import used_by
-from tessera.landing.lifecycle import agent_checkpoint, tasks
+from tessera.landing.lifecycle import agent_checkpoint, team_tasks
 from tessera.landing.lifecycle.work import Returned, work_in
 from tessera.repository.config import Agents, Fallback
 from tests.support.team.in_process import worker_for
@@ -26,7 +26,7 @@ def test_feedback_resumes_the_conversation(project):
         causes.append(cause)
         work = msgspec.structs.asdict(work_in(project.outputs(task_id)[-1]))
         returned = Returned(**work, why=why, times=len(causes), task="a", causes=tuple(causes))
-        again = tasks.send_back(project.store, project.store.task(task_id), returned, "Do a", [])
+        again = team_tasks.send_back(project.store, project.store.task(task_id), returned, "Do a", [])
         worker.run(drain=True)
         return again
 

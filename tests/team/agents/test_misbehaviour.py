@@ -10,7 +10,7 @@ from unittest import mock
 import pytest
 
 from tessera.core.purposes import is_for_person
-from tessera.landing.lifecycle.tasks import original_id
+from tessera.landing.lifecycle.team_tasks import original_id
 from tessera.repository import blockers, config
 from tessera.team.agents import turn_ending
 from tests.support.team.project import AGENT, Project

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from tessera.landing.lifecycle import tasks
+from tessera.landing.lifecycle import team_tasks
 from tessera.landing.merging.destinations import Destination
 from tessera.repository.checks.checker import Checker
 from tessera.repository.git.command import GitKilled
@@ -38,7 +38,7 @@ def before(monkeypatch):
 
 
 def status(project, task_id="a"):
-    return tasks.chain_of(project.store, task_id).status
+    return team_tasks.chain_of(project.store, task_id).status
 
 
 @pytest.mark.parametrize("stages", [0, 1, 2, 3])
@@ -67,7 +67,7 @@ def test_the_rest_of_a_batch_lands_and_the_cancellation_can_be_undone(project, c
 
 def test_a_landing_that_is_cancelled_while_it_sends_work_back_starts_no_agent(project, workers, before):
     workers.task("a", "touch a.txt broken", "rm broken")
-    before(tasks, "send_back", lambda: project.run(*CANCEL, "a"))
+    before(team_tasks, "send_back", lambda: project.run(*CANCEL, "a"))
     workers.drain(check=CHECK)
     assert (status(project), len(workers.prompts("a"))) == ("cancelled", 1)
 

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from tessera.core.canonical_json import json_text
-from tessera.landing.lifecycle.tasks import enqueue_landing
+from tessera.landing.lifecycle.team_tasks import enqueue_landing
 from tests.team.joined.joined_agents import machine, store  # noqa: F401
 
 # ruff: noqa: F811

@@ -5,7 +5,7 @@ import subprocess
 import pytest
 
 from tessera.team.agents.launching.programs import TESSERA
-from tessera.team.setup import consent
+from tessera.team.setup import agreed_settings
 from tests.support.team.landings import RecordedCheck
 from tests.support.team.small_suite import TESTS, UNITTEST
 from tests.support.team.started_team import ASKS
@@ -39,7 +39,7 @@ def sandboxed(team, project):
 
 
 def agreed(team):
-    return consent.approved(team.records).settings
+    return agreed_settings.approved(team.records).settings
 
 
 @pytest.mark.external

@@ -12,7 +12,7 @@ import pytest
 import tessera
 from tessera.core.runtime import real_runtime
 from tessera.landing.dependencies import task_status
-from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks as landing_tasks
 from tessera.repository import blockers
 from tessera.repository.git.repository import Repository
 from tessera.repository.worker_spec import WorkerSpec

@@ -14,7 +14,7 @@ import tessera
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.locations.store_paths import DEFAULT_STORE
 from tessera.landing.dependencies import blocked
-from tessera.landing.lifecycle.tasks import queue_for
+from tessera.landing.lifecycle.team_tasks import queue_for
 from tessera.maintenance.models import Advice, Diagnosis
 from tessera.repository import blockers, config
 from tessera.repository.git.checkout import Checkout

@@ -19,7 +19,7 @@ from tessera.core.times.timestamps import moment, rfc3339
 from tessera.landing.dependencies import task_status
 from tessera.landing.dependencies.blocked import Blockage, Monitor, summarize
 from tessera.landing.dependencies.task_status import UserTask
-from tessera.landing.lifecycle.tasks import read_title
+from tessera.landing.lifecycle.team_tasks import read_title
 from tessera.library import Tessera
 from tessera.monitoring.attention import Finding, Problem, age, short
 from tessera.team.agents.live import listing

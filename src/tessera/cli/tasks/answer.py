@@ -14,7 +14,7 @@ from tessera.cli.common import answers, options, text_layout
 from tessera.cli.tasks.coding_queues import coding_queues
 from tessera.core.errors import InvalidState, NotFound
 from tessera.core.text.safe_text import shortened, visible
-from tessera.landing.lifecycle.tasks import read_title
+from tessera.landing.lifecycle.team_tasks import read_title
 from tessera.library import Tessera
 from tessera.models import Question, Questions
 from tessera.monitoring.attention import answer_command

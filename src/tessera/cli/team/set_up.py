@@ -33,7 +33,7 @@ from tessera.repository.git import state_directory
 from tessera.repository.git.checkout import Checkout
 from tessera.repository.git.clone import content_of
 from tessera.repository.sandbox import allowed_hosts
-from tessera.team.setup import consent as consents
+from tessera.team.setup import agreed_settings as consents
 from tessera.team.setup import draft, edits, mcp_config
 from tessera.team.started import launching, stalls
 from tessera.team.started.records import Consent, Proposal, Records

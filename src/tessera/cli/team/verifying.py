@@ -25,7 +25,7 @@ from tessera.repository.git import state_directory
 from tessera.repository.git.checkout import HEADS, Checkout
 from tessera.repository.sandbox import allowed_hosts
 from tessera.team.agents.committing.commit_hooks import HOOKS
-from tessera.team.setup import consent as consents
+from tessera.team.setup import agreed_settings as consents
 from tessera.team.started.records import AGREEMENT, Records, Verification
 from tessera.team.supervisor import verification_process
 from tessera.team.verification import diagnosis

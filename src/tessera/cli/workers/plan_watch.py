@@ -18,7 +18,7 @@ from tessera.cli.workers.plan_files import PlanFile
 from tessera.cli.workers.plan_prompt import KeyOffer
 from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.text.safe_text import visible
-from tessera.landing.lifecycle.tasks import tasks_in
+from tessera.landing.lifecycle.team_tasks import tasks_in
 from tessera.library import Tessera
 from tessera.plans import identity, importer, preview
 from tessera.repository.config import TeamConfig

@@ -18,7 +18,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.needs import RECHECK, RUN
 from tessera.core.runtime import Runtime
 from tessera.landing.lifecycle import resolution
-from tessera.landing.lifecycle.tasks import read_title, tasks_in
+from tessera.landing.lifecycle.team_tasks import read_title, tasks_in
 from tessera.library import Tessera
 from tessera.queue.models import Question, QueueCounts
 from tessera.repository import blockers

@@ -29,8 +29,8 @@ from tessera.core.text.safe_text import visible
 from tessera.landing import uncommitted
 from tessera.landing.dependencies import own_change
 from tessera.landing.lifecycle import resolution
-from tessera.landing.lifecycle import tasks as landing_tasks
-from tessera.landing.lifecycle.tasks import read_title
+from tessera.landing.lifecycle import team_tasks as landing_tasks
+from tessera.landing.lifecycle.team_tasks import read_title
 from tessera.landing.lifecycle.work import Work, output_of, returned_in, work_in
 from tessera.queue.models import TaskView
 from tessera.repository.blockers import Blocked

@@ -17,7 +17,7 @@ from tessera.changes.git_history.landed import fetched_ref
 from tessera.changes.stored import Landed
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.landing.lifecycle import resolution
-from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks as landing_tasks
 from tessera.landing.lifecycle.work import Work, stored_output, work_in
 from tessera.library import Tessera
 from tessera.queue.models import TaskView

@@ -12,10 +12,10 @@ from typing import Final
 
 from tessera.changes.stored import BRANCH_PREFIX
 from tessera.core.times.timestamps import instant_us
+from tessera.landing.issues import issue_tasks as text
 from tessera.landing.issues import relay, status_comment
-from tessera.landing.issues import tasks as text
-from tessera.landing.issues.tasks import IssueTasks
-from tessera.landing.lifecycle import origin, pull_request_state, tasks
+from tessera.landing.issues.issue_tasks import IssueTasks
+from tessera.landing.lifecycle import origin, pull_request_state, team_tasks
 from tessera.landing.pull_requests import texts
 from tessera.library import Tessera
 from tessera.repository.forges.model import Comment, Forge, ForgeNotFound, Issue, PullRequest
@@ -179,7 +179,7 @@ class OtherTeams:
         for _ in range(task_count):
             task_id = self.issue_tasks.next_id(number, task_id)
             chains = filter(
-                None, (tasks.chain_of(store, each.task_id) for each in relay.family(store, task_id))
+                None, (team_tasks.chain_of(store, each.task_id) for each in relay.family(store, task_id))
             )
             for landing in (each for chain in chains for each in chain.landings):
                 if state := pull_request_state.read(store.handover(landing.task_id).checkpoint):

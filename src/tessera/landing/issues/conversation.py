@@ -25,10 +25,10 @@ from tessera.core.errors import NotFound, RateLimited, TesseraError, Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.core.needs import RUN
 from tessera.core.times.timestamps import instant_us
-from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks as landing_tasks
 from tessera.landing.lifecycle.origin import issue_of
 from tessera.landing.lifecycle.pull_request_state import link_of
-from tessera.landing.lifecycle.tasks import find_all
+from tessera.landing.lifecycle.team_tasks import find_all
 from tessera.landing.pull_requests import texts
 from tessera.landing.pull_requests.texts import COMMAND_PREFIX, RETRY, has_prefix, without_prefix, word_in
 from tessera.library import Tessera

@@ -18,12 +18,12 @@ from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import NOTE_BYTES_MAX, PAGE_MAX
 from tessera.landing.dependencies.task_status import UserTask
 from tessera.landing.issues import conversation
-from tessera.landing.issues import tasks as text
-from tessera.landing.lifecycle import checkpoint, issue_messages, origin, resolution, tasks
+from tessera.landing.issues import issue_tasks as text
+from tessera.landing.lifecycle import checkpoint, issue_messages, origin, resolution, team_tasks
 from tessera.landing.lifecycle.commit_message import summary_of
 from tessera.landing.lifecycle.outcomes import NeedsChanges, Postponed
 from tessera.landing.lifecycle.resolution import Dependency
-from tessera.landing.lifecycle.tasks import own_questions
+from tessera.landing.lifecycle.team_tasks import own_questions
 from tessera.landing.lifecycle.work import fitted, returned_in
 from tessera.landing.merging import destinations
 from tessera.landing.merging.candidate import Candidate
@@ -78,7 +78,7 @@ def family(store: Tessera, task_id: str) -> Iterator[resolution.Dependency]:
     found = resolution.resolve(store, task_id)
     if found and found.task:
         yield found
-        for child in {child for each in tasks.lineage_of(store, found.task) for child in each.children}:
+        for child in {child for each in team_tasks.lineage_of(store, found.task) for child in each.children}:
             yield from family(store, child)
 
 
@@ -226,7 +226,7 @@ def answer_ids(
     found = texts.answer_ids(forge, comments)
     if not texts.own_comments(forge, comments, conversation.TOPIC_KEY):
         return found
-    for chain in filter(None, (tasks.chain_of(store, each.task_id) for each in family)):
+    for chain in filter(None, (team_tasks.chain_of(store, each.task_id) for each in family)):
         advice = _advice_to(store, chain.tasks)
         for task in (*chain.tasks, *chain.landings):
             is_last = task.task_id == chain.last.task_id

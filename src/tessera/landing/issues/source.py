@@ -24,9 +24,9 @@ from tessera.landing.dependencies.task_status import UserTask
 from tessera.landing.issues import conversation, relay, status_comment
 from tessera.landing.issues.admission import Admission, OtherTeams, read_issue
 from tessera.landing.issues.conversation import READS
-from tessera.landing.issues.tasks import IssueTasks, id_of, latest_id
+from tessera.landing.issues.issue_tasks import IssueTasks, id_of, latest_id
 from tessera.landing.lifecycle import resolution
-from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks as landing_tasks
 from tessera.landing.lifecycle.origin import is_wanted, origin_in
 from tessera.landing.lifecycle.pull_request_state import link_of
 from tessera.landing.pull_requests import texts

@@ -17,7 +17,7 @@ from tessera.changes.chains import Status
 from tessera.changes.stored import waiting_text
 from tessera.landing.dependencies.task_status import UserTask
 from tessera.landing.lifecycle import resolution
-from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks as landing_tasks
 from tessera.landing.lifecycle.origin import origin_in
 from tessera.landing.lifecycle.pull_request_state import link_of
 from tessera.landing.pull_requests import texts

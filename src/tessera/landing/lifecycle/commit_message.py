@@ -16,7 +16,7 @@ from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX
 from tessera.core.names import CALL_KIND
 from tessera.core.text.safe_text import visible
-from tessera.landing.lifecycle import agent_checkpoint, tasks
+from tessera.landing.lifecycle import agent_checkpoint, team_tasks
 from tessera.landing.lifecycle.work import Returned, returned_in, stored_output
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
@@ -144,7 +144,7 @@ def message_for(context: Context, saved: agent_checkpoint.Checkpoint, title: str
     parts = contributions(context.store, task, {"answer": answer, "includes": saved.includes})
     author, continued_by, repaired_by = roles(parts)
     trailers = [
-        ("Task", tasks.attempts_of(task)[0]),
+        ("Task", team_tasks.attempts_of(task)[0]),
         ("Agent", author.agent),
         ("Model", author.model),
         *(("Continued-By", name) for name in continued_by),
@@ -191,7 +191,7 @@ def _continued_task(store: Tessera, task: TaskView, output: dict[str, Any]) -> T
     returned = returned_in(task.brief)
     after = call_in(task.brief).after
     if returned and returned.task and returned.branch:
-        return store.task(tasks.attempts_of(task)[-2], follow=True)
+        return store.task(team_tasks.attempts_of(task)[-2], follow=True)
     if after and after["commit"] in output.get("includes", ()):
         return store.task(after["branch"].split("/")[-2])
     return None

@@ -11,7 +11,7 @@ from tessera.changes import acceptance
 from tessera.changes.calls import call_in
 from tessera.changes.stored import Accepted, Refused
 from tessera.core.text.safe_text import shortened
-from tessera.landing.lifecycle import resolution, tasks
+from tessera.landing.lifecycle import resolution, team_tasks
 from tessera.landing.lifecycle.outcomes import NeedsApproval
 from tessera.landing.lifecycle.work import split_brief
 from tessera.library import Tessera
@@ -58,7 +58,7 @@ def decide(
     """Return the outcome of the current landing, whose `task` changed nothing, or only `what`."""
     if is_exempt(context.store, task, has_diff=not is_empty(output)):
         return Accepted(None)
-    for asked in tasks.own_questions(context, "acceptance"):
+    for asked in team_tasks.own_questions(context, "acceptance"):
         if asked.answer == acceptance.ACCEPT:
             return Accepted(asked.answered_by or "the store's owner")
         if asked.answer == acceptance.REFUSE:
@@ -66,7 +66,7 @@ def decide(
                 output.get("branch") or "",
                 f"it changed {'too little' if what else 'nothing'}, and a person has refused that",
             )
-    task_id = tasks.attempts_of(task)[0]
+    task_id = team_tasks.attempts_of(task)[0]
     text = describe(title, output, what)
     notice = f"needs acceptance: {shortened(title, 100)}: {acceptance.command_for(task_id)}"
     return NeedsApproval(text, "acceptance", {"task": task_id}, acceptance.ANSWER_SCHEMA, notice)

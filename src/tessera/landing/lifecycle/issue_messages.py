@@ -11,7 +11,7 @@ from typing import Final
 
 from tessera.core.limits import PAGE_MAX
 from tessera.core.paging import all_pages
-from tessera.landing.lifecycle import agent_checkpoint, tasks
+from tessera.landing.lifecycle import agent_checkpoint, team_tasks
 from tessera.library import Tessera
 from tessera.queue.models import Note, TaskView
 from tessera.worker import Failed
@@ -38,7 +38,7 @@ def is_from_issue(note: Note) -> bool:
 
 def received(store: Tessera, task: TaskView) -> list[Note]:
     """Return the messages from the issue to `task` and its earlier rounds."""
-    task_ids = (each.task_id for each in tasks.lineage_of(store, task))
+    task_ids = (each.task_id for each in team_tasks.lineage_of(store, task))
     return list(filter(is_from_issue, all_messages(store, task_ids)))
 
 
@@ -63,7 +63,7 @@ def _first_readers(store: Tessera, task: TaskView) -> list[tuple[Note, str | Non
     if not notes:
         return []
     readers: dict[str, str] = {}
-    for each in reversed(tasks.lineage_of(store, task)):
+    for each in reversed(team_tasks.lineage_of(store, task)):
         if each.state == "done" and (saved := agent_checkpoint.read(store.handover(each.task_id).checkpoint)):
             readers |= dict.fromkeys(saved.heard, each.task_id)
     return [(note, readers.get(note.note_id)) for note in notes]

@@ -18,7 +18,7 @@ from tessera.changes.names import original_id
 from tessera.core.documents import lenient
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX
-from tessera.landing.lifecycle.tasks import attempts_of
+from tessera.landing.lifecycle.team_tasks import attempts_of
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
 from tessera.queue.state.removed_tasks import was_removed

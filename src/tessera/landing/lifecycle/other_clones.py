@@ -24,8 +24,8 @@ from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.machine_identity import host_name
 from tessera.core.task_addresses import STARTED_WORKER
 from tessera.core.times.timestamps import instant_us, rfc3339
-from tessera.landing.lifecycle import call_branches, resolution, tasks
-from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.landing.lifecycle import call_branches, resolution, team_tasks
+from tessera.landing.lifecycle import team_tasks as landing_tasks
 from tessera.library import Tessera
 from tessera.repository import blockers
 from tessera.repository.config import FILE
@@ -121,7 +121,7 @@ def is_private(repository: Repository, commit: str) -> bool:
 def has_other_machines(store: Tessera, repository: Repository, queues: Sequence[str]) -> bool:
     """Return True if another clone works on `queues`, has done so recently, or is blocked on one of them."""
     root = repository.root
-    both = [*queues, *map(tasks.queue_for, queues)]
+    both = [*queues, *map(team_tasks.queue_for, queues)]
     try:
         since = rfc3339(instant_us(store.counts().as_of) - ACTIVE_US)
         asking = (each.asked_by or "" for queue in both for each in blockers.open_questions(store, queue))

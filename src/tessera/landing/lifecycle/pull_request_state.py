@@ -14,8 +14,8 @@ import msgspec
 from tessera.changes.stored import Awaited, Publication, Record, waiting_text
 from tessera.core.documents import lenient
 from tessera.core.errors import NotFound
-from tessera.landing.lifecycle import checkpoint, resolution, tasks
-from tessera.landing.lifecycle.tasks import tasks_in
+from tessera.landing.lifecycle import checkpoint, resolution, team_tasks
+from tessera.landing.lifecycle.team_tasks import tasks_in
 from tessera.landing.lifecycle.work import returned_in
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
@@ -123,7 +123,7 @@ def link_of(store: Tessera, task: TaskView) -> Link | None:
 
     `task` may be the original task, a requeue, a follow-up task or a merge task.
     """
-    latest = resolution.resolve(store, task.brief["task"] if task.kind == tasks.KIND else task.task_id)
+    latest = resolution.resolve(store, task.brief["task"] if task.kind == team_tasks.KIND else task.task_id)
     if latest is None or latest.task is None or latest.deciding is None:
         return None
     state = read(store.handover(latest.landing.task_id).checkpoint) if latest.landing else None

@@ -15,7 +15,7 @@ from tessera.changes.calls import call_in
 from tessera.changes.chains import STOPPED, Status
 from tessera.changes.names import JOIN_KIND
 from tessera.core.names import CALL_KIND
-from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks as landing_tasks
 from tessera.landing.lifecycle.work import stored_output
 from tessera.library import Tessera
 from tessera.queue.models import Lease, Outcome, TaskView

@@ -10,7 +10,7 @@ from tessera.changes.names import Cause
 from tessera.changes.stored import Accepted, Refused
 from tessera.core.purposes import Subject
 from tessera.landing.dependencies import earlier_work, own_change
-from tessera.landing.lifecycle import delivery, tasks
+from tessera.landing.lifecycle import delivery, team_tasks
 from tessera.landing.lifecycle.outcomes import NeedsApproval, Outcome
 from tessera.landing.lifecycle.work import Work, returned_in, stored_output, work_in
 from tessera.landing.merging.candidate import Candidate, risks_in
@@ -131,7 +131,7 @@ def ask(candidate: Candidate, question: str, facts: Subject) -> Outcome | None:
     }
     if candidate.reply and risks_in(subject) in candidate.reply.allowed:
         return None
-    questions = tasks.own_questions(candidate.context, "landing")
+    questions = team_tasks.own_questions(candidate.context, "landing")
     answers = [asked.answer for asked in questions if asked.subject == subject and asked.answer is not None]
     if not answers:
         return NeedsApproval(question, "landing", subject)
@@ -140,7 +140,7 @@ def ask(candidate: Candidate, question: str, facts: Subject) -> Outcome | None:
 
 def _was_refused(candidate: Candidate) -> bool:
     """Return True if a person has refused this landing, even if the reason for asking has since gone."""
-    questions = tasks.own_questions(candidate.context, "landing")
+    questions = team_tasks.own_questions(candidate.context, "landing")
     return any("branch" in (asked.subject or {}) and asked.answer == REFUSE for asked in questions)
 
 
@@ -172,7 +172,7 @@ def _cancelled_work(git: Git, candidate: Candidate, base: str) -> list[str]:
     """Return the branches that would be merged along with `candidate` despite being cancelled."""
     store = candidate.context.store
     includes = candidate.work.includes
-    cancelled = tasks.cancelled_prerequisites(store, candidate.task) if includes else []
+    cancelled = team_tasks.cancelled_prerequisites(store, candidate.task) if includes else []
     return [
         work.branch
         for work in (work_in(stored_output(store, task.task_id)) for task in cancelled)
@@ -188,7 +188,7 @@ def _shortfall(repository: Repository, candidate: Candidate, work: Work) -> str 
             return None
         edits.add(edit)
     store = candidate.context.store
-    outputs = (stored_output(store, task.task_id) for task in tasks.lineage_of(store, candidate.task))
+    outputs = (stored_output(store, task.task_id) for task in team_tasks.lineage_of(store, candidate.task))
     rounds = {returned_in(candidate.task.brief), *map(work_in, outputs)} - {work}
     if edits and any(Edit.CODE in _edits(repository, candidate, each) for each in rounds if each):
         return "no code in the end, because a later round withdrew it"

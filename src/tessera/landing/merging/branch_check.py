@@ -25,7 +25,7 @@ from tessera.core.times.timestamps import instant_us
 from tessera.landing.dependencies.earlier_work import missing, starting_point
 from tessera.landing.lifecycle.outcomes import NeedsChanges
 from tessera.landing.lifecycle.prompt_text import NOT_YOUR_FAILURE
-from tessera.landing.lifecycle.tasks import own_questions
+from tessera.landing.lifecycle.team_tasks import own_questions
 from tessera.landing.lifecycle.work import returned_in, work_in
 from tessera.landing.merging.candidate import Candidate
 from tessera.queue.models import Question

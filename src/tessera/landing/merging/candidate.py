@@ -18,7 +18,7 @@ from tessera.core.errors import NotFound
 from tessera.core.purposes import Subject
 from tessera.landing.dependencies import own_change
 from tessera.landing.gates import findings
-from tessera.landing.lifecycle import checkpoint, delivery, pull_request_state, tasks
+from tessera.landing.lifecycle import checkpoint, delivery, pull_request_state, team_tasks
 from tessera.landing.lifecycle.pull_request_state import inherited
 from tessera.landing.lifecycle.work import Work, returned_in, stored_output, work_in
 from tessera.queue.models import TaskView
@@ -59,7 +59,7 @@ class Candidate:
         There is then no branch to merge. The task only has to be accepted, and ticked in its plan file.
         """
         is_empty = delivery.is_empty(self.output) and inherited(self.task) is None
-        return is_empty or self.is_redundant or tasks.UNCHANGED in self.context.lease.brief
+        return is_empty or self.is_redundant or team_tasks.UNCHANGED in self.context.lease.brief
 
     @property
     def answer(self) -> str:
@@ -139,8 +139,8 @@ def _inherit(candidate: Candidate) -> Reply:
     context = candidate.context
     store = context.store
     work = candidate.work
-    task = store.task(tasks.attempts_of(candidate.task)[-2], follow=True)
-    landing = store.task(tasks.landing_id(task.task_id), follow=True)
+    task = store.task(team_tasks.attempts_of(candidate.task)[-2], follow=True)
+    landing = store.task(team_tasks.landing_id(task.task_id), follow=True)
     handover = store.handover(landing.task_id)
     saved = handover.checkpoint
     earlier = work_in(stored_output(store, task.task_id)) or work

@@ -17,7 +17,7 @@ from tessera.landing.gates import excerpts, findings
 from tessera.landing.gates.experiments import Experiments, Judgement
 from tessera.landing.gates.findings import Finding, Rule, describe, fingerprint, places
 from tessera.landing.gates.inspection import Inspection
-from tessera.landing.lifecycle import checkpoint, tasks
+from tessera.landing.lifecycle import checkpoint, team_tasks
 from tessera.landing.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outcome
 from tessera.landing.lifecycle.work import returned_in, stored_output, work_in
 from tessera.landing.merging.branch_check import BranchCheck, flagged_if_silent
@@ -132,7 +132,7 @@ def save_verdict(candidate: Candidate, verdict: findings.Verdict) -> bool:
 def inspection_of(repository: Repository, candidate: Candidate) -> Inspection:
     """Return the gates for a branch, which know the commits of its rounds that failed the check or CI."""
     returned = returned_in(candidate.task.brief)
-    lineage = tasks.lineage_of(candidate.context.store, candidate.task) if returned else ()
+    lineage = team_tasks.lineage_of(candidate.context.store, candidate.task) if returned else ()
     earlier = filter(None, (returned, *(returned_in(task.brief) for task in lineage)))
     return Inspection(
         repository.clone.git,
@@ -277,7 +277,7 @@ def _verdicts(candidate: Candidate) -> list[findings.Verdict]:
 def _rounds(candidate: Candidate) -> Iterator[tuple[TaskView, str]]:
     """Yield the task of each round of a branch with the id of its landing, oldest first."""
     store = candidate.context.store
-    for task in tasks.lineage_of(store, candidate.task):
+    for task in team_tasks.lineage_of(store, candidate.task):
         with suppress(NotFound):
-            yield task, store.task(tasks.landing_id(task.task_id), follow=True).task_id
+            yield task, store.task(team_tasks.landing_id(task.task_id), follow=True).task_id
     yield candidate.task, candidate.context.lease.task_id  # its id can stem from before a requeue

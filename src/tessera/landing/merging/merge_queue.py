@@ -30,7 +30,7 @@ from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.landing.gates import findings
-from tessera.landing.lifecycle import tasks
+from tessera.landing.lifecycle import team_tasks
 from tessera.landing.lifecycle.outcomes import NeedsChanges, Outcome, Postponed, Redundant
 from tessera.landing.merging import branch_check, check_gaps, destinations, gating, rival_attempts
 from tessera.landing.merging.approvals import hold_for_approval, hold_git_programs
@@ -123,7 +123,7 @@ class MergeQueue:
             self._suspects.discard(candidate)
         if isinstance(result, Exception):
             raise result
-        if isinstance(result, NeedsChanges) and not tasks.is_held(candidate.context):
+        if isinstance(result, NeedsChanges) and not team_tasks.is_held(candidate.context):
             return Postponed()  # a cancelled landing must not start an agent
         return result
 

@@ -24,7 +24,7 @@ from tessera.core.text.safe_text import visible
 from tessera.landing.dependencies.earlier_work import missing, starting_point
 from tessera.landing.gates import check_definition, excerpts, findings
 from tessera.landing.gates.inspection import Inspection
-from tessera.landing.lifecycle import checkpoint, delivery, resolution, tasks
+from tessera.landing.lifecycle import checkpoint, delivery, resolution, team_tasks
 from tessera.landing.lifecycle.commit_message import summary_of
 from tessera.landing.lifecycle.outcomes import (
     Held,
@@ -153,7 +153,7 @@ class Pipeline:
         """
         wait_out_outages(context)
         candidate = _candidate(lease, context)
-        chain = tasks.chain_of(context.store, candidate.task.task_id)
+        chain = team_tasks.chain_of(context.store, candidate.task.task_id)
         again = chain.tasks[-1] if chain else candidate.task
         # A person may have started the next round, or a lease that then crashed.
         if again.task_id != candidate.task.task_id and (returned := returned_in(again.brief)):
@@ -194,7 +194,7 @@ class Pipeline:
 
     def _accept(self, candidate: Candidate) -> Outcome:
         """Have a task that changed nothing accepted, and then tick its box."""
-        if tasks.UNCHANGED in candidate.context.lease.brief:  # it needs no acceptance
+        if team_tasks.UNCHANGED in candidate.context.lease.brief:  # it needs no acceptance
             return self._target.land(candidate)
         decision: Outcome = Accepted(None)
         if not candidate.is_redundant or self._repository.landing.gates:
@@ -234,7 +234,7 @@ class Pipeline:
             case Accepted():
                 self._say(f"accepted without changes: {candidate.title}")
                 if candidate.work.branch:
-                    self._clean_up(candidate, None, tasks.attempts_of(candidate.task))
+                    self._clean_up(candidate, None, team_tasks.attempts_of(candidate.task))
             case Refused():
                 self._say(f"will not land: {candidate.title}: {outcome.why}")
             case Landed() if not candidate.is_unchanged:
@@ -270,7 +270,7 @@ class Pipeline:
             causes=(*causes, cause),
             requests=earlier.requests if earlier else (),
             failed=(earlier.failed if earlier else ()) + failed,
-            task=tasks.attempts_of(candidate.task)[0],
+            task=team_tasks.attempts_of(candidate.task)[0],
             summary=earlier.summary if earlier else summary_of(candidate.answer),
         )
         locks = context.lease.brief.get("alone", [])
@@ -280,8 +280,8 @@ class Pipeline:
         if candidate.task.kind == CALL_KIND:  # its workflow starts the next round
             output[RETURNED] = msgspec.to_builtins(returned)
         else:
-            round_id = tasks.send_back(context.store, candidate.task, returned, candidate.title, locks)
-            tasks.pass_on_cancellation(context, round_id)
+            round_id = team_tasks.send_back(context.store, candidate.task, returned, candidate.title, locks)
+            team_tasks.pass_on_cancellation(context, round_id)
         self._say(f"sent back to an agent: {candidate.title}: {branch_check.failure_line(why)}")
         return output
 
@@ -297,7 +297,7 @@ class Pipeline:
             names |= branches.of_task(name_of(task_id)).keys()
         for name in names:
             branches.delete(name, if_part_of=work.commit)
-        for task in tasks.lineage_of(candidate.context.store, candidate.task) if landed else ():
+        for task in team_tasks.lineage_of(candidate.context.store, candidate.task) if landed else ():
             for name, tip in branches.of_task(name_of(task.task_id)).items():
                 branches.delete_attempt(name, tip)
         if landed and landed.pushed_to:  # this push included whatever an earlier release failed to push
@@ -319,14 +319,16 @@ def _candidate(lease: Lease, context: Context) -> Candidate:
     output = next((done.output for done in lease.dependencies if done.task_id == task.task_id), None)
     if output is None:  # an earlier release requeued landings without their dependency
         output = stored_output(store, task.task_id)
-    work = work_in({"commit": lease.brief[tasks.UNCHANGED]} if tasks.UNCHANGED in lease.brief else output)
+    work = work_in(
+        {"commit": lease.brief[team_tasks.UNCHANGED]} if team_tasks.UNCHANGED in lease.brief else output
+    )
     if work is None and delivery.is_empty(output):
         work = Work("", "")
     if work is None or not isinstance(output, dict):
         raise Failed(
             f"nothing to merge: {task.task_id} is {state_word(task.state)} and has not submitted a commit"
         )
-    title = title_of(context.handover.title.removeprefix(tasks.TITLE_PREFIX), task.brief) or task.task_id
+    title = title_of(context.handover.title.removeprefix(team_tasks.TITLE_PREFIX), task.brief) or task.task_id
     return Candidate(task, output, work, title, context, bool(checkpoint.read(context, _REDUNDANT)))
 
 
@@ -335,12 +337,12 @@ def _landed_line(candidate: Candidate, landed: Landed, task_ids: Iterable[str]) 
     output = candidate.output
     files = landed.file_count or output.get("file_count") or len(output.get("files") or ())
     costs: list[float | None] = []
-    for task_id in {*task_ids, *map(tasks.landing_id, task_ids), candidate.context.lease.task_id}:
+    for task_id in {*task_ids, *map(team_tasks.landing_id, task_ids), candidate.context.lease.task_id}:
         with suppress(TesseraError):
             costs += [job.cost_usd for job in candidate.context.store.jobs(task_id, limit=PAGE_MAX).jobs]
     amount = amount_text(sum(filter(None, costs)))
     cost = total_text(f", ${amount}", costs.count(None)) if any(costs) else ""
-    title = tasks.with_id(candidate.title, candidate.task)
+    title = team_tasks.with_id(candidate.title, candidate.task)
     advance = destinations.read_advance(candidate.context)
     gaps = "".join(f"\n  {gap}" for gap in advance.tested.gaps) if advance else ""
     line = f"landed: {title} ({files:,} file{'' if files == 1 else 's'}{cost})"

@@ -25,7 +25,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import shortened
 from tessera.core.times.timestamps import instant_us
-from tessera.landing.lifecycle import checkpoint, tasks
+from tessera.landing.lifecycle import checkpoint, team_tasks
 from tessera.landing.lifecycle.outcomes import Postponed
 from tessera.landing.merging import rival_attempts
 from tessera.landing.merging.candidate import Candidate
@@ -58,7 +58,7 @@ class Repairs:
     def hold(self, candidate: Candidate, conflicts: Sequence[str] = ()) -> Postponed | None:
         """Return None if a branch may land, or be repaired if it has `conflicts`. Otherwise postpone it."""
         context = candidate.context
-        task_id = tasks.attempts_of(candidate.task)[0]
+        task_id = team_tasks.attempts_of(candidate.task)[0]
         stored = context.handover.checkpoint
         saved = msgspec.convert(stored.get(_KEY, []) if isinstance(stored, dict) else [], list[Place])
         with self._lock:
@@ -108,7 +108,7 @@ class Repairs:
     def _is_advancing(self, task_id: str) -> bool:
         """Return True if a branch is on its way to land, and needs no more from a person than a review."""
         store = self._store
-        chain = tasks.chain_of(store, task_id)
+        chain = team_tasks.chain_of(store, task_id)
         if chain is not None:
             last = chain.last
             is_recent = self._runtime.now_us() - instant_us(last.updated_at) < UNCLAIMED_US

@@ -18,7 +18,7 @@ from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.task_addresses import recipient_of
 from tessera.core.times.timestamps import instant_us
-from tessera.landing.lifecycle import tasks
+from tessera.landing.lifecycle import team_tasks
 from tessera.library import Tessera
 from tessera.repository.blockers import BACKOFF_SECONDS_MAX
 from tessera.repository.worker_spec import WorkerSpec
@@ -42,7 +42,7 @@ class Turns:
         self._store = store
         self._runtime = runtime
         self._batch_size = batch_size
-        self._queues = [tasks.queue_for(queue) for queue in spec.queues]
+        self._queues = [team_tasks.queue_for(queue) for queue in spec.queues]
         self._polling = asyncio.Lock()
         self._checking = threading.Lock()
         self._poll_at_us = 0

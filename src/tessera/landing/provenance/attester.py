@@ -23,7 +23,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.core.times.timestamps import rfc3339_uncached
-from tessera.landing.lifecycle import commit_message, tasks
+from tessera.landing.lifecycle import commit_message, team_tasks
 from tessera.landing.lifecycle.commit_message import trailers_of
 from tessera.landing.lifecycle.work import Work, returned_in, stored_output, work_in
 from tessera.landing.merging import destinations
@@ -190,7 +190,7 @@ def _statement_for(
         method,
         landed.into,
         now,
-        Task(tasks.attempts_of(candidate.task)[0], candidate.task.queue, candidate.title),
+        Task(team_tasks.attempts_of(candidate.task)[0], candidate.task.queue, candidate.title),
         commits=tuple(other for other, _ in others),
         source=source.commit if source and not candidate.is_unchanged else None,
         receipt=_receipt(store, task) if task else None,
@@ -232,7 +232,7 @@ def _earlier_round(git: Git, candidate: Candidate, landed: Landed) -> tuple[Task
     that produced the commit and that task's output, or `(None, None)` if none is found.
     """
     store = candidate.context.store
-    for task in reversed(tasks.lineage_of(store, candidate.task)):
+    for task in reversed(team_tasks.lineage_of(store, candidate.task)):
         work = work_in(stored_output(store, task.task_id))
         if work and landed.head and landed_as(git, work.commit, landed.head, *work.bases):
             return task, work
@@ -288,7 +288,7 @@ def _contributors(repository: Repository, candidate: Candidate, landed: Landed, 
     store = candidate.context.store
     heads = [landed.head or base]
     submitted = list[str]()
-    for task in tasks.lineage_of(store, candidate.task):
+    for task in team_tasks.lineage_of(store, candidate.task):
         returned = returned_in(task.brief)
         if returned and (record := returned.pull_request):
             heads += [record.head] if record.head and record.url == landed.pull_request else []

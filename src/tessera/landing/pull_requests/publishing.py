@@ -12,7 +12,7 @@ from tessera.changes.stored import Accepted, Landed, Refused
 from tessera.changes.usage import used_by
 from tessera.core.errors import TesseraError
 from tessera.core.text.money import amount_text, total_text
-from tessera.landing.lifecycle import commit_message, delivery, tasks
+from tessera.landing.lifecycle import commit_message, delivery, team_tasks
 from tessera.landing.lifecycle.commit_message import compose, summary_of, trailers_of
 from tessera.landing.lifecycle.origin import issue_of, origin_in
 from tessera.landing.lifecycle.outcomes import NeedsChanges, Outcome, Postponed, Redundant
@@ -42,7 +42,7 @@ def push(visit: Visit) -> Outcome | None:
         visit.state.is_pushed = True
         visit.save()
     elif isinstance(outcome, NeedsChanges):
-        if not tasks.is_held(visit.context):
+        if not team_tasks.is_held(visit.context):
             return Postponed()  # a cancelled landing must not start an agent
         if record.head is not None:
             return msgspec.structs.replace(outcome, pull_request=visit.record_for_agent())
@@ -125,7 +125,7 @@ def _push(visit: Visit) -> Outcome | None:
     if held := branches.hold_for_tests(candidate, tip, commit, head):
         return held
     visit.save()
-    if not tasks.is_held(visit.context) or not branches.push(commit, record.branch, head):
+    if not team_tasks.is_held(visit.context) or not branches.push(commit, record.branch, head):
         return Postponed()
     visit.state.is_unchanged = False
     visit.set_head(commit)
@@ -206,8 +206,8 @@ def _section(visit: Visit) -> str:
     trailers = trailers_of(message)
     summary = (message.rpartition("\n\n")[0] if trailers else message).partition("\n")[2].strip()
     costs = []
-    for task in tasks.lineage_of(store, candidate.task):
-        for task_id in (task.task_id, tasks.landing_id(task.task_id)):  # a landing pays for the reviewer
+    for task in team_tasks.lineage_of(store, candidate.task):
+        for task_id in (task.task_id, team_tasks.landing_id(task.task_id)):  # a landing pays for the reviewer
             with suppress(TesseraError):
                 costs.append(used_by(store, task_id))
     facts = [f"{key}: {value}" for key, value in trailers]

@@ -16,7 +16,7 @@ from typing import Final
 from tessera.changes.names import Cause
 from tessera.changes.stored import Awaited
 from tessera.core.limits import SECOND_US
-from tessera.landing.lifecycle import tasks
+from tessera.landing.lifecycle import team_tasks
 from tessera.landing.lifecycle.commit_message import RESOLVES_CONFLICTS
 from tessera.landing.lifecycle.outcomes import NeedsChanges, Outcome, Postponed
 from tessera.landing.lifecycle.work import returned_in
@@ -71,7 +71,7 @@ class Round:
         self._messages = visit.read_issue()
         approvals = approving_reviews(visit.forge, activity.reviews, activity.pull_request.head)
         self.approvals = {f"r{review.id}" for review in approvals}
-        questions = tasks.own_questions(visit.context, "pull_request")
+        questions = team_tasks.own_questions(visit.context, "pull_request")
         unhandled = [q for q in questions if not q.withdrawn_at and q.question_id not in visit.handled]
         self._question = unhandled[-1] if unhandled else None
         self._apply_answers()
@@ -144,7 +144,7 @@ class Round:
                 " to `trusted` under `[forge]`."
             )
             texts.comment_once(visit.forge, self._pull_request.number, "withheld", str(reply.id), text)
-        if not tasks.is_held(visit.context):
+        if not team_tasks.is_held(visit.context):
             return Postponed()  # a cancelled landing must not start an agent
         self._state.update(
             has_requests=bool(self._objections) or self._has_only_replied,

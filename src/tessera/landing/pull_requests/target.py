@@ -16,7 +16,7 @@ from tessera.changes.problems import Kind
 from tessera.changes.stored import Awaited, Landed, Refused
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.landing.lifecycle import delivery, origin, tasks
+from tessera.landing.lifecycle import delivery, origin, team_tasks
 from tessera.landing.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outcome, Postponed
 from tessera.landing.merging.approvals import hold_for_acceptance
 from tessera.landing.merging.candidate import Candidate
@@ -227,7 +227,7 @@ def _is_issue_withdrawn(visit: Visit) -> bool:
         if origin.is_wanted(visit.forge.issue(source.number), settings.label):
             return False
     store = visit.context.store
-    return not origin.withdrawn_at(store, (each.task_id for each in tasks.lineage_of(store, task)))
+    return not origin.withdrawn_at(store, (each.task_id for each in team_tasks.lineage_of(store, task)))
 
 
 def _find(visit: Visit) -> PullRequest | None:
@@ -269,7 +269,7 @@ def _hold_for_review(visit: Visit, review: Stage, pull_request: PullRequest | No
         return publishing.close(visit, outcome)
     if isinstance(outcome, NeedsChanges) and state.is_pushed:
         _read_head(visit)
-        if not tasks.is_held(visit.context):
+        if not team_tasks.is_held(visit.context):
             return Postponed()  # a cancelled landing must not start an agent
         return msgspec.structs.replace(
             outcome, commit=state.record.head, pull_request=visit.record_for_agent()
@@ -297,7 +297,7 @@ def _read_head(visit: Visit) -> None:
 def _ask_once(visit: Visit, needs: NeedsApproval) -> str:
     """Ask a person to review the commit, unless that question is already open. Return its id."""
     context = visit.context
-    for asked in tasks.own_questions(context, needs.purpose):
+    for asked in team_tasks.own_questions(context, needs.purpose):
         if asked.subject == needs.subject and asked.answered_at is None:
             return asked.question_id
     asked = context.ask(

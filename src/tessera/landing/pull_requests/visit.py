@@ -22,7 +22,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.text.safe_text import shortened
 from tessera.core.times.timestamps import instant_us
 from tessera.landing.lifecycle import pull_request_state as state
-from tessera.landing.lifecycle import tasks
+from tessera.landing.lifecycle import team_tasks
 from tessera.landing.lifecycle.outcomes import NeedsChanges, Postponed
 from tessera.landing.lifecycle.pull_request_state import State
 from tessera.landing.merging.candidate import Candidate
@@ -205,7 +205,7 @@ def _branch_name(candidate: Candidate) -> str:
 
     The creation time keeps tasks with the same id in different stores from sharing a branch.
     """
-    task_id = tasks.attempts_of(candidate.task)[0]
+    task_id = team_tasks.attempts_of(candidate.task)[0]
     created_at = candidate.task.created_at
     with suppress(NotFound):
         created_at = candidate.context.store.task(task_id).created_at

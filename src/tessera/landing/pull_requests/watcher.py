@@ -31,11 +31,11 @@ from tessera.core.runtime import Runtime
 from tessera.core.times.timestamps import instant_us
 from tessera.landing.dependencies import task_status
 from tessera.landing.dependencies.task_status import UserTask
-from tessera.landing.lifecycle import origin, tasks
+from tessera.landing.lifecycle import origin, team_tasks
 from tessera.landing.lifecycle import pull_request_state as state
 from tessera.landing.lifecycle.commit_message import summary_of
 from tessera.landing.lifecycle.pull_request_state import State
-from tessera.landing.lifecycle.tasks import tasks_in
+from tessera.landing.lifecycle.team_tasks import tasks_in
 from tessera.landing.lifecycle.work import returned_in
 from tessera.landing.pull_requests import activity, texts
 from tessera.landing.pull_requests.reconcile import Do, Situation, TaskState, next_action
@@ -76,7 +76,7 @@ class Watcher:
         self._poll_seconds = spec.forge.poll_seconds
         self._say = say
         self._runtime = runtime
-        self._landings = [tasks.queue_for(queue) for queue in spec.queues]
+        self._landings = [team_tasks.queue_for(queue) for queue in spec.queues]
         self._watched: dict[str, _Watched] = {}  # by the landing's id
         self._stopped = StoppedTasks(
             forge, store, spec.queues, spec.landing.into or "", self._poll_seconds, say, runtime
@@ -237,7 +237,7 @@ class StoppedTasks:
     def _refresh(self) -> None:
         """List the tasks again, if any has been added or has ended."""
         counts = self._store.counts().queues
-        found = filter(None, map(counts.get, (*self._queues, *map(tasks.queue_for, self._queues))))
+        found = filter(None, map(counts.get, (*self._queues, *map(team_tasks.queue_for, self._queues))))
         totals = [
             (each.ready + each.leased + each.waiting, each.done, each.dead, each.cancelled) for each in found
         ]
@@ -252,10 +252,10 @@ class StoppedTasks:
 
     def _entries_of(self, task: UserTask) -> Iterator[_Entry]:
         is_running = task.status in _RUNNING
-        is_first = task.last.task_id == task.task_ids[0] == tasks.original_id(task.last.task_id)
+        is_first = task.last.task_id == task.task_ids[0] == team_tasks.original_id(task.last.task_id)
         if is_first or task.status in (Status.LANDED, Status.UNCHANGED):
             return
-        chain = tasks.chain_of(self._store, task.task_ids[0])
+        chain = team_tasks.chain_of(self._store, task.task_ids[0])
         if chain is None:
             return
         restarts = (each.created_at for each in chain.tasks if _cause_of(each) in RESTARTS)
@@ -318,7 +318,7 @@ class StoppedTasks:
 
     def _is_still_true(self, entry: _Entry, pull_request: PullRequest) -> bool:
         """Return True unless the task was just retried, or the forge's list was out of date."""
-        chain = tasks.chain_of(self._store, entry.task.task_ids[0])
+        chain = team_tasks.chain_of(self._store, entry.task.task_ids[0])
         is_same = chain is not None and chain.last.task_id == entry.task.last.task_id
         return is_same and self._forge.pull_request(pull_request.number).state == pull_request.state
 
@@ -340,7 +340,7 @@ class StoppedTasks:
         work = current.unlanded_work() | {"pull_request": msgspec.to_builtins(record), "summary": summary}
         current.start_next(Cause.RESUMED, f"A person has {event} {pull_request.url}. Change nothing.", work)
         self._say(
-            f"continuing: {entry.task.last.title.removeprefix(tasks.TITLE_PREFIX)}: {record.url} was {event}"
+            f"continuing: {entry.task.last.title.removeprefix(team_tasks.TITLE_PREFIX)}: {record.url} was {event}"
         )
 
 

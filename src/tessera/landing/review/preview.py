@@ -25,7 +25,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.task_addresses import agent_name
 from tessera.landing.gates import excerpts
 from tessera.landing.gates.findings import Rule, places
-from tessera.landing.lifecycle import commit_message, tasks
+from tessera.landing.lifecycle import commit_message, team_tasks
 from tessera.landing.lifecycle.commit_message import body_of, summary_of
 from tessera.landing.lifecycle.outcomes import NeedsChanges
 from tessera.landing.lifecycle.prompt_text import whole_request
@@ -170,7 +170,7 @@ def _earlier_rounds(candidate: Candidate) -> set[str | None]:
     those times.
     """
     commits = set[str | None]()
-    for task in tasks.lineage_of(candidate.context.store, candidate.task):
+    for task in team_tasks.lineage_of(candidate.context.store, candidate.task):
         if returned := returned_in(task.brief):
             commits |= {returned.commit, returned.pull_request.head if returned.pull_request else None}
     return commits
@@ -183,9 +183,13 @@ def _authors(candidate: Candidate, *, has_others: bool) -> tuple[str, ...]:
     `has_others`, the subtasks and dependencies of all these tasks are added. Set it if the branch contains
     other tasks' unmerged commits.
     """
-    lineage = tasks.lineage_of(candidate.context.store, candidate.task)
+    lineage = team_tasks.lineage_of(candidate.context.store, candidate.task)
     others = [task_id for task in lineage if has_others for task_id in (*task.children, *task.depends_on)]
-    own = (tasks.attempts_of(candidate.task)[0], candidate.task.task_id, *(task.task_id for task in lineage))
+    own = (
+        team_tasks.attempts_of(candidate.task)[0],
+        candidate.task.task_id,
+        *(task.task_id for task in lineage),
+    )
     authors = list(dict.fromkeys((*own, *others)))
     while len('","'.join(authors)) > AUTHORS_CHARS_MAX:
         authors.pop()
@@ -264,9 +268,9 @@ def _with_context(
 def _last_decided(candidate: Candidate) -> tuple[Review, str] | None:
     """Return the newest review of an earlier round that a person has answered, and that person's name."""
     store = candidate.context.store
-    lineage = tasks.lineage_of(store, candidate.task) if candidate.causes else []
+    lineage = team_tasks.lineage_of(store, candidate.task) if candidate.causes else []
     rounds = [task for task in lineage if call_in(task.brief) == call_in(candidate.task.brief)]
-    chain = tasks.chain_of(store, rounds[0].task_id) if rounds else None
+    chain = team_tasks.chain_of(store, rounds[0].task_id) if rounds else None
     for landing in reversed(chain.landings if chain else []):
         review = review_in(store.handover(landing.task_id).checkpoint)
         is_earlier = landing.brief["task"] != candidate.task.task_id
@@ -277,7 +281,9 @@ def _last_decided(candidate: Candidate) -> tuple[Review, str] | None:
 
 def _earlier_comments(candidate: Candidate) -> tuple[str, ...]:
     """Return why each earlier round was sent back, oldest first. The newest are kept if space runs out."""
-    briefs = (returned_in(task.brief) for task in tasks.lineage_of(candidate.context.store, candidate.task))
+    briefs = (
+        returned_in(task.brief) for task in team_tasks.lineage_of(candidate.context.store, candidate.task)
+    )
     kept = list[str]()
     room = COMMENTS_BYTES_MAX
     for returned in reversed({each.times: each for each in briefs if each and each.why}.values()):

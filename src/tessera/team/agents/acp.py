@@ -19,7 +19,7 @@ from tessera.core.system.temporary_directories import TemporaryDirectory
 from tessera.core.times import awake_time
 from tessera.core.times.timestamps import instant_us
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Report
-from tessera.landing.lifecycle.tasks import is_held
+from tessera.landing.lifecycle.team_tasks import is_held
 from tessera.models import Budget, Lease
 from tessera.repository import blockers
 from tessera.repository.config import Agents

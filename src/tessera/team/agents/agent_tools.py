@@ -40,7 +40,7 @@ from tessera.core.system.socket_paths import socket_address
 from tessera.landing.lifecycle import agent_checkpoint
 from tessera.landing.lifecycle.agent_checkpoint import Report
 from tessera.landing.lifecycle.origin import ORIGIN
-from tessera.landing.lifecycle.tasks import is_held
+from tessera.landing.lifecycle.team_tasks import is_held
 from tessera.mcp import tool_server
 from tessera.mcp.declarations import Caller, Declaration, Offer, Result, by_name, find, listing
 from tessera.mcp.tool_schemas import shortened

@@ -24,7 +24,7 @@ from tessera.core.names import CALL_KIND
 from tessera.core.system.file_lock import try_lock
 from tessera.landing.dependencies import earlier_work
 from tessera.landing.lifecycle import agent_checkpoint, call_branches, issue_messages
-from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks as landing_tasks
 from tessera.landing.lifecycle.agent_checkpoint import ALREADY_LANDED, Checkpoint
 from tessera.landing.lifecycle.prompt_text import quoted
 from tessera.landing.lifecycle.work import Work, returned_in

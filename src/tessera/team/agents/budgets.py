@@ -8,7 +8,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.names import CALL_KIND
 from tessera.core.purposes import Subject
-from tessera.landing.lifecycle import tasks
+from tessera.landing.lifecycle import team_tasks
 from tessera.library import Tessera
 from tessera.queue.limits.models import Budget, counted_usd, is_reached
 from tessera.queue.models import TaskView
@@ -84,7 +84,7 @@ def wait_for_workflow_budget(context: Context) -> Suspend | None:
 
 def _rounds(store: Tessera, task: TaskView) -> list[TaskView]:
     """Return the rounds that share a budget with `task`, oldest first. A requeue starts a new budget."""
-    chain = tasks.chain_of(store, tasks.attempts_of(task)[0])
+    chain = team_tasks.chain_of(store, team_tasks.attempts_of(task)[0])
     groups: list[list[TaskView]] = []
     for each in chain.tasks if chain else ():
         if each.requeued_from or not groups:
@@ -99,7 +99,7 @@ def _rounds_of_subtasks(store: Tessera, parents: list[TaskView]) -> list[TaskVie
     todo = list(parents)
     while todo:
         parent = todo.pop()
-        for chain in filter(None, (tasks.chain_of(store, child) for child in parent.children)):
+        for chain in filter(None, (team_tasks.chain_of(store, child) for child in parent.children)):
             new = {
                 each.task_id: each
                 for each in chain.tasks
@@ -113,7 +113,7 @@ def _rounds_of_subtasks(store: Tessera, parents: list[TaskView]) -> list[TaskVie
 def _outermost(store: Tessera, task: TaskView) -> TaskView:
     """Return a task's outermost ancestor in its queue. A workflow's calls are separate."""
     with suppress(Forbidden, NotFound, ScopeDenied):  # removed by retention, or hidden from this key
-        while parent_id := store.task(tasks.attempts_of(task)[0]).parent_id:
+        while parent_id := store.task(team_tasks.attempts_of(task)[0]).parent_id:
             parent = store.task(parent_id)
             if (parent.queue, parent.kind == CALL_KIND) != (task.queue, task.kind == CALL_KIND):
                 break

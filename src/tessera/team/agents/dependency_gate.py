@@ -20,9 +20,9 @@ from tessera.core.purposes import FOR_SENDER
 from tessera.core.times.timestamps import instant_us
 from tessera.landing.dependencies import blocked
 from tessera.landing.lifecycle import agent_checkpoint, delivery, resolution
-from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks as landing_tasks
 from tessera.landing.lifecycle.resolution import Dependency, State
-from tessera.landing.lifecycle.tasks import leased_title, read_title
+from tessera.landing.lifecycle.team_tasks import leased_title, read_title
 from tessera.landing.lifecycle.work import stored_output, work_in
 from tessera.library import Tessera
 from tessera.queue.models import Lease

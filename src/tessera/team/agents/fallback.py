@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from tessera.changes.calls import call_in
 from tessera.changes.names import Cause
 from tessera.core.errors import NotFound
-from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks as landing_tasks
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
 from tessera.landing.lifecycle.work import returned_in
 from tessera.repository.config import FILE, Agents

@@ -26,9 +26,9 @@ from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import reserved_address, team_of
 from tessera.core.times.timestamps import rfc3339
 from tessera.landing.lifecycle import agent_checkpoint
-from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks as landing_tasks
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Report
-from tessera.landing.lifecycle.tasks import leased_title
+from tessera.landing.lifecycle.team_tasks import leased_title
 from tessera.landing.lifecycle.work import returned_in
 from tessera.models import Budget, Lease
 from tessera.repository import blockers, transcript

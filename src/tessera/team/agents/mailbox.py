@@ -18,7 +18,7 @@ from tessera.core.errors import RateLimited, Unavailable
 from tessera.landing.lifecycle import issue_messages
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
 from tessera.landing.lifecycle.prompt_text import MAY_NEED_NO_CHANGE
-from tessera.landing.lifecycle.tasks import attempts_of
+from tessera.landing.lifecycle.team_tasks import attempts_of
 from tessera.queue.models import Note
 from tessera.team.agents import prompts
 from tessera.worker import Context

@@ -26,7 +26,7 @@ from tessera.core.errors import Forbidden, InvalidRequest, NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX, REASON_BYTES_MAX
 from tessera.core.paging import all_pages
 from tessera.core.purposes import Subject
-from tessera.landing.lifecycle.tasks import is_held
+from tessera.landing.lifecycle.team_tasks import is_held
 from tessera.library import Tessera
 from tessera.queue.models import Question
 from tessera.repository import transcript

@@ -22,7 +22,7 @@ from tessera.core.errors import Forbidden, NotFound, ScopeDenied, TesseraError
 from tessera.core.task_addresses import team_of
 from tessera.core.text.safe_text import shortened
 from tessera.landing import gates
-from tessera.landing.lifecycle import resolution, tasks
+from tessera.landing.lifecycle import resolution, team_tasks
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
 from tessera.landing.lifecycle.commit_message import summary_of
 from tessera.landing.lifecycle.prompt_text import (
@@ -30,7 +30,7 @@ from tessera.landing.lifecycle.prompt_text import (
     quoted,
     text_of,
 )
-from tessera.landing.lifecycle.tasks import TITLE_CHARS
+from tessera.landing.lifecycle.team_tasks import TITLE_CHARS
 from tessera.landing.lifecycle.work import (
     Returned,
     returned_in,
@@ -195,7 +195,7 @@ def first(
         section("Results of the tasks that this one depends on", map(_result, lease.dependencies)),
         *_earlier_rounds(context),
         "" if call.is_read_only else _other_tasks(context),
-        *related_work(store, lease, tasks.leased_title(context)),
+        *related_work(store, lease, team_tasks.leased_title(context)),
         f"# How you work\n\n{how}",
     ]
     return "\n\n".join(filter(None, parts))
@@ -380,7 +380,7 @@ def _earlier_rounds(context: Context) -> list[str]:
     returned = returned_in(context.lease.brief)
     summaries: dict[str, Returned | None] = {}
     questions = []
-    for task in tasks.lineage_of(store, store.task(context.lease.task_id)):
+    for task in team_tasks.lineage_of(store, store.task(context.lease.task_id)):
         # Approvals are left out, because they do not carry over to another round.
         questions += [each for each in store.questions(task.task_id).questions if each.purpose == "general"]
         if task.state == "done" and isinstance(output := stored_output(store, task.task_id), dict):
@@ -412,7 +412,7 @@ def _with_all_commits(store: Tessera, dependency: Outcome) -> Outcome:
     output = dependency.output
     if not (isinstance(output, dict) and "branch" in output and round_of(dependency.task_id)[0]):
         return dependency
-    chain = tasks.chain_of(store, tasks.attempts_of(store.task(dependency.task_id))[0])
+    chain = team_tasks.chain_of(store, team_tasks.attempts_of(store.task(dependency.task_id))[0])
     landed = [output_of(store, each.task.task_id) for each in chain.landed_rounds] if chain else []
     messages = dict.fromkeys(filter(None, (each.get("message") for each in (*landed, output))))
     return replace(dependency, output=output | {"message": "\n".join(messages)})
@@ -424,19 +424,19 @@ def _other_tasks(context: Context) -> str:
     One with the same title is omitted, because it is another attempt at this very task.
     """
     queue = context.lease.queue
-    own = tasks.original_id(context.lease.task_id)
+    own = team_tasks.original_id(context.lease.task_id)
     own_title = _title(context.handover.title)
     items = []
     for name, state, label in (
         (queue, "leased", "running"),
         (queue, "ready", "queued"),
-        *((tasks.queue_for(queue), each, "not merged yet") for each in ("leased", "ready", "waiting")),
+        *((team_tasks.queue_for(queue), each, "not merged yet") for each in ("leased", "ready", "waiting")),
     ):
         with suppress(Forbidden, NotFound, ScopeDenied):
             items += [
                 f"{_title(task.title)} ({label})"
                 for task in context.store.overview(name, state, limit=TASKS_PER_STATE_MAX).tasks
-                if tasks.original_id(task.task_id) != own
+                if team_tasks.original_id(task.task_id) != own
                 and _title(task.title) != own_title
                 and _shares_target(context, task.task_id)
             ]
@@ -445,7 +445,7 @@ def _other_tasks(context: Context) -> str:
 
 
 def _title(title: str) -> str:
-    return shortened(title.removeprefix(tasks.TITLE_PREFIX), TITLE_CHARS)
+    return shortened(title.removeprefix(team_tasks.TITLE_PREFIX), TITLE_CHARS)
 
 
 def _shares_target(context: Context, task_id: str) -> bool:

@@ -28,7 +28,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.locations.store_urls import TASK_SCHEME
 from tessera.core.runtime import Runtime
 from tessera.core.system.temporary_directories import TemporaryDirectory
-from tessera.landing.lifecycle import issue_messages, tasks
+from tessera.landing.lifecycle import issue_messages, team_tasks
 from tessera.landing.lifecycle.prompt_text import whole_request
 from tessera.landing.lifecycle.work import Returned, fitted, returned_in, split_brief
 from tessera.landing.merging.candidate import Candidate
@@ -42,14 +42,14 @@ from tessera.repository.git.worktree import Worktree
 from tessera.repository.sandbox.sandbox import SandboxUnavailable
 from tessera.repository.worker_spec import WorkerSpec
 from tessera.repository.workspace.workspaces import SCRATCH_PREFIX, Workspaces
+from tessera.team.agents import read_only_start
 from tessera.team.agents.agent_limits import Accounts, LimitApprovals
 from tessera.team.agents.budgets import budget_of, request_for_more
 from tessera.team.agents.daily_budget import Allowance, Share, is_subscription
 from tessera.team.agents.handler import PROGRESS_CHARS_MAX
 from tessera.team.agents.launching import logins
 from tessera.team.agents.launching.choices import choices_of
-from tessera.team.agents.read_only import starting
-from tessera.team.agents.read_only.agent import Agent, AgentError, CannotRun, OverBudget, ShareUsedUp
+from tessera.team.agents.read_only_agent import Agent, AgentError, CannotRun, OverBudget, ShareUsedUp
 from tessera.team.agents.task_costs import ModelJob
 from tessera.worker import Context
 
@@ -178,7 +178,7 @@ class AgentReviewer:
             untrusted_files.write(worktree.path, DIFF_FILE, numbered(preview.diff).encode())
         store = candidate.context.store
         brief, returned = split_brief(candidate.task.brief)
-        lineage = tasks.lineage_of(store, candidate.task)
+        lineage = team_tasks.lineage_of(store, candidate.task)
         returns = (returned_in(task.brief) for task in lineage)
         reasons = (_reason_for(each) for each in returns if each)
         comments = [note.text for note in issue_messages.received(store, candidate.task)]
@@ -216,7 +216,7 @@ class AgentReviewer:
 
         with TemporaryDirectory(SCRATCH_PREFIX) as scratch:
             context.progress(f"{self.name} is reviewing")
-            agent = starting.start_agent(
+            agent = read_only_start.start_agent(
                 self._block,
                 share,
                 self._workspaces,

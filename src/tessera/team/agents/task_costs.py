@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from tessera.changes.usage import Used
 from tessera.core.errors import Forbidden, NotFound, TesseraError
-from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks as landing_tasks
 from tessera.library import Tessera
 
 if TYPE_CHECKING:

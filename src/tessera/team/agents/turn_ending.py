@@ -20,7 +20,7 @@ from tessera.changes.calls import call_in
 from tessera.core.purposes import FOR_PERSON
 from tessera.core.system.processes import PROCESS_ERRORS
 from tessera.landing.lifecycle.agent_checkpoint import ACCEPT, Checkpoint, Outcome, Report
-from tessera.landing.lifecycle.tasks import is_held
+from tessera.landing.lifecycle.team_tasks import is_held
 from tessera.landing.lifecycle.work import fitted
 from tessera.queue.models import Handover, Question
 from tessera.repository import transcript

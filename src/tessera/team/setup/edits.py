@@ -21,7 +21,7 @@ from tessera.core.text.text_decoding import decoded
 from tessera.repository import config
 from tessera.repository.config import FILE, TeamConfig
 from tessera.repository.git.clone import content_of
-from tessera.team.setup import consent as consents
+from tessera.team.setup import agreed_settings as consents
 from tessera.team.started.records import PROPOSABLE_SETTINGS, Consent, Proposal, Records
 
 Edits = Mapping[str, object]  # values by a name such as `sandbox.enabled`; None restores the default

@@ -34,7 +34,7 @@ from tessera.repository.git import checkout_recovery
 from tessera.repository.git.checkout import Checkout
 from tessera.repository.git.repository import Repository
 from tessera.repository.worker_spec import WorkerSpec
-from tessera.team.setup import consent as consents
+from tessera.team.setup import agreed_settings as consents
 from tessera.team.started.records import Records
 from tessera.team.supervisor import locks, validation
 from tessera.team.supervisor.lead_tasks import LeadTasks, only_for_lead_tasks, unblocked

@@ -17,10 +17,10 @@ from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.landing.dependencies.blocked import Monitor
-from tessera.landing.lifecycle import other_clones, resolution, tasks
+from tessera.landing.lifecycle import other_clones, resolution, team_tasks
 from tessera.landing.lifecycle import pull_request_state as pull_requests
-from tessera.landing.lifecycle import tasks as landing_tasks
-from tessera.landing.lifecycle.tasks import find_all, tasks_in
+from tessera.landing.lifecycle import team_tasks as landing_tasks
+from tessera.landing.lifecycle.team_tasks import find_all, tasks_in
 from tessera.library import Tessera
 from tessera.queue.models import Question, TaskView
 from tessera.repository import blockers
@@ -259,7 +259,7 @@ class PeopleWatch:
             return None
         requests = []  # of running agents
         for queue in (name for name, each in counts.items() if each.leased):
-            for task in tasks.tasks_in(store, queue, "leased"):
+            for task in team_tasks.tasks_in(store, queue, "leased"):
                 asked = store.questions(task.task_id, open=True).questions
                 requests.append([each.question_id for each in asked if each.purpose in _STOPS_AGENT])
                 if not requests[-1]:
@@ -292,7 +292,7 @@ class PeopleWatch:
             )
 
         for queue in (name for name in self._watched if name not in stopped):
-            for task in tasks.tasks_in(store, queue, "ready"):
+            for task in team_tasks.tasks_in(store, queue, "ready"):
                 if task.task_id in held or self._awaits_person_on_forge(task):
                     waits.add(task.task_id)
                 elif task.kind == landing_tasks.KIND or not any(map(is_pending, _needs(task))):

@@ -15,7 +15,7 @@ from tessera.changes.calls import CHECK_KIND, Change, call_in
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.landing.lifecycle import other_clones, tasks
+from tessera.landing.lifecycle import other_clones, team_tasks
 from tessera.landing.lifecycle.outcomes import Outcome
 from tessera.landing.merging import approvals, branch_check, destinations
 from tessera.landing.merging.candidate import Candidate
@@ -109,9 +109,9 @@ def create_worker(
         lane_of(None)
     if not (spec.addresses or unchecked.is_missing(spec.landing, spec.forge)):
         for queue in spec.queues:
-            unchecked.release(store, tasks.queue_for(queue))
+            unchecked.release(store, team_tasks.queue_for(queue))
     worker = Worker(
-        [tasks.define_queue_for(store, queue) for queue in spec.queues],
+        [team_tasks.define_queue_for(store, queue) for queue in spec.queues],
         store,
         name=spec.name,
         parallel=batch_size,

@@ -41,7 +41,7 @@ from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
 from tessera.repository.processes import known_secrets
 from tessera.repository.workspace import included_files
-from tessera.team.setup import consent as consents
+from tessera.team.setup import agreed_settings as consents
 from tessera.team.started.records import Consent, Place, Records, Repair, Start, Started, SupervisorReport
 from tessera.team.supervisor import locks, processes, progress, specs
 from tessera.team.verification.baseline import describe_baseline

@@ -22,7 +22,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.task_addresses import recipient_of, team_of
 from tessera.core.times.timestamps import rfc3339
 from tessera.landing.lifecycle import other_clones, resolution
-from tessera.landing.lifecycle.tasks import find_all
+from tessera.landing.lifecycle.team_tasks import find_all
 from tessera.landing.review import unchecked
 from tessera.library import Tessera
 from tessera.monitoring.triage.models import FoundTask
@@ -35,7 +35,7 @@ from tessera.repository.worker_spec import WorkerSpec
 from tessera.team.agents.agent_limits import LimitApprovals, account_pauses
 from tessera.team.agents.daily_budget import Allowance, Ledger, is_subscription
 from tessera.team.agents.launching.choices import choices_of
-from tessera.team.setup import consent as consents
+from tessera.team.setup import agreed_settings as consents
 from tessera.team.started.records import ANY, Consent, Records, SupervisorReport
 from tessera.team.supervisor import specs
 from tessera.team.verification import gate

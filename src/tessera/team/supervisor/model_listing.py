@@ -29,7 +29,7 @@ from tessera.team.agents.acp_client.acp_updates import TurnUsage
 from tessera.team.agents.acp_client.conversation import Conversation
 from tessera.team.agents.launching.choices import choices_of
 from tessera.team.agents.launching.programs import program_for
-from tessera.team.setup import consent as consents
+from tessera.team.setup import agreed_settings as consents
 from tessera.team.started.records import Offer, Records
 
 _NO_CHOICE: Final = f"it offers no choice of models, unless the user sets `model` in {FILE}"

@@ -15,8 +15,8 @@ import msgspec
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.system.disk_writes import atomic_write
-from tessera.landing.lifecycle import tasks as landing_tasks
-from tessera.landing.lifecycle.tasks import read_title, tasks_in
+from tessera.landing.lifecycle import team_tasks as landing_tasks
+from tessera.landing.lifecycle.team_tasks import read_title, tasks_in
 from tessera.library import Tessera
 from tessera.repository.blockers import Blocked
 from tessera.repository.checks import results

@@ -13,8 +13,8 @@ from tessera.changes.names import JOIN_KIND, Cause
 from tessera.changes.problems import Kind, kind_of
 from tessera.core.errors import TesseraError
 from tessera.core.text.safe_text import shortened
-from tessera.landing.lifecycle import tasks as landing_tasks
-from tessera.landing.lifecycle.tasks import TITLE_CHARS, read_title, with_id
+from tessera.landing.lifecycle import team_tasks as landing_tasks
+from tessera.landing.lifecycle.team_tasks import TITLE_CHARS, read_title, with_id
 from tessera.landing.lifecycle.work import split_brief, title_of
 from tessera.library import Tessera
 from tessera.queue.models import Lease

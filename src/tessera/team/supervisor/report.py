@@ -28,11 +28,11 @@ from tessera.core.needs import RUN
 from tessera.core.paging import all_pages
 from tessera.landing.dependencies import blocked, task_status
 from tessera.landing.dependencies.task_status import UserTask
-from tessera.landing.issues.tasks import is_withdrawn
-from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.landing.issues.issue_tasks import is_withdrawn
+from tessera.landing.lifecycle import team_tasks as landing_tasks
 from tessera.landing.lifecycle.origin import generation_of
 from tessera.landing.lifecycle.pull_request_state import link_of
-from tessera.landing.lifecycle.tasks import with_id
+from tessera.landing.lifecycle.team_tasks import with_id
 from tessera.landing.lifecycle.work import title_of
 from tessera.library import Tessera
 from tessera.queue.models import Question

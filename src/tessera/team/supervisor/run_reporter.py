@@ -13,7 +13,7 @@ from msgspec import structs
 from tessera.changes.chains import Status
 from tessera.core.credentials.redaction import redact
 from tessera.landing.dependencies import task_status
-from tessera.landing.lifecycle.tasks import read_title
+from tessera.landing.lifecycle.team_tasks import read_title
 from tessera.library import Tessera
 from tessera.queue.models import Question
 from tessera.repository.git.repository import Repository

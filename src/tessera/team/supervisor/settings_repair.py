@@ -16,7 +16,7 @@ from tessera.repository.config import FILE, TeamConfig
 from tessera.repository.git.checkout import HEADS, Checkout
 from tessera.repository.git.clone import content_of
 from tessera.repository.git.command import GitError
-from tessera.team.setup import consent as consents
+from tessera.team.setup import agreed_settings as consents
 from tessera.team.setup import edits
 from tessera.team.started.records import (
     PROPOSABLE_SETTINGS,

@@ -18,7 +18,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.locations.store_urls import is_service
 from tessera.landing.dependencies.task_status import is_success
 from tessera.landing.lifecycle import other_clones
-from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks as landing_tasks
 from tessera.landing.merging import destinations
 from tessera.library import Tessera
 from tessera.repository.blockers import Blocked

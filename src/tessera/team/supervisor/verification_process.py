@@ -24,7 +24,7 @@ from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
 from tessera.repository.processes import known_secrets
 from tessera.repository.workspace.workspaces import Workspaces
-from tessera.team.setup import consent as consents
+from tessera.team.setup import agreed_settings as consents
 from tessera.team.setup import edits
 from tessera.team.started.records import Records, Verification
 from tessera.team.supervisor import lead_tasks, locks, processes, progress, specs

@@ -12,7 +12,7 @@ from tessera.changes.names import JOIN_KIND
 from tessera.core.names import TEAM_QUEUE
 from tessera.core.runtime import Runtime
 from tessera.landing.dependencies import blocked
-from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks as landing_tasks
 from tessera.library import Tessera
 from tessera.repository.git.repository import Repository
 from tessera.repository.worker_spec import WorkerSpec

@@ -18,7 +18,7 @@ from tessera.core.limits import CHECKPOINT_BYTES_MAX
 from tessera.core.text.safe_text import visible
 from tessera.landing.gates.inspection import Inspection
 from tessera.landing.lifecycle import commit_message, delivery, other_clones
-from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks as landing_tasks
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Finished
 from tessera.landing.lifecycle.commit_message import (
     INTERIM_SUBJECTS,
@@ -28,7 +28,7 @@ from tessera.landing.lifecycle.commit_message import (
     without_ci_markers,
 )
 from tessera.landing.lifecycle.origin import origin_in
-from tessera.landing.lifecycle.tasks import leased_title
+from tessera.landing.lifecycle.team_tasks import leased_title
 from tessera.landing.lifecycle.work import (
     Returned,
     Work,

@@ -16,7 +16,7 @@ from tessera.core.account_errors import ProgramError, Signal, diagnose
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Report
-from tessera.landing.lifecycle.tasks import is_held
+from tessera.landing.lifecycle.team_tasks import is_held
 from tessera.library import Tessera
 from tessera.queue.limits.models import Budget
 from tessera.repository import transcript

@@ -12,7 +12,7 @@ from tessera.repository.processes.launcher import NO_VARIABLES
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.agents.daily_budget import Share
 from tessera.team.agents.launching.choices import choices_of
-from tessera.team.agents.read_only.agent import Agent, CommandAgent
+from tessera.team.agents.read_only_agent import Agent, CommandAgent
 
 
 def start_agent(
@@ -32,7 +32,7 @@ def start_agent(
     choice = choices_of(block)[0]
     if block.program is None:
         return CommandAgent(choice, workspaces, worktree, env)
-    from tessera.team.agents.read_only.acp_agent import AcpAgent  # deferred: its SDK takes a second to load
+    from tessera.team.agents.read_only_acp import AcpAgent  # deferred: its SDK takes a second to load
 
     return AcpAgent(
         choice,

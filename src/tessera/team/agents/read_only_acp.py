@@ -24,7 +24,7 @@ from tessera.team.agents.budgets import request_for_more
 from tessera.team.agents.daily_budget import USED_UP, Share
 from tessera.team.agents.launching.choices import Choice
 from tessera.team.agents.launching.programs import Program, program_for, with_usage_plugin
-from tessera.team.agents.read_only.agent import AgentError, CannotRun, OverBudget, ShareUsedUp
+from tessera.team.agents.read_only_agent import AgentError, CannotRun, OverBudget, ShareUsedUp
 from tessera.worker.agent_runs import AgentRun
 
 PROGRESS_CHARS_MAX: Final = 100

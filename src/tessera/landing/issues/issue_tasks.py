@@ -18,7 +18,7 @@ from tessera.core.purposes import NoteKind
 from tessera.core.text.safe_text import shortened
 from tessera.landing.dependencies import task_status
 from tessera.landing.dependencies.task_status import UserTask
-from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks as landing_tasks
 from tessera.landing.lifecycle.origin import ORIGIN, Origin, generation_of, withdrawn_at
 from tessera.landing.lifecycle.work import fitted
 from tessera.landing.pull_requests import texts
