@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tessera.landing.lifecycle import team_tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks
 from tessera.library import Tessera
 from tessera.plans import importer, storing, tasks
 from tests.cli.conftest import Cli
@@ -29,10 +29,10 @@ def task_id(store: Tessera, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.chdir(tmp_path)
     Path("plan.md").write_text("- [ ] Job\n")
     store.define_queue("tasks")
-    landing_tasks.define_queue_for(store, "tasks")
+    team_tasks.define_queue_for(store, "tasks")
     (task,) = planned = tasks.of(plan := importer.read_plan(Path("plan.md")), "tasks")
     storing.store(store, plan, planned, "tasks")
-    landing_tasks.enqueue_landing(store, "tasks", task.task_id, "Job", ())
+    team_tasks.enqueue_landing(store, "tasks", task.task_id, "Job", ())
     finish(store, "tasks", {})
     return task.task_id
 

@@ -8,7 +8,7 @@ import tessera
 from tessera.changes.names import JOIN_KIND
 from tessera.cli.monitoring.dashboard import read_dashboard
 from tessera.landing.dependencies import blocked
-from tessera.landing.lifecycle import team_tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks
 from tessera.team.supervisor import idle
 from tessera.testing import World
 from tests.support.long_runs import LONG
@@ -154,7 +154,7 @@ def test_a_dependent_gets_the_corrected_work(project: Project, workers: Workers)
     project.store.enqueue(queue="fixes", kind=JOIN_KIND, brief={}, task_id="join", depends_on=["a"])
     workers.task("b", "cp a.txt b.txt", depends_on=["join"])
     workers.work()
-    assert project.store.task(landing_tasks.landing_id("again1:a")).state == "ready"
+    assert project.store.task(team_tasks.landing_id("again1:a")).state == "ready"
     assert project.git("show", f"{project.outputs('b')[0]['commit']}:b.txt") == "right"
     assert "Corrected." in workers.prompts("b")[0]
 

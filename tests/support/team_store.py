@@ -14,8 +14,7 @@ from tessera.changes.reviews.verdicts import CHECKPOINT_KEY, Comment, Review, Ve
 from tessera.changes.stored import Accepted, Advance, Awaited, Landed, Record, SentBack
 from tessera.changes.work import work_in
 from tessera.core.needs import ANSWER_SCHEMA
-from tessera.landing.lifecycle import pull_request_state as pull_requests
-from tessera.landing.lifecycle import team_tasks as landing_tasks
+from tessera.landing.lifecycle import pull_request_state, team_tasks
 from tessera.landing.lifecycle.work import Returned
 from tessera.library import Tessera
 
@@ -63,7 +62,7 @@ class SampleTeam:
     """Takes tasks through their stages. Each task must leave the ready state before the next is added."""
 
     def __init__(self, store: Tessera, queue: str) -> None:
-        self.store, self.queue, self.landings = store, queue, landing_tasks.queue_for(queue)
+        self.store, self.queue, self.landings = store, queue, team_tasks.queue_for(queue)
         self.count = 0
         self._tokens: dict[str, int] = {}
         for name in (queue, self.landings):
@@ -112,7 +111,7 @@ class SampleTeam:
 
     def finish(self, task_id: str, progress: str | None = None, diff: str = DIFF, **saved: Any) -> str:
         """Submit an agent's work, and claim its landing. Return the landing's id."""
-        commit, landing = _commit(task_id), landing_tasks.landing_id(task_id)
+        commit, landing = _commit(task_id), team_tasks.landing_id(task_id)
         entries = [
             {"kind": "message", "text": "I will reproduce the failure first."},
             {"kind": "command", "text": "pytest -q tests/test_empty.py"},
@@ -120,7 +119,7 @@ class SampleTeam:
             {"kind": "message", "text": ANSWER},
         ]
         self.store.append_transcript(task_id, self._tokens[task_id], 1, entries)
-        landing_tasks.enqueue_landing(self.store, self.queue, task_id, self._title(task_id), [])
+        team_tasks.enqueue_landing(self.store, self.queue, task_id, self._title(task_id), [])
         work = {"branch": f"tessera/{task_id}/1", "commit": commit, "base": _commit("main")}
         self.submit(task_id, {"answer": ANSWER, **work, "diff": diff})
         token = self._claim(self.landings, landing, "landing@build-host:/srv/billing")
@@ -139,9 +138,9 @@ class SampleTeam:
 
     def change_nothing(self, task_id: str) -> None:
         """Submit an agent's answer without a branch, and accept it."""
-        landing_tasks.enqueue_landing(self.store, self.queue, task_id, self._title(task_id), [])
+        team_tasks.enqueue_landing(self.store, self.queue, task_id, self._title(task_id), [])
         self.submit(task_id, {"answer": "Nothing needs to change.", "branch": None})
-        landing = landing_tasks.landing_id(task_id)
+        landing = team_tasks.landing_id(task_id)
         self._claim(self.landings, landing, "landing@build-host:/srv/billing")
         self.submit(landing, Accepted("maintainer"))
 
@@ -156,9 +155,7 @@ class SampleTeam:
         """Submit an agent's first work, and send it back. Return the id of the rework."""
         landing, branch = self.finish(task_id), f"tessera/{task_id}/1"
         returned = Returned(branch, _commit(task_id), why=why, times=1, task=task_id)
-        again = landing_tasks.send_back(
-            self.store, self.store.task(task_id), returned, self._title(task_id), []
-        )
+        again = team_tasks.send_back(self.store, self.store.task(task_id), returned, self._title(task_id), [])
         self.submit(landing, SentBack(again, branch, why))
         return again
 
@@ -197,7 +194,7 @@ class SampleTeam:
         """Submit an agent's work, and leave its landing waiting for the forge."""
         number = 200 + self.count
         record = Record(f"tessera-pr/{task_id}", number, url or f"https://forge.example/pulls/{number}")
-        landing = self.finish(task_id, pull_request=pull_requests.State(record, waiting_for=awaited))
+        landing = self.finish(task_id, pull_request=pull_request_state.State(record, waiting_for=awaited))
         self.store.release(landing, self._tokens[landing], 3_600)
 
     def _title(self, task_id: str) -> str:

@@ -32,7 +32,7 @@ from tessera.cli.common.user_decisions import require_right_to_answer
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
 from tessera.core.purposes import Purpose
 from tessera.core.times.timestamps import moment
-from tessera.landing.lifecycle import team_tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks
 from tessera.library import Tessera
 from tessera.queue.models import Question
 from tessera.repository import blockers
@@ -122,14 +122,14 @@ class Pending:
 
 def waiting(store: Tessera, queue: str | None = None) -> Entries:
     """List the branches that are waiting for a person's review, optionally only those of `queue`."""
-    if queue is not None and not queue.endswith(landing_tasks.QUEUE_SUFFIX):
-        queue = landing_tasks.queue_for(queue)
+    if queue is not None and not queue.endswith(team_tasks.QUEUE_SUFFIX):
+        queue = team_tasks.queue_for(queue)
     return Entries(
         [
             Entry(
                 task_id,
                 asked.question_id,
-                asked.queue.removesuffix(landing_tasks.QUEUE_SUFFIX),
+                asked.queue.removesuffix(team_tasks.QUEUE_SUFFIX),
                 asked.question.removeprefix(questions.PREFIX).partition("\n")[0],
                 asked.subject.get("commit", ""),
                 asked.asked_at,
@@ -164,13 +164,13 @@ def _question_about(store: Tessera, task_id: str, purpose: Purpose) -> Question 
 
 def questions_about(store: Tessera, task_id: str) -> list[Question]:
     """Return the open questions of a task, of its retries, rounds and landings, and of its budgets."""
-    ids = {task_id, landing_tasks.original_id(task_id)}
+    ids = {task_id, team_tasks.original_id(task_id)}
     labels: set[str] = set()
     budget = None
     for given in list(ids):
         with suppress(Forbidden, NotFound):  # the key may cover only the landings
             task = store.task(given, follow=True)
-            ids |= {task.task_id, landing_tasks.attempts_of(task)[0]}
+            ids |= {task.task_id, team_tasks.attempts_of(task)[0]}
             steps = steps_of(lambda name, follow: store.task(name, follow=follow), given)
             ids |= {step.task.task_id for step in steps}
             if task.wait_reason == "budget":  # another task that shares the budget may have its question

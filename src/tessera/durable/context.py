@@ -23,7 +23,7 @@ from tessera.durable.costs import usage
 from tessera.durable.costs.rate_limits import ExceptionClasses, exception_classes
 from tessera.durable.errors import ApprovalTimeout, ContinueAsNew, InvalidMessage, MessageTimeout
 from tessera.durable.handle import Handle
-from tessera.durable.history import entries as events
+from tessera.durable.history import entries
 from tessera.durable.history.entries import Entry
 from tessera.durable.history.stream_writer import PART_BYTES_MAX
 from tessera.durable.inputs.comparison import Inputs
@@ -371,7 +371,7 @@ class BaseContext:
 
     def _answer(self, question: Question, entry: Entry) -> Any:
         """Return the answer in `entry`, or the question to ask again if the answer is not valid."""
-        if isinstance(entry.event, events.Expired):
+        if isinstance(entry.event, entries.Expired):
             raise self._execution.raising(ApprovalTimeout(f"no answer in time: {question.text}"), entry)
         try:
             return values.from_json(entry.output, question.hint)
@@ -391,7 +391,7 @@ class BaseContext:
 
     def _message(self, wait: Receive, entry: Entry) -> Any:
         event = entry.event
-        if isinstance(event, events.Expired):
+        if isinstance(event, entries.Expired):
             raise self._execution.raising(
                 MessageTimeout(f"no message arrived within {wait.seconds or 0:g} s"), entry
             )
@@ -401,11 +401,11 @@ class BaseContext:
         except InvalidValue as error:
             value = None
             problem = str(error)[:DETAIL_CHARS_MAX]
-            if not isinstance(event, events.Refused):
+            if not isinstance(event, entries.Refused):
                 self._execution.changed(
                     f"a message that was received earlier does not fit its type: {problem}"
                 )
-        if isinstance(event, events.Refused):
+        if isinstance(event, entries.Refused):
             raise self._execution.raising(
                 InvalidMessage(f"message {event.number} is not valid: {problem}", entry.output), entry
             )
@@ -424,7 +424,7 @@ class BaseContext:
     def _results(
         self, task: BaseTask[..., Any], wait: Children, entry: Entry, return_exceptions: bool
     ) -> Any:
-        if isinstance(entry.event, events.Abandoned):
+        if isinstance(entry.event, entries.Abandoned):
             self._execution.changed(f"{task.name} was cancelled in an earlier attempt, but is awaited now")
         if len(entry.output) != len(wait.specs):
             self._execution.changed(f"{task.name} had {len(entry.output):,} items in an earlier attempt")

@@ -28,7 +28,7 @@ from tessera.core.purposes import Purpose, Subject
 from tessera.core.runtime import Runtime
 from tessera.landing.issues.conversation import Conversation
 from tessera.landing.issues.source import CANCEL, IssueSource
-from tessera.landing.lifecycle import team_tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks
 from tessera.landing.pull_requests.watcher import Watcher
 from tessera.library import Tessera
 from tessera.queue.models import Counts, Lease
@@ -80,7 +80,7 @@ def progress_since(store: Tessera, queues: Sequence[str], since: str) -> Progres
 
 def _ended_in(counts: Counts, queues: Sequence[str]) -> int:
     """Count the done, dead and cancelled tasks in `queues` and in each queue's merge queue."""
-    names = (*queues, *map(landing_tasks.queue_for, queues))
+    names = (*queues, *map(team_tasks.queue_for, queues))
     return sum(each.done + each.dead + each.cancelled for name in names if (each := counts.queues.get(name)))
 
 
@@ -274,7 +274,7 @@ class _Poller:
         while (left_us := until_us - self._runtime.elapsed_us()) > 0:
             self._context.wait(min(TICK_SECONDS, left_us / SECOND_US))
             counts = self._context.store.counts()
-            names = (*self._queues, *map(landing_tasks.queue_for, self._queues))
+            names = (*self._queues, *map(team_tasks.queue_for, self._queues))
             is_busy = any(each.ready or each.leased for name in names if (each := counts.queues.get(name)))
             if not is_busy and _ended_in(counts, self._queues) != ended:
                 return

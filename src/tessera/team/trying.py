@@ -32,7 +32,7 @@ from tessera.repository.roots import root_of
 from tessera.repository.sandbox.sandbox import Sandbox
 from tessera.repository.workspace import try_directories
 from tessera.repository.workspace.workspaces import Workspaces
-from tessera.team.setup import agreed_settings as consents
+from tessera.team.setup import agreed_settings
 from tessera.team.started.records import Records
 
 _DATE: Final = "2000-01-01T00:00:00Z"  # so that the same files give the same commit
@@ -78,7 +78,7 @@ def _settings(current: Round, directory: Path) -> tuple[Path, config.TeamConfig 
     """Return a task's checkout and settings. A lead's task has those that the user has agreed to."""
     location = repository_of(directory)
     if location and call_in(current.task.brief).has_lead and Records(location).consent():
-        consent, settings, _ = consents.approved(Records(location))
+        consent, settings, _ = agreed_settings.approved(Records(location))
         return Path(consent.root), settings
     root = root_of(directory) or (location and root_of(location.main))
     if root is None:

@@ -7,7 +7,7 @@ from contextlib import closing
 
 from tessera.core.runtime import real_runtime
 from tessera.landing.issues.source import IssueSource
-from tessera.landing.lifecycle import team_tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks
 from tessera.landing.lifecycle.work import Returned
 from tessera.repository import config
 from tessera.repository.forges.connect import open_forge
@@ -26,7 +26,7 @@ class Source:
         self.store = store
         self.messages = []
         self.now_us = real_runtime().now_us()
-        for queue in (QUEUE, landing_tasks.queue_for(QUEUE)):
+        for queue in (QUEUE, team_tasks.queue_for(QUEUE)):
             store.define_queue(queue, max_attempts=1)
         settings = team.settings(url=url or team.url, issues=config.Issues(LABEL))
         self.spec = WorkerSpec("lander", "/", (QUEUE,), forge=settings)
@@ -69,7 +69,7 @@ class Source:
         """Submit the next task as an agent would, with a landing."""
         lease = self.store.claim(QUEUE, "agent")
         assert lease.task_id == self.id(number)
-        landing_tasks.enqueue_landing(self.store, QUEUE, lease.task_id, "A change", [])
+        team_tasks.enqueue_landing(self.store, QUEUE, lease.task_id, "A change", [])
         self.submit(lease, output={"commit": COMMIT})
 
     def land(self, **more):
@@ -79,12 +79,12 @@ class Source:
     def send_back(self, number, times):
         """Finish the next task, and send its work back. Return the id of the new round."""
         lease = self.store.claim(QUEUE, "agent")
-        landing_tasks.enqueue_landing(self.store, QUEUE, lease.task_id, "A change", [])
+        team_tasks.enqueue_landing(self.store, QUEUE, lease.task_id, "A change", [])
         self.submit(lease, output={"commit": COMMIT})
         returned = Returned(
             commit=COMMIT, branch="b", why="CI has failed.", times=times, task=self.id(number)
         )
-        again = landing_tasks.send_back(self.store, self.store.task(lease.task_id), returned, "A change", [])
+        again = team_tasks.send_back(self.store, self.store.task(lease.task_id), returned, "A change", [])
         self.land(landed=None, sent_back_as=again, why=returned.why)
         return again
 

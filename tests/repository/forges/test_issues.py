@@ -19,8 +19,7 @@ from tessera.landing import poller
 from tessera.landing.dependencies import blocked
 from tessera.landing.issues import issue_tasks, source
 from tessera.landing.issues.source import IssueSource
-from tessera.landing.lifecycle import resolution
-from tessera.landing.lifecycle import team_tasks as landing_tasks
+from tessera.landing.lifecycle import resolution, team_tasks
 from tessera.landing.pull_requests import texts
 from tessera.repository import blockers, config
 from tessera.repository.forges.connect import open_forge
@@ -268,7 +267,7 @@ def test_an_issue_is_closed_when_subtasks_have_done_all_its_work(issues, store):
     team.reopen(number)  # before the work has landed
     lease = store.claim(QUEUE, "agent")
     (child,) = store.split(lease.task_id, lease.fencing_token, [{"brief": {}}])
-    landing_tasks.enqueue_landing(store, QUEUE, child, "A part", [])
+    team_tasks.enqueue_landing(store, QUEUE, child, "A part", [])
     issues.submit(store.claim(QUEUE, "agent"), output={"commit": COMMIT})
     issues.submit(store.claim(QUEUE, "agent"), output={})
     issues.settle()

@@ -6,7 +6,7 @@ from typing import Any
 
 import tessera
 from tessera.landing.dependencies import blocked
-from tessera.landing.lifecycle import team_tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks
 from tessera.team.agents.dependency_gate import Gate
 from tessera.worker import Worker
 from tests.support.team.reports import report_lines
@@ -38,9 +38,9 @@ class Scenario:
 
     def finish(self, task_id: str, commit: str = "abc") -> str:
         """Finish a task with a branch, and return the id of its landing."""
-        landing_tasks.enqueue_landing(self.store, "work", task_id, task_id, [])
+        team_tasks.enqueue_landing(self.store, "work", task_id, task_id, [])
         self.succeed(task_id, {"branch": "b", "commit": commit})
-        return landing_tasks.landing_id(task_id)
+        return team_tasks.landing_id(task_id)
 
     def land(self, landing_id: str) -> None:
         self.succeed(landing_id, {"landed": "abc", "into": "main", "branch": "b"})

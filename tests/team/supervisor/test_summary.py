@@ -12,7 +12,7 @@ import pytest
 import tessera
 from tessera.core.runtime import real_runtime
 from tessera.landing.dependencies import task_status
-from tessera.landing.lifecycle import team_tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks
 from tessera.repository import blockers
 from tessera.repository.git.repository import Repository
 from tessera.repository.worker_spec import WorkerSpec
@@ -154,7 +154,7 @@ def test_questions_and_failed_landings_are_reported_by_title(
     questions.report_new()
     assert messages == [f"{blockers.NEEDS_ANSWER}: Fix the parser: Which grammar?"]
 
-    landing_tasks.enqueue_landing(store, "work", "a", "Fix the parser", [])
+    team_tasks.enqueue_landing(store, "work", "a", "Fix the parser", [])
     store.submit(*lease, {}, "done")
     landing = store.claim("work.landing", "w")
     progress = TaskProgress(store, WorkerSpec("w", ".", ("work",)))
@@ -279,7 +279,7 @@ def test_when_a_drain_is_stuck(store: tessera.Tessera, world: World) -> None:
 def test_a_landing_that_changes_state_between_reads_is_awaited(store, world, monkeypatch, change) -> None:
     """The landing is leased whenever the ready ones are listed, but not just before, or not just after."""
     Scenario(store)
-    store.enqueue(queue="work.landing", kind=landing_tasks.KIND, brief={})
+    store.enqueue(queue="work.landing", kind=team_tasks.KIND, brief={})
     find_all = idle.find_all
 
     def find_while_leased(*args, **filters):

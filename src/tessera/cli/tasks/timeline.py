@@ -330,9 +330,9 @@ class TimelineReader:
         """
         if landing.state != "ready" or not landing.not_before:
             return
-        from tessera.landing.lifecycle import pull_request_state as state
+        from tessera.landing.lifecycle import pull_request_state
 
-        saved = state.read(self._store.handover(landing.task_id).checkpoint)
+        saved = pull_request_state.read(self._store.handover(landing.task_id).checkpoint)
         link = saved.link if saved and saved.waiting_for else None
         if link and self._links.get(landing.task_id) != str(link):
             self._links[landing.task_id] = str(link)

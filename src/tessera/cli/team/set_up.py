@@ -33,8 +33,7 @@ from tessera.repository.git import state_directory
 from tessera.repository.git.checkout import Checkout
 from tessera.repository.git.clone import content_of
 from tessera.repository.sandbox import allowed_hosts
-from tessera.team.setup import agreed_settings as consents
-from tessera.team.setup import draft, edits, mcp_config
+from tessera.team.setup import agreed_settings, draft, edits, mcp_config
 from tessera.team.started import launching, stalls
 from tessera.team.started.records import Consent, Proposal, Records
 from tessera.team.supervisor import cleanup, locks, supervisor, validation
@@ -76,7 +75,7 @@ def run(programs: list[str], url: str, key_file: str | None, answers: Answers) -
     key_file = str(Path(key_file).absolute()) if key_file else (earlier.key_file if earlier else None)
     pending = registration.pending_for_leads(records.repository, clients, url, key_file)
     is_here = earlier is not None and earlier.root == str(checkout.root)
-    changed = consents.changes(earlier, settings) if earlier else []
+    changed = agreed_settings.changes(earlier, settings) if earlier else []
     rows = summary.settings(settings, checkout, is_own=bool(source.draft))
     rows["settings"] = _KEPT if source.is_from_consent else ""
     files = [*([source.path] if source.draft or settings != source.settings else []), *pending.files]
@@ -100,7 +99,7 @@ def run(programs: list[str], url: str, key_file: str | None, answers: Answers) -
     state_directory.confirm_settings(checkout)
     registration.install_leads(records.repository, clients, url, key_file)
     _prepare(checkout, settings, runtime)
-    consent = consents.renewed(earlier, checkout.root, settings)
+    consent = agreed_settings.renewed(earlier, checkout.root, settings)
     added = list(dict.fromkeys([*consent.added_leads, *pending.new_clients]))
     with _opened(records, key_file) as store:
         supervisor.define_lead_queues(store)
@@ -249,7 +248,7 @@ def _requested_and_safest(
 def _resume(records: Records, store: Tessera) -> None:
     """Start the supervisor if work is unfinished. An agent does not, as it may be in a sandbox."""
     has_work = stalls.Situation(records).checkout or any(stalls.unfinished(records, store))
-    consents.approved(records)  # which remembers the file's lower limits
+    agreed_settings.approved(records)  # which remembers the file's lower limits
     if (
         has_work
         and not marker_in(os.environ)
@@ -259,7 +258,7 @@ def _resume(records: Records, store: Tessera) -> None:
 
 
 def _require_agents(settings: config.TeamConfig, programs: list[str]) -> None:
-    startable = consents.startable(settings)
+    startable = agreed_settings.startable(settings)
     if not startable:
         raise InvalidRequest(
             f"{config.FILE} has no agents that a lead can start: add an [[agents]] block without `live` and"
@@ -327,10 +326,10 @@ def _find_settings(
     """Return a checkout's settings. The other arguments matter only if it has no `swarm.toml`."""
     path = checkout.root / config.FILE
     if path.exists():
-        return _SettingsSource(path, consents.read(checkout.root))
+        return _SettingsSource(path, agreed_settings.read(checkout.root))
     if earlier:  # a new file would be in the way of `git stash pop`
         with suppress(InvalidRequest):  # the consent is of another version
-            return _SettingsSource(path, consents.agreed(earlier), is_from_consent=True)
+            return _SettingsSource(path, agreed_settings.agreed(earlier), is_from_consent=True)
     return _drafted(checkout, programs or draft.default_programs(), no_sandbox=no_sandbox)
 
 
@@ -343,7 +342,7 @@ def _drafted(checkout: Checkout, programs: list[str], *, no_sandbox: bool) -> _S
         f" `read` under [sandbox] in {config.FILE}, and run `tessera team` again"
         for name in drafted.sandbox.registry_files
     ]
-    settings = consents.as_agreed_to(drafted.settings, checkout.root)
+    settings = agreed_settings.as_agreed_to(drafted.settings, checkout.root)
     return _SettingsSource(checkout.root / config.FILE, settings, drafted.text, warnings)
 
 
@@ -358,7 +357,7 @@ def _end_supervisor_of_old_location(records: Records) -> None:
 def _cancel_copied_tasks(records: Records, root: Path, store: Tessera) -> list[str]:
     """Cancel the original's unfinished tasks in a copy of its store. Return a warning if there were any."""
     consent = records.consent()
-    original = consents.original_of(consent, root) if consent else None
+    original = agreed_settings.original_of(consent, root) if consent else None
     if original is None:
         return []
     if repository_store.recorded(original.repository) == repository_store.recorded(records.repository):

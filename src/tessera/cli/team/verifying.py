@@ -25,7 +25,7 @@ from tessera.repository.git import state_directory
 from tessera.repository.git.checkout import HEADS, Checkout
 from tessera.repository.sandbox import allowed_hosts
 from tessera.team.agents.committing.commit_hooks import HOOKS
-from tessera.team.setup import agreed_settings as consents
+from tessera.team.setup import agreed_settings
 from tessera.team.started.records import AGREEMENT, Records, Verification
 from tessera.team.supervisor import verification_process
 from tessera.team.verification import diagnosis
@@ -44,7 +44,7 @@ def run(
     `again` runs the check in any case, and `accepts` agrees to the failing tests. Both wait for the outcome.
     If `asks` is false, there are no questions, and a long verification continues in the background.
     """
-    settings = consents.approved(records).settings
+    settings = agreed_settings.approved(records).settings
     last = current_verification(records, settings)
     if again or (_is_needed(settings, checkout) and (last is None or _is_outdated(last, checkout))):
         last = _verify(records, checkout, settings, runtime, waits=again or accepts, is_attended=asks)
@@ -67,7 +67,7 @@ def run(
 
 def show(records: Records) -> None:
     """Print what the last verification of the agreed settings has found, if anything."""
-    last = current_verification(records, consents.approved(records).settings)
+    last = current_verification(records, agreed_settings.approved(records).settings)
     if last and not last.is_clean:
         _show(last.describe())
 

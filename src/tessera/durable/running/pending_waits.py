@@ -16,7 +16,7 @@ from tessera.core.states import ENDED_STATES
 from tessera.core.times.timestamps import instant_us
 from tessera.durable import options
 from tessera.durable.errors import CodeChanged
-from tessera.durable.history import entries as events
+from tessera.durable.history import entries
 from tessera.durable.history.entries import CallEvent, Forked, Raised, digest
 from tessera.durable.history.journal import LegacyKeys
 from tessera.durable.running.execution import Execution
@@ -105,7 +105,7 @@ class PendingWaits:
         for answer in news.answers:
             wait = waits[answer.key]
             ended.append(wait)
-            wait.outcome = events.Returned(wait.identity), answer.answer
+            wait.outcome = entries.Returned(wait.identity), answer.answer
             wait.ended_us = instant_us(answer.answered_at)
         receivers = _receivers(self.remote)
         for message in news.messages:
@@ -139,7 +139,7 @@ class PendingWaits:
         """Cancel the abandoned children again. Requeuing a parent can bring back all its failed children."""
         records = (each for each in self._execution.history.inside("") if each.identity.kind == "children")
         ends = ((each.start.key, each.end.event) for each in records if each.start and each.end)
-        if groups := [group for group, end in ends if isinstance(end, events.Abandoned)]:
+        if groups := [group for group, end in ends if isinstance(end, entries.Abandoned)]:
             await self.send(cancel=groups)
 
     async def send(self, groups: Iterable[Children] = (), /, **fields: Any) -> models.Waits:
@@ -180,7 +180,7 @@ class PendingWaits:
         if abandoned:
             await self.send(cancel=[wait.store_key for wait in abandoned])
             for wait in abandoned:
-                history.rely_on(history.append(events.Abandoned(wait.identity), wait.name).bit)
+                history.rely_on(history.append(entries.Abandoned(wait.identity), wait.name).bit)
             await self._execution.journal.flush()
         groups = [wait for wait in waits if isinstance(wait, Children)]
         for batch in options.batches(list(_new_children(groups))):

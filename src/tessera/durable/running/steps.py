@@ -39,7 +39,7 @@ from tessera.durable.costs import admission, model_calls
 from tessera.durable.costs.charges import Meter, charge
 from tessera.durable.costs.usage import Reply, RunningStep, passed_on, running_step
 from tessera.durable.errors import WORKER_EVENTS, EndOfHistory, Hidden, OverBudget, Skipped, StepStopped, hide
-from tessera.durable.history import entries as events
+from tessera.durable.history import entries
 from tessera.durable.history.calls import Call
 from tessera.durable.history.entries import Entry, digest
 from tessera.durable.inputs import display
@@ -175,7 +175,7 @@ class StepCall(Call):
                 inside = _InsideStep(self._execution, self, self._calls.scheduler(), asyncio.current_task())
                 with inside, self._running_again(entry):
                     await self._run_tries()
-            if not isinstance(entry.event, events.Abandoned):
+            if not isinstance(entry.event, entries.Abandoned):
                 return self._replay(entry)
             await self._replay_cancellation(entry.event)
 
@@ -214,7 +214,7 @@ class StepCall(Call):
         # The inputs may have changed further during that wait.
         recorded = getattr(entry.event, "changes", None)
         if recorded and (changes := self._changes.find()) != recorded:
-            self._execution.history.append(events.Amended(entry.key, changes, self._changes.lost or None))
+            self._execution.history.append(entries.Amended(entry.key, changes, self._changes.lost or None))
         if scheduler is not None:
             self._execution.sharing.switch(to_function=True)
         if error is not None:
@@ -262,17 +262,17 @@ class StepCall(Call):
         """Return the context in which a recorded step's function runs only for its changes."""
         if self._execution.policy.is_dry_run:
             self._execution.interrupt(EndOfHistory())
-        return nullcontext() if isinstance(entry.event, events.Returned) else suppress(Exception)
+        return nullcontext() if isinstance(entry.event, entries.Returned) else suppress(Exception)
 
     def _replay(self, entry: Entry) -> Any:
         """Return the recorded result, or raise the recorded exception."""
         execution = self._execution
         event = entry.event
-        assert isinstance(event, events.End)
-        if isinstance(event, events.Stopped):
+        assert isinstance(event, entries.End)
+        if isinstance(event, entries.Stopped):
             raise StepStopped(self.name, self._take_output(entry))
         try:
-            if isinstance(event, events.Returned):
+            if isinstance(event, entries.Returned):
                 return self._restore(entry, event)
         except InvalidValue as error:
             execution.changed(f"the recorded result of step {self.name!r} does not fit its type: {error}")
@@ -280,7 +280,7 @@ class StepCall(Call):
             rebuild_error(replay_checks.reveal_secrets(execution, self, event, entry.output)), entry
         )
 
-    def _restore(self, entry: Entry, event: events.Returned) -> Any:
+    def _restore(self, entry: Entry, event: entries.Returned) -> Any:
         """Rebuild a result from its JSON and its recorded types."""
         hint = values.return_hint(self._function.func)
         output, types = replay_checks.reveal_secrets(
@@ -297,7 +297,7 @@ class StepCall(Call):
             entry.output = None
         return output
 
-    async def _replay_cancellation(self, event: events.Abandoned) -> None:
+    async def _replay_cancellation(self, event: entries.Abandoned) -> None:
         """Raise the cancellation that ended the step. Return if none comes, so that the step must run."""
         if self.cancellation is not None or not event.was_cancelled:
             raise self.cancellation or asyncio.CancelledError
@@ -439,7 +439,7 @@ class StepCall(Call):
         has_retries = self.record.retries < (options.retries or 0) and not self._is_stopped
         if not (self._is_own_failure(error) and has_retries and options.is_retryable(error)):
             raise error
-        self._append(events.Retried(self.identity), None, error)
+        self._append(entries.Retried(self.identity), None, error)
         execution.history.withdraw_failures_inside(self.identity.key)
         if interceptor.get():  # a test does not wait
             return 0
@@ -464,37 +464,37 @@ class StepCall(Call):
             raise error
         changes = self._changes.find()
         if isinstance(error, _Stop):
-            return self._append(events.Stopped(call, was_cancelled, changes), self._close_reply()), None
+            return self._append(entries.Stopped(call, was_cancelled, changes), self._close_reply()), None
         if is_cancelled:
-            event = events.Abandoned(call, was_cancelled, changes, seconds=execution.run_seconds())
+            event = entries.Abandoned(call, was_cancelled, changes, seconds=execution.run_seconds())
             return self._append(event, None, error), None
         if error is not None:
             is_final = self._options.retries is not None or isinstance(error, self._options.no_retry)
-            failure = events.Raised(call, was_cancelled, changes, is_final)
+            failure = entries.Raised(call, was_cancelled, changes, is_final)
             place = failures.place_of(error, self.run_state.lifetimes.package)
             description = replay_checks.conceal_secrets(
                 self, failure, describe_error(error) | {"place": place}
             )
             return self._append(failure, description, error), None
         if self._writes and (problem := self._writes.reject()):
-            self._append(events.Retried(call), None, problem)
+            self._append(entries.Retried(call), None, problem)
             execution.interrupt(problem)
         try:
             output, types, result = codec.dump(value, values.return_hint(self._function.func))
         except InvalidValue as invalid:
-            self._append(events.Retried(call), None, invalid)
+            self._append(entries.Retried(call), None, invalid)
             advice = _STREAM_ADVICE if hasattr(value, "__anext__") or hasattr(value, "__next__") else ""
             message = f"the result of step {self.name!r} cannot be recorded: {invalid}{advice}"
             execution.interrupt(Failed(message, retry=False))
-        returned = events.Returned(call, was_cancelled, changes)
+        returned = entries.Returned(call, was_cancelled, changes)
         output, returned.types = replay_checks.conceal_secrets(self, returned, [output, types])
         entry = self._append(returned, output)
         self._take_output(entry)
         return entry, result
 
-    def _append(self, event: events.Outcome, output: Any, error: BaseException | None = None) -> Entry:
+    def _append(self, event: entries.Outcome, output: Any, error: BaseException | None = None) -> Entry:
         """Append a try's entry with its duration and costs, and end or reset its stream."""
-        if isinstance(event, events.End):
+        if isinstance(event, entries.End):
             self._changes.describe(event)
             event.call.check = self._changes.check(has_key=bool(self.explicit))
         *other_costs, own_cost = self._meter.close() or [{}]  # a row has only one model
@@ -511,7 +511,7 @@ class StepCall(Call):
             step = self._execution.stream_id(self.identity.key)
             columns["stream_end"] = {
                 "step": step,
-                "stopped": self._is_stopped or isinstance(event, events.Stopped),
+                "stopped": self._is_stopped or isinstance(event, entries.Stopped),
             }
         for row in other_costs:
             self._execution.journal.add({"key": self._execution.journal.new_key(), "name": "cost", **row})
@@ -665,7 +665,7 @@ class StepCall(Call):
                 inner = history.records[key]
                 if inner.end is None:
                     end = {"step": self._execution.stream_id(key), "stopped": True}
-                    history.append(events.Abandoned(inner.identity), inner.name, stream_end=end)
+                    history.append(entries.Abandoned(inner.identity), inner.name, stream_end=end)
             return [msgspec.json.decode(chunk) for _, chunk in reply.chunks]
 
     # Streaming
@@ -705,7 +705,7 @@ class StepCall(Call):
         call = self.identity
         if record and not record.start and self.inputs.surroundings:
             call.check = self._changes.check(has_key=bool(self.explicit))
-            entry = execution.history.append(events.Started(call), self.name)
+            entry = execution.history.append(entries.Started(call), self.name)
             execution.journal.flush_directly(execution.worker.store, only=entry.key)
         return digest(execution.journal.scope, call.key)
 

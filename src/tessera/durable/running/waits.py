@@ -13,7 +13,7 @@ from tessera import models
 from tessera.core.documents.plain_json import InvalidValue
 from tessera.core.limits import SECOND_US
 from tessera.core.times.timestamps import instant_us
-from tessera.durable.history import entries as events
+from tessera.durable.history import entries
 from tessera.durable.history.calls import Call
 from tessera.durable.history.log import History, Record
 from tessera.durable.inputs import display
@@ -38,10 +38,10 @@ class Wait(Call):
     seconds: float | None = None
     until_us: int | None = None
     ended_us: int | None = None
-    outcome: tuple[events.End, Any] | None = None
+    outcome: tuple[entries.End, Any] | None = None
 
     @property
-    def start(self) -> events.Entry | None:
+    def start(self) -> entries.Entry | None:
         """The entry with which the wait started."""
         return None if self.record is None else self.record.start
 
@@ -53,7 +53,7 @@ class Wait(Call):
 
     def adopt(self, record: Record, history: History) -> bool:
         """Take a matching record, and with it the deadline."""
-        if record.start and isinstance(record.start.event, events.Started):
+        if record.start and isinstance(record.start.event, entries.Started):
             self.until_us = record.start.event.until_us
         return super().adopt(record, history)
 
@@ -62,20 +62,20 @@ class Wait(Call):
         if self.until_us is None and self.seconds is not None:
             self.until_us = execution.now_us() + round(self.seconds * SECOND_US)
         self.identity.check = self.inputs.check()
-        event = events.Started(self.identity, self.until_us)
+        event = entries.Started(self.identity, self.until_us)
         execution.history.append(event, self.name, **self._describe(event, execution))
 
-    def record_end(self, history: History) -> events.Entry:
+    def record_end(self, history: History) -> entries.Entry:
         """Record the wait's outcome, or that its deadline has passed."""
         event, output = self.outcome or (self._expiry(), None)
         return history.append(event, self.name, output)
 
-    def _describe(self, event: events.Started, execution: Execution) -> dict[str, Any]:
+    def _describe(self, event: entries.Started, execution: Execution) -> dict[str, Any]:
         """Complete the event of the wait's start, and return the other fields of its row."""
         return {}
 
-    def _expiry(self) -> events.End:
-        return events.Expired(self.identity)
+    def _expiry(self) -> entries.End:
+        return entries.Expired(self.identity)
 
 
 class Sleep(Wait):
@@ -85,11 +85,11 @@ class Sleep(Wait):
         super().__init__("sleep", "sleep", Inputs.of_data(seconds))
         self.seconds = seconds
 
-    def _describe(self, event: events.Started, execution: Execution) -> dict[str, Any]:
+    def _describe(self, event: entries.Started, execution: Execution) -> dict[str, Any]:
         return {"kind": "sleep", "output": self.until_us, "duration_seconds": self.seconds}
 
-    def _expiry(self) -> events.End:
-        return events.Returned(self.identity)
+    def _expiry(self) -> entries.End:
+        return entries.Returned(self.identity)
 
 
 class Question(Wait):
@@ -104,13 +104,13 @@ class Question(Wait):
 
     def adopt(self, record: Record, history: History) -> bool:
         """Take a recorded question, unless the caller has a result that it lacked when that was asked."""
-        if record.start and isinstance(asked := record.start.event, events.Started):
+        if record.start and isinstance(asked := record.start.event, entries.Started):
             results = self.seen & history.results
             if results >> record.index or results & history.bits(asked.unseen):
                 return False
         return super().adopt(record, history)
 
-    def _describe(self, event: events.Started, execution: Execution) -> dict[str, Any]:
+    def _describe(self, event: entries.Started, execution: Execution) -> dict[str, Any]:
         if execution.history.diverged_at >= 0:  # restoring the earlier code would bring these back
             event.unseen = [each.end.key for each in execution.replay.unclaimed if each.end]
         return {"output": self.text + self.remark}
@@ -132,11 +132,11 @@ class Receive(Wait):
         """
         if self.until_us is not None and instant_us(message.sent_at) > self.until_us:
             return False
-        event: type[events.Received | events.Refused] = events.Received
+        event: type[entries.Received | entries.Refused] = entries.Received
         try:
             values.from_json(message.value, self.hint)
         except InvalidValue:
-            event = events.Refused
+            event = entries.Refused
         self.outcome = event(self.identity, mailbox=self.mailbox, number=message.number), message.value
         self.ended_us = instant_us(message.sent_at)
         return True
@@ -179,10 +179,10 @@ class Children(Wait):
     def conclude(self, outcomes: Mapping[str, Any]) -> None:
         """Set the wait's outcome from those of its children, by id."""
         listed = [outcomes[each] for each in self.ids]
-        event = events.Raised if any("error" in each for each in listed) else events.Returned
+        event = entries.Raised if any("error" in each for each in listed) else entries.Returned
         self.outcome = event(self.identity, first_child=self.ids[0] if self.ids else ""), listed
 
-    def _describe(self, event: events.Started, execution: Execution) -> dict[str, Any]:
+    def _describe(self, event: entries.Started, execution: Execution) -> dict[str, Any]:
         return {"output": self.ids}
 
 

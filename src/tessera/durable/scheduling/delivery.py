@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any, Final
 
 from tessera.core.limits import DELAY_SECONDS_MAX, SECOND_US
-from tessera.durable.history import entries as events
+from tessera.durable.history import entries
 from tessera.durable.history.calls import Branch, Call
 from tessera.durable.history.entries import Entry
 from tessera.durable.inputs.comparison import Inputs
@@ -118,7 +118,7 @@ class Playback:
 
     def _guards_same_call(self, timer: Timer, entry: Entry) -> bool:
         """Return False if a timeout would hit another call than it did, because calls have changed places."""
-        assert isinstance(entry.event, events.Expired)
+        assert isinstance(entry.event, entries.Expired)
         guarded = self._execution.history.records.get(entry.event.during)
         latest = timer.branch.latest
         if latest is not None and latest in self._held and guarded in self._replay.unclaimed:
@@ -512,6 +512,6 @@ class Timer(Wait):
             with clock_at(self._loop, self._when):
                 self._callback()
 
-    def _expiry(self) -> events.End:
+    def _expiry(self) -> entries.End:
         record = self.branch.latest and self.branch.latest.record
-        return events.Expired(self.identity, during=record.identity.key if record and not record.end else "")
+        return entries.Expired(self.identity, during=record.identity.key if record and not record.end else "")

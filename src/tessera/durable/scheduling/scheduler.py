@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from tessera.core.limits import DELAY_SECONDS_MAX, SECOND_US
 from tessera.durable.errors import Hidden, Rerun, Suspended, hide
-from tessera.durable.history import entries as events
+from tessera.durable.history import entries
 from tessera.durable.history.calls import Call
 from tessera.durable.history.entries import Entry
 from tessera.durable.running.control_flow import is_cancelling
@@ -215,7 +215,7 @@ class Scheduler:
         """Return True for a call that must not start, because only clean-up may still run."""
         if not self._is_winding_down or call.is_cleanup:
             return False
-        return call.end is None or (call.kind != "step" and isinstance(call.end.event, events.Abandoned))
+        return call.end is None or (call.kind != "step" and isinstance(call.end.event, entries.Abandoned))
 
     def _deliver_now(self, call: Call, entry: Entry) -> Entry:
         self._execution.deliver(call, entry)
@@ -228,7 +228,7 @@ class Scheduler:
             return await self._turns.block(call)
         except asyncio.CancelledError as cancellation:
             # A cancelled step can take time to stop, or can even return a result.
-            if not (call.end and isinstance(end := call.end.event, events.End) and end.was_cancelled):
+            if not (call.end and isinstance(end := call.end.event, entries.End) and end.was_cancelled):
                 raise
             call.cancellation = cancellation
         return await self._turns.block(call)

@@ -28,8 +28,7 @@ from tessera.core.needs import RUN
 from tessera.core.text.safe_text import visible
 from tessera.landing import uncommitted
 from tessera.landing.dependencies import own_change
-from tessera.landing.lifecycle import resolution
-from tessera.landing.lifecycle import team_tasks as landing_tasks
+from tessera.landing.lifecycle import resolution, team_tasks
 from tessera.landing.lifecycle.team_tasks import read_title
 from tessera.landing.lifecycle.work import Work, output_of, returned_in, work_in
 from tessera.queue.models import TaskView
@@ -278,10 +277,10 @@ def require_needed_work(context: Context, repository: Repository, task: TaskView
     call = call_in(task.brief)
     if call.change is None or call.runs_after_failures:
         return
-    rounds = landing_tasks.lineage_of(store, task)
+    rounds = team_tasks.lineage_of(store, task)
     needed: dict[landed.TaskIds, Landed] = {}
     for task_id in sorted({task_id for each in rounds for task_id in each.depends_on}):
-        chain = landing_tasks.needed_chain(store, task_id)
+        chain = team_tasks.needed_chain(store, task_id)
         for outcome in [each.outcome for each in chain.landed_rounds] if chain else ():
             needed[outcome.landed, task_id] = outcome
     verdicts = {}
@@ -322,7 +321,7 @@ def _has_part_of(repository: Repository, applied: str) -> bool:
 def _may_run(context: Context, rounds: list[TaskView]) -> bool:
     """Return True if any round of a task, or its landing, has been allowed to continue."""
     store = context.store
-    chain = landing_tasks.chain_of(store, rounds[0].task_id)
+    chain = team_tasks.chain_of(store, rounds[0].task_id)
     return any(
         kind_of(asked) is Kind.MISSING_WORK and asked.answer == RUN
         for step in (*rounds, *(chain.landings if chain else ()))

@@ -16,8 +16,7 @@ from tessera.changes.calls import call_in
 from tessera.changes.git_history.landed import fetched_ref
 from tessera.changes.stored import Landed
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
-from tessera.landing.lifecycle import resolution
-from tessera.landing.lifecycle import team_tasks as landing_tasks
+from tessera.landing.lifecycle import resolution, team_tasks
 from tessera.landing.lifecycle.work import Work, stored_output, work_in
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
@@ -120,7 +119,7 @@ def _sources(
     store: Tessera, task: TaskView, work: Work
 ) -> Iterator[tuple[resolution.Dependency, list[Work]]]:
     """Yield each task on which `task` builds, directly or not, with its branches in `work`."""
-    todo = landing_tasks.lineage_of(store, task)
+    todo = team_tasks.lineage_of(store, task)
     seen = set[str]()
     while todo:
         dependent = todo.pop()
@@ -129,7 +128,7 @@ def _sources(
             with suppress(Forbidden, NotFound, ScopeDenied):
                 dependency = resolution.resolve(store, task_id)
                 if dependency and dependency.task:
-                    rounds = landing_tasks.lineage_of(store, dependency.task)
+                    rounds = team_tasks.lineage_of(store, dependency.task)
                     works = (work_in(stored_output(store, each.task_id)) for each in rounds)
                     parts = [part for part in works if part and part.commit in (*work.includes, work.commit)]
                     if parts or resolution.is_join(dependency):

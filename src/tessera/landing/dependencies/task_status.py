@@ -22,7 +22,7 @@ from tessera.core.grouping import group_by
 from tessera.core.limits import PAGE_MAX
 from tessera.core.paging import all_items
 from tessera.landing.dependencies import blocked
-from tessera.landing.lifecycle import pull_request_state as pull_requests
+from tessera.landing.lifecycle import pull_request_state
 from tessera.library import Tessera
 from tessera.models import FoundTask
 
@@ -34,7 +34,7 @@ class UserTask:
     chain: Chain[FoundTask]
     facts: Facts
     blockage: blocked.Blockage | None = None  # set if a failed dependency blocks it
-    pull_request: pull_requests.Link | None = None  # only while it is open
+    pull_request: pull_request_state.Link | None = None  # only while it is open
 
     @cached_property
     def state(self) -> State:
@@ -81,7 +81,7 @@ class UserTask:
         retries = [each for each in self.task_ids if original_id(each) == each]
         return (retries or self.task_ids)[-1]
 
-    def with_pull_request(self, link: pull_requests.Link) -> UserTask:
+    def with_pull_request(self, link: pull_request_state.Link) -> UserTask:
         """Return this task with its pull request, which may be what it waits for."""
         record = stored.Record("", link.number, link.url)
         saved = stored.Checkpoint(pull_request=stored.Publication(record, link.waiting_for))
@@ -97,7 +97,7 @@ def of_queue(store: Tessera, queue: str) -> list[UserTask]:
         each for name in queues for each in all_items(store.questions, queue=name, open=True, limit=PAGE_MAX)
     )
     questions = group_by(asked, lambda each: each.task_id)
-    links = {task.task_id: state.link for task, state in pull_requests.waiting(store, landings)}
+    links = {task.task_id: state.link for task, state in pull_request_state.waiting(store, landings)}
     blockages = {task_id: each for each in blocked.read(store, queues) for task_id in each.task_ids}
     postponed = _awaiting_landings(store, queue, chains)
 

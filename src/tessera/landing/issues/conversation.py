@@ -25,7 +25,7 @@ from tessera.core.errors import NotFound, RateLimited, TesseraError, Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.core.needs import RUN
 from tessera.core.times.timestamps import instant_us
-from tessera.landing.lifecycle import team_tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks
 from tessera.landing.lifecycle.origin import issue_of
 from tessera.landing.lifecycle.pull_request_state import link_of
 from tessera.landing.lifecycle.team_tasks import find_all
@@ -67,7 +67,7 @@ class Conversation:
         self._store = store
         self._say = say
         self._settings = spec.forge
-        self._queues = [*spec.queues, *map(landing_tasks.queue_for, spec.queues)]
+        self._queues = [*spec.queues, *map(team_tasks.queue_for, spec.queues)]
         self._places: dict[str, _Place] = {}  # by the topic's key
 
     def poll(self, threads: Mapping[int, str]) -> None:
@@ -116,7 +116,7 @@ class Conversation:
             task = self._store.task(task_id)
             link = link_of(self._store, task)
             place.pull_request = link.number if link else None
-            task = self._store.task(task.brief["task"]) if task.kind == landing_tasks.KIND else task
+            task = self._store.task(task.brief["task"]) if task.kind == team_tasks.KIND else task
             if found := issue_of(self._store, task, self._forge.repository):
                 place.issue = found[0]
         return place
@@ -187,7 +187,7 @@ def _question_topic(store: Tessera, asked: Question) -> Topic | None:
         text = f"This task is blocked:\n\n{texts.quotation(blockers.description(asked)[1])}"
         hint = "Tessera keeps trying, and continues as soon as the problem is fixed."
         return topic(f"{text}\n\n{hint}", hint, is_problem=True)
-    is_acceptance = asked.kind == landing_tasks.KIND and asked.purpose == "acceptance"
+    is_acceptance = asked.kind == team_tasks.KIND and asked.purpose == "acceptance"
     if _is_approval(asked):
         return topic(_APPROVAL, _APPROVAL)
     choices = _choices_of(asked)
@@ -214,7 +214,7 @@ def _question_topic(store: Tessera, asked: Question) -> Topic | None:
 
 def _failure_topic(store: Tessera, task: FoundTask) -> Topic:
     """Return the topic of a dead task or merge task."""
-    what = "The agent's work could not land" if task.kind == landing_tasks.KIND else "The task has failed"
+    what = "The agent's work could not land" if task.kind == team_tasks.KIND else "The task has failed"
     hint = f"Reply {_RETRY}."
     text = f"{what}:\n\n{texts.quotation(redact(task.last_error or 'No reason was recorded.'))}\n\n{hint}"
     return Topic(task.task_id, task.task_id, text, hint, partial(_retry, store, task.task_id))
@@ -234,7 +234,7 @@ def advice_in(text: str) -> str | None:
 
 
 def _is_approval(asked: Question) -> bool:
-    if asked.kind == landing_tasks.KIND:
+    if asked.kind == team_tasks.KIND:
         return asked.purpose != "acceptance"
     return asked.purpose not in ("general", "acceptance", "dependency", "empty_dependency")
 

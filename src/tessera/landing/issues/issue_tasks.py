@@ -18,7 +18,7 @@ from tessera.core.purposes import NoteKind
 from tessera.core.text.safe_text import shortened
 from tessera.landing.dependencies import task_status
 from tessera.landing.dependencies.task_status import UserTask
-from tessera.landing.lifecycle import team_tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks
 from tessera.landing.lifecycle.origin import ORIGIN, Origin, generation_of, withdrawn_at
 from tessera.landing.lifecycle.work import fitted
 from tessera.landing.pull_requests import texts
@@ -63,12 +63,12 @@ class IssueTasks:
         latest = {number: found[number, generation] for number, generation in sorted(found)}
         for (number, _), task in found.items():
             # A later round or a merge task may have a merge to record, and otherwise ends by itself.
-            is_first_round = landing_tasks.original_id(task.last.task_id) == task.last.task_id
+            is_first_round = team_tasks.original_id(task.last.task_id) == task.last.task_id
             if (
                 task is not latest[number]
                 and task.status in UNFINISHED
                 and is_first_round
-                and task.last.kind != landing_tasks.KIND
+                and task.last.kind != team_tasks.KIND
             ):
                 self.cancel(latest_id(task))
         return latest
@@ -141,7 +141,7 @@ def id_of(task: UserTask) -> str:
 
     This works even if the retention policy has deleted the original task.
     """
-    return landing_tasks.original_id(task.task_ids[0])
+    return team_tasks.original_id(task.task_ids[0])
 
 
 @dataclass(frozen=True)

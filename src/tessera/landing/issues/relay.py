@@ -17,8 +17,7 @@ from tessera.changes.problems import Kind
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import NOTE_BYTES_MAX, PAGE_MAX
 from tessera.landing.dependencies.task_status import UserTask
-from tessera.landing.issues import conversation
-from tessera.landing.issues import issue_tasks as text
+from tessera.landing.issues import conversation, issue_tasks
 from tessera.landing.lifecycle import checkpoint, issue_messages, origin, resolution, team_tasks
 from tessera.landing.lifecycle.commit_message import summary_of
 from tessera.landing.lifecycle.outcomes import NeedsChanges, Postponed
@@ -63,7 +62,7 @@ def relay(
         # The number distinguishes an edit that restores an earlier version.
         number, version = latest.get(item.name, (0, ""))
         number += version != item.version
-        for position, part in enumerate(_split(text.cleaned(item.text))):
+        for position, part in enumerate(_split(issue_tasks.cleaned(item.text))):
             subject = f"{issue_messages.SUBJECT_PREFIX}{item.name}:{number}:{item.version}:{position}"
             if subject not in stored:
                 author = conversation.on_the_forge(item.author)
@@ -114,13 +113,13 @@ def update_task_text(
 
     Return False if the issue names a new dependency, which the store cannot add to a task.
     """
-    described = text.read_text(forge, issue, comments)
+    described = issue_tasks.read_text(forge, issue, comments)
     last = task.last
     with suppress(NotFound, Forbidden, ScopeDenied):
         stored = store.task(task.task_ids[-1])
         if described is None or described.text == (before := str(stored.brief.get("do"))):
             return True
-        if not {*described.depends_on} <= {*text.dependencies_in(before)}:
+        if not {*described.depends_on} <= {*issue_tasks.dependencies_in(before)}:
             return False
         is_later_round = len(task.task_ids) > 1 or last.task_id != task.task_ids[0]
         has_run = last.failures or stored.parks or stored.children
@@ -156,18 +155,18 @@ def _changes_since(
     description = Comment(0, issue.author, f"{issue.title}\n\n{issue.body}", "")
     later = comments
     if forge.is_trusted(issue.author):
-        is_same = _spaced(known).startswith(f"{_spaced(description.body)} {text.COMMENT.strip()} ")
+        is_same = _spaced(known).startswith(f"{_spaced(description.body)} {issue_tasks.COMMENT.strip()} ")
         if DESCRIPTION in sent or not (is_same or _spaced(known) == _spaced(description.body)):
             edit = f"The task's description was edited. It now reads:\n\n{description.body}"
             yield Item(DESCRIPTION, texts.digest(description.body), issue.author, edit)
     else:
-        later = _after_adoption(forge, comments, text.description_in(known))
+        later = _after_adoption(forge, comments, issue_tasks.description_in(known))
     quotable = [description, *comments]
     missing = Counter(_parts(known))
     missing -= Counter(_parts(description.body))
     for comment in later:
         name = str(comment.id)
-        parts = Counter(_parts(f"{text.COMMENT}{comment.author}:\n{comment.body}"))
+        parts = Counter(_parts(f"{issue_tasks.COMMENT}{comment.author}:\n{comment.body}"))
         if name not in sent and parts <= missing:
             missing -= parts
         elif _is_wanted(forge, comment, listed) or (name in sent and forge.is_trusted(comment.author)):
@@ -184,7 +183,7 @@ def _changes_since(
         yield Item(
             name, "deleted", "Tessera", f"Comment {name} on the issue was deleted. It no longer applies."
         )
-    for part in () if known.endswith(text.TRUNCATED) else missing:
+    for part in () if known.endswith(issue_tasks.TRUNCATED) else missing:
         if not texts.is_bot(part.partition(":")[0]):
             notice = (
                 f"This comment in the task's text was edited or deleted, and no longer applies:\n\n{part}"
@@ -193,13 +192,13 @@ def _changes_since(
 
 
 def _is_wanted(forge: Forge, comment: Comment, listed: Collection[str]) -> bool:
-    return not text.is_for_tessera(comment) and texts.reaches_agent(forge, comment, listed)
+    return not issue_tasks.is_for_tessera(comment) and texts.reaches_agent(forge, comment, listed)
 
 
 def _after_adoption(forge: Forge, comments: Sequence[Comment], description: str) -> Sequence[Comment]:
     """Return the comments after the one that gave a task its `description`, or all if that has changed."""
     for position, comment in enumerate(comments):
-        is_same = _spaced(comment.body) == _spaced(f"{text.ADOPT} {description}")
+        is_same = _spaced(comment.body) == _spaced(f"{issue_tasks.ADOPT} {description}")
         if is_same and forge.is_trusted(comment.author):
             return comments[position + 1 :]
     return comments
@@ -207,12 +206,12 @@ def _after_adoption(forge: Forge, comments: Sequence[Comment], description: str)
 
 def _parts(task_text: str) -> list[str]:
     """Return the comments in a task's text, without their quotations, which may have been left out."""
-    parts = text.cleaned(task_text).split(text.COMMENT)[1:]
+    parts = issue_tasks.cleaned(task_text).split(issue_tasks.COMMENT)[1:]
     return [_spaced(_QUOTATION.sub("", part)) for part in parts]
 
 
 def _spaced(words: str) -> str:
-    return " ".join(text.cleaned(words).split())
+    return " ".join(issue_tasks.cleaned(words).split())
 
 
 def answer_ids(

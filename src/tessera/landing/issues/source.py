@@ -25,8 +25,7 @@ from tessera.landing.issues import conversation, relay, status_comment
 from tessera.landing.issues.admission import Admission, OtherTeams, read_issue
 from tessera.landing.issues.conversation import READS
 from tessera.landing.issues.issue_tasks import IssueTasks, id_of, latest_id
-from tessera.landing.lifecycle import resolution
-from tessera.landing.lifecycle import team_tasks as landing_tasks
+from tessera.landing.lifecycle import resolution, team_tasks
 from tessera.landing.lifecycle.origin import is_wanted, origin_in
 from tessera.landing.lifecycle.pull_request_state import link_of
 from tessera.landing.pull_requests import texts
@@ -350,7 +349,7 @@ class IssueSource:
         if link := link_of(self._store, self._store.task(task.last.task_id)):
             return self._forge.pull_request(link.number).state == "merged"
         cached = self._cache[number]
-        is_pushing = task.last.kind == landing_tasks.KIND and task.last.state == "leased"
+        is_pushing = task.last.kind == team_tasks.KIND and task.last.state == "leased"
         cached.may_have_landed = is_closed and is_pushing and not cached.may_have_landed  # for one poll
         return cached.may_have_landed
 

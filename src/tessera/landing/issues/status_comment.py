@@ -16,8 +16,7 @@ from tessera.changes import acceptance, problems
 from tessera.changes.chains import Status
 from tessera.changes.stored import waiting_text
 from tessera.landing.dependencies.task_status import UserTask
-from tessera.landing.lifecycle import resolution
-from tessera.landing.lifecycle import team_tasks as landing_tasks
+from tessera.landing.lifecycle import resolution, team_tasks
 from tessera.landing.lifecycle.origin import origin_in
 from tessera.landing.lifecycle.pull_request_state import link_of
 from tessera.landing.pull_requests import texts
@@ -83,8 +82,8 @@ def final_landing(store: Tessera, task: UserTask) -> resolution.Dependency | Non
 def describe(store: Tessera, task: UserTask) -> str:
     """Return the status of a task in a sentence or two."""
     last = task.last
-    is_landing = last.kind == landing_tasks.KIND
-    own_id = landing_tasks.original_id(task.task_ids[0])
+    is_landing = last.kind == team_tasks.KIND
+    own_id = team_tasks.original_id(task.task_ids[0])
     logs = f"`tessera logs {own_id}`"
     final = final_landing(store, task)
     if outcome := task.landed or (final.landed if final else None):

@@ -25,7 +25,6 @@ from tessera.core.system.machine_identity import host_name
 from tessera.core.task_addresses import STARTED_WORKER
 from tessera.core.times.timestamps import instant_us, rfc3339
 from tessera.landing.lifecycle import call_branches, resolution, team_tasks
-from tessera.landing.lifecycle import team_tasks as landing_tasks
 from tessera.library import Tessera
 from tessera.repository import blockers
 from tessera.repository.config import FILE
@@ -57,7 +56,7 @@ def is_own(worker: str, root: Path) -> bool:
 
 def holding_leases(store: Tessera, queues: Sequence[str], root: Path) -> set[str]:
     """Return the git clones other than `root` that are running a task from `queues`, as `HOST:PATH`."""
-    names = {*queues, *map(landing_tasks.queue_for, queues)}
+    names = {*queues, *map(team_tasks.queue_for, queues)}
     now = store.counts().as_of
     busy = (
         worker.worker

@@ -15,7 +15,7 @@ from tessera.changes.calls import call_in
 from tessera.changes.chains import STOPPED, Status
 from tessera.changes.names import JOIN_KIND
 from tessera.core.names import CALL_KIND
-from tessera.landing.lifecycle import team_tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks
 from tessera.landing.lifecycle.work import stored_output
 from tessera.library import Tessera
 from tessera.queue.models import Lease, Outcome, TaskView
@@ -81,7 +81,7 @@ class Dependency:
 
 def resolve(store: Tessera, task_id: str) -> Dependency | None:
     """Return the state of a dependency, or None if it was removed or the API key cannot read it."""
-    chain = landing_tasks.needed_chain(store, task_id)
+    chain = team_tasks.needed_chain(store, task_id)
     if chain is None:
         return None
     state = _FINAL.get(chain.status, State.LANDING if chain.landing else State.UNFINISHED)
@@ -113,7 +113,7 @@ def subtasks(store: Tessera, task: TaskView) -> Iterator[Dependency]:
     Recurse into the subtasks that finished with nothing to merge, since their own subtasks may have done the
     work.
     """
-    for member in landing_tasks.lineage_of(store, task):
+    for member in team_tasks.lineage_of(store, task):
         for subtask in filter(None, (resolve(store, child) for child in member.children)):
             yield subtask
             if subtask.state is State.DONE and subtask.task:
@@ -122,9 +122,9 @@ def subtasks(store: Tessera, task: TaskView) -> Iterator[Dependency]:
 
 def landed_with(store: Tessera, task: TaskView) -> set[str]:
     """Return the ids of the tasks whose work lands with `task`: its lineage, and the subtasks of a call."""
-    lineage = (each.task_id for each in landing_tasks.lineage_of(store, task))
+    lineage = (each.task_id for each in team_tasks.lineage_of(store, task))
     parts = (each.task_id for each in subtasks(store, task)) if task.kind == CALL_KIND else ()
-    return {*landing_tasks.attempts_of(task), *lineage, *parts}
+    return {*team_tasks.attempts_of(task), *lineage, *parts}
 
 
 def of_lease(store: Tessera, lease: Lease) -> list[Dependency]:

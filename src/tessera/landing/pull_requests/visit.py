@@ -21,8 +21,7 @@ from tessera.core.errors import NotFound
 from tessera.core.limits import SECOND_US
 from tessera.core.text.safe_text import shortened
 from tessera.core.times.timestamps import instant_us
-from tessera.landing.lifecycle import pull_request_state as state
-from tessera.landing.lifecycle import team_tasks
+from tessera.landing.lifecycle import pull_request_state, team_tasks
 from tessera.landing.lifecycle.outcomes import NeedsChanges, Postponed
 from tessera.landing.lifecycle.pull_request_state import State
 from tessera.landing.merging.candidate import Candidate
@@ -83,8 +82,8 @@ class Visit:
         self.candidate = candidate
         self.context = candidate.context
         self.now_us = instant_us(self.context.lease.claimed_at)
-        self.earlier = state.inherited(candidate.task)
-        saved = state.load(self.context)
+        self.earlier = pull_request_state.inherited(candidate.task)
+        saved = pull_request_state.load(self.context)
         self.is_first = saved is None and self.earlier is None
         # The checkpoint is small, so it lists only what this landing has handled.
         record = self.earlier or Record(saved.record.branch if saved else _branch_name(candidate))
@@ -174,7 +173,9 @@ class Visit:
         tested = self.branches.check(self.candidate, commit, tip)
         if isinstance(tested, str):
             return tested
-        self.state.checked = Checked(command[: state.COMMAND_CHARS_MAX], commit, tested.result, tree, tested)
+        self.state.checked = Checked(
+            command[: pull_request_state.COMMAND_CHARS_MAX], commit, tested.result, tree, tested
+        )
         return None
 
     def wait(self, awaited: Awaited, until_us: int | None = None, detail: str = "") -> Postponed:

@@ -31,8 +31,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.times.timestamps import instant_us
 from tessera.landing.dependencies import task_status
 from tessera.landing.dependencies.task_status import UserTask
-from tessera.landing.lifecycle import origin, team_tasks
-from tessera.landing.lifecycle import pull_request_state as state
+from tessera.landing.lifecycle import origin, pull_request_state, team_tasks
 from tessera.landing.lifecycle.commit_message import summary_of
 from tessera.landing.lifecycle.pull_request_state import State
 from tessera.landing.lifecycle.team_tasks import tasks_in
@@ -111,7 +110,9 @@ class Watcher:
         known = self._watched.get(landing.task_id)
         if known is not None and known.attempts == landing.attempts:
             return known
-        return _Watched(landing.attempts, state.read(self._store.handover(landing.task_id).checkpoint))
+        return _Watched(
+            landing.attempts, pull_request_state.read(self._store.handover(landing.task_id).checkpoint)
+        )
 
     def _wake(self, by_branch: Mapping[str, PullRequest]) -> None:
         waiting = [(key, each, each.state) for key, each in self._watched.items() if each.state]
@@ -260,7 +261,7 @@ class StoppedTasks:
             return
         restarts = (each.created_at for each in chain.tasks if _cause_of(each) in RESTARTS)
         restarted_at = max(restarts, default="")
-        inherited = state.inherited(chain.tasks[-1])
+        inherited = pull_request_state.inherited(chain.tasks[-1])
         found: dict[str, _Entry | None] = (
             {inherited.branch: _Entry(task, inherited, True)} if inherited else {}
         )
@@ -271,7 +272,7 @@ class StoppedTasks:
             is_current = landing.created_at >= restarted_at
             if inherited and is_answered and is_current and landing.created_at < last.created_at:
                 continue
-            saved = state.with_history(self._store, landing)
+            saved = pull_request_state.with_history(self._store, landing)
             if saved and (is_current or saved.record.number):
                 found[saved.record.branch] = (
                     None if saved.is_merged else _Entry(task, saved.record, is_current)

@@ -23,8 +23,7 @@ from tessera.core.locations.repository_store import repository_of
 from tessera.core.names import CALL_KIND
 from tessera.core.system.file_lock import try_lock
 from tessera.landing.dependencies import earlier_work
-from tessera.landing.lifecycle import agent_checkpoint, call_branches, issue_messages
-from tessera.landing.lifecycle import team_tasks as landing_tasks
+from tessera.landing.lifecycle import agent_checkpoint, call_branches, issue_messages, team_tasks
 from tessera.landing.lifecycle.agent_checkpoint import ALREADY_LANDED, Checkpoint
 from tessera.landing.lifecycle.prompt_text import quoted
 from tessera.landing.lifecycle.work import Work, returned_in
@@ -384,7 +383,7 @@ def author_of(context: Context, repository: Repository) -> agent_checkpoint.Chec
         return None
     with suppress(NotFound):  # deleted after its retention period
         earlier = store.task(
-            [*call_in(lease.brief).earlier, *landing_tasks.attempts_of(store.task(lease.task_id))][-2],
+            [*call_in(lease.brief).earlier, *team_tasks.attempts_of(store.task(lease.task_id))][-2],
             follow=True,
         )
         if lease.kind == CALL_KIND and not call_branches.may_continue(
@@ -401,7 +400,7 @@ def author_of(context: Context, repository: Repository) -> agent_checkpoint.Chec
 def session_usd(context: Context, session: str) -> float:
     """Return an agent session's total cost in USD, across this task and its earlier review rounds."""
     store = context.store
-    members = landing_tasks.lineage_of(store, store.task(context.lease.task_id)) if session else []
+    members = team_tasks.lineage_of(store, store.task(context.lease.task_id)) if session else []
     return used_by(store, *(member.task_id for member in members), session=session).usd
 
 

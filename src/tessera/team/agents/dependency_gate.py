@@ -19,8 +19,7 @@ from tessera.core.needs import ANSWER_SCHEMA, RUN
 from tessera.core.purposes import FOR_SENDER
 from tessera.core.times.timestamps import instant_us
 from tessera.landing.dependencies import blocked
-from tessera.landing.lifecycle import agent_checkpoint, delivery, resolution
-from tessera.landing.lifecycle import team_tasks as landing_tasks
+from tessera.landing.lifecycle import agent_checkpoint, delivery, resolution, team_tasks
 from tessera.landing.lifecycle.resolution import Dependency, State
 from tessera.landing.lifecycle.team_tasks import leased_title, read_title
 from tessera.landing.lifecycle.work import stored_output, work_in
@@ -185,7 +184,7 @@ class Gate:
         title = read_title(store, dependency.task_id)
         if task and self._has_lander and not dependency.has_expired:
             with suppress(Forbidden, NotFound, ScopeDenied):
-                landing_tasks.enqueue_landing(store, task.queue, task.task_id, title, ())
+                team_tasks.enqueue_landing(store, task.queue, task.task_id, title, ())
                 return Release(POSTPONE_SECONDS)
         question = f'Answer "{RUN}" to start this task, although {delivery.describe(title, output)}'
         recheck = _recheck_seconds(lease) if dependency.state is State.LANDING else None
@@ -228,7 +227,7 @@ class Gate:
             with suppress(Forbidden, ScopeDenied):  # the parent's agent deals with failed subtasks
                 self._store.cancel(lease.task_id, f"It {cause}.")
                 return Release()
-        own_id = failed.task_id if failed.landing else landing_tasks.original_id(failed.retry_id or "")
+        own_id = failed.task_id if failed.landing else team_tasks.original_id(failed.retry_id or "")
         command = f"retry {own_id}" if failed.retry_id else f"retry {failed.task_id} -m COMMENT"
         has_sender = call_in(lease.brief).has_lead
         fix = f" Its id is {failed.task_id}." if has_sender else f" To continue: tessera {command}"

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from tessera.changes.calls import call_in
 from tessera.changes.names import Cause
 from tessera.core.errors import NotFound
-from tessera.landing.lifecycle import team_tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
 from tessera.landing.lifecycle.work import returned_in
 from tessera.repository.config import FILE, Agents
@@ -111,7 +111,7 @@ class Chooser:
         retries = lease.failures
         if len(self._own) > 1 and (returned := returned_in(lease.brief)) is not None:
             retries -= sum(cause != Cause.MERGE_QUEUE for cause in returned.causes)
-            for task_id in landing_tasks.attempts_of(store.task(lease.task_id))[:-1]:
+            for task_id in team_tasks.attempts_of(store.task(lease.task_id))[:-1]:
                 retries += 1
                 with suppress(NotFound):  # deleted after its retention period
                     retries += store.task(task_id).failures

@@ -25,8 +25,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import reserved_address, team_of
 from tessera.core.times.timestamps import rfc3339
-from tessera.landing.lifecycle import agent_checkpoint
-from tessera.landing.lifecycle import team_tasks as landing_tasks
+from tessera.landing.lifecycle import agent_checkpoint, team_tasks
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Report
 from tessera.landing.lifecycle.team_tasks import leased_title
 from tessera.landing.lifecycle.work import returned_in
@@ -328,7 +327,7 @@ class TaskHandler(ABC):
             if error.account_error is None or error.account_error.kind in ("login", "outage"):
                 await asyncio.to_thread(self._blocked_note, saved, worktree, str(error))
             return await asyncio.to_thread(self._pause_or_fail, context, saved, error)
-        if reply is None or not await asyncio.to_thread(landing_tasks.is_held, context):
+        if reply is None or not await asyncio.to_thread(team_tasks.is_held, context):
             return Release()  # the worker is stopping, or the agent has parked or split the task
         if isinstance(reply, Request):
             return await asyncio.to_thread(self._ask, context, saved, reply)

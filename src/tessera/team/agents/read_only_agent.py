@@ -13,7 +13,7 @@ from tessera.repository.git.worktree import Worktree
 from tessera.repository.processes import strays
 from tessera.repository.sandbox.sandbox import denial_hint
 from tessera.repository.workspace.workspaces import ERROR_CHARS_MAX, Workspaces
-from tessera.team.agents.launching import program_access as named_programs
+from tessera.team.agents.launching import program_access
 from tessera.team.agents.launching.choices import Choice
 from tessera.team.agents.launching.program_access import program_access
 from tessera.worker.agent_runs import AgentRun, parse_run
@@ -79,7 +79,7 @@ class CommandAgent:
             self._transcript += f"\nYour answer was:\n\n{self.answer}\n\n"
         self._transcript = f"{self._transcript}{prompt}\n"
         self.answer = ""
-        line, named = named_programs.locate_programs_in_shell(choice.runs, workspaces, worktree)
+        line, named = program_access.locate_programs_in_shell(choice.runs, workspaces, worktree)
         recorder = transcript.current()
         recorder.add("prompt", prompt)
         recorder.add("command", choice.runs)

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from tessera.changes.usage import Used
 from tessera.core.errors import Forbidden, NotFound, TesseraError
-from tessera.landing.lifecycle import team_tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks
 from tessera.library import Tessera
 
 if TYPE_CHECKING:
@@ -71,7 +71,7 @@ def spent_on(store: Tessera, queue: str, since: str | None = None) -> Used:
     """Return the dollars and tokens spent on a queue's tasks, including the reviews of their work."""
     costs = [store.costs(queue, since)]
     with suppress(Forbidden, NotFound):  # nothing lands, or the key is only for the tasks
-        costs.append(store.costs(landing_tasks.queue_for(queue), since))
+        costs.append(store.costs(team_tasks.queue_for(queue), since))
     return Used(
         sum(each.total_usd for each in costs),
         sum(each.tokens for each in costs),

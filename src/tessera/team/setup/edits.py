@@ -21,7 +21,7 @@ from tessera.core.text.text_decoding import decoded
 from tessera.repository import config
 from tessera.repository.config import FILE, TeamConfig
 from tessera.repository.git.clone import content_of
-from tessera.team.setup import agreed_settings as consents
+from tessera.team.setup import agreed_settings
 from tessera.team.started.records import PROPOSABLE_SETTINGS, Consent, Proposal, Records
 
 Edits = Mapping[str, object]  # values by a name such as `sandbox.enabled`; None restores the default
@@ -78,7 +78,7 @@ def for_trial(settings: TeamConfig, proposal: Proposal) -> TeamConfig:
 def accept_proposal(records: Records, consent: Consent, proposal: Proposal) -> None:
     """Add a proposal to `swarm.toml` and to the consent. Other edits of the file still need consent."""
     root = Path(consent.root)
-    settings = with_proposal(consents.agreed(consent), proposal)
+    settings = with_proposal(agreed_settings.agreed(consent), proposal)
     created = consent.created
     if (root / FILE).exists():
         config.read(root / FILE)  # raises if it cannot be edited

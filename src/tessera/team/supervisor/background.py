@@ -34,7 +34,7 @@ from tessera.repository.git import checkout_recovery
 from tessera.repository.git.checkout import Checkout
 from tessera.repository.git.repository import Repository
 from tessera.repository.worker_spec import WorkerSpec
-from tessera.team.setup import agreed_settings as consents
+from tessera.team.setup import agreed_settings
 from tessera.team.started.records import Records
 from tessera.team.supervisor import locks, validation
 from tessera.team.supervisor.lead_tasks import LeadTasks, only_for_lead_tasks, unblocked
@@ -68,7 +68,7 @@ class BackgroundSupervisor(Supervisor):
         runtime: Runtime,
     ) -> None:
         """Prepare the run. Raise `InvalidRequest` without the user's consent."""
-        consent, self._agreed_settings, _ = consents.approved(records)
+        consent, self._agreed_settings, _ = agreed_settings.approved(records)
         settings = only_for_lead_tasks(self._agreed_settings)
         repository = Repository(Path(consent.root), runtime, settings.landing, say, settings.forge)
         lead_tasks = LeadTasks(records, consent, runtime, is_on_demand=True)
@@ -114,7 +114,7 @@ class BackgroundSupervisor(Supervisor):
         self._clean_up_exited()
         now_us = self._runtime.elapsed_us()
         if self._processes or now_us >= self._read_at_us or self._store.counts().queues != self._counts:
-            _, settings, notice = consents.approved(self._records)
+            _, settings, notice = agreed_settings.approved(self._records)
             if settings != self._agreed_settings:
                 return Ending.NEW_SETTINGS
             self._lead_tasks.publish(notice=notice)

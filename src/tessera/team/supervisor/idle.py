@@ -17,9 +17,7 @@ from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.landing.dependencies.blocked import Monitor
-from tessera.landing.lifecycle import other_clones, resolution, team_tasks
-from tessera.landing.lifecycle import pull_request_state as pull_requests
-from tessera.landing.lifecycle import team_tasks as landing_tasks
+from tessera.landing.lifecycle import other_clones, pull_request_state, resolution, team_tasks
 from tessera.landing.lifecycle.team_tasks import find_all, tasks_in
 from tessera.library import Tessera
 from tessera.queue.models import Question, TaskView
@@ -44,7 +42,7 @@ class Drain:
         self._others = others
         self._store = store
         self._runtime = runtime
-        self._landings = [landing_tasks.queue_for(queue) for queue in queues]
+        self._landings = [team_tasks.queue_for(queue) for queue in queues]
         self._queues = [*queues, *self._landings]
         self._monitor = Monitor(store, self._queues)
         self.started_at = store.counts().as_of  # by the store's clock
@@ -76,7 +74,7 @@ class Drain:
         for queue in self._landings:
             blocked = {question.task_id for question in blockers.open_questions(self._store, queue)}
             now = self._store.counts().as_of
-            waiting = pull_requests.waiting(self._store, queue)
+            waiting = pull_request_state.waiting(self._store, queue)
             blocked |= {task.task_id for task, _ in waiting if (task.not_before or now) > now}
             ready = {task.task_id for task in find_all(self._store, queue, state="ready")}
             # The counts are one snapshot, so they include a task that was leased during the listing.
@@ -207,7 +205,7 @@ class PeopleWatch:
         self._agents = agents
         self._runtime = runtime
         self._app_queues = app_queues
-        self._watched = [*map(landing_tasks.queue_for, queues), *queues, *app_queues]
+        self._watched = [*map(team_tasks.queue_for, queues), *queues, *app_queues]
         self._poll_at_us = 0
         self._version: object = None  # of the store, when `_waits` was read
         self._waits: set[str] = set()
@@ -295,15 +293,15 @@ class PeopleWatch:
             for task in team_tasks.tasks_in(store, queue, "ready"):
                 if task.task_id in held or self._awaits_person_on_forge(task):
                     waits.add(task.task_id)
-                elif task.kind == landing_tasks.KIND or not any(map(is_pending, _needs(task))):
+                elif task.kind == team_tasks.KIND or not any(map(is_pending, _needs(task))):
                     return set()
         return waits
 
     def _awaits_person_on_forge(self, task: TaskView) -> bool:
-        if task.kind != landing_tasks.KIND or not task.not_before:
+        if task.kind != team_tasks.KIND or not task.not_before:
             return False
-        state = pull_requests.read(self._store.handover(task.task_id).checkpoint)
-        return state is not None and state.waiting_for in pull_requests.FROM_PEOPLE
+        state = pull_request_state.read(self._store.handover(task.task_id).checkpoint)
+        return state is not None and state.waiting_for in pull_request_state.FROM_PEOPLE
 
 
 def _needs(task: TaskView) -> Sequence[str]:

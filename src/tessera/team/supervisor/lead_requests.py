@@ -41,7 +41,7 @@ from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
 from tessera.repository.processes import known_secrets
 from tessera.repository.workspace import included_files
-from tessera.team.setup import agreed_settings as consents
+from tessera.team.setup import agreed_settings
 from tessera.team.started.records import Consent, Place, Records, Repair, Start, Started, SupervisorReport
 from tessera.team.supervisor import locks, processes, progress, specs
 from tessera.team.verification.baseline import describe_baseline
@@ -113,7 +113,7 @@ def _serve_starts(records: Records, runtime: Runtime) -> None:
 
 def _prepare(request: Start, records: Records, runtime: Runtime) -> Started:
     """Check the consent, and describe the lead's checkout for the task, if the request has one."""
-    consent, settings, notice = consents.approved(records)
+    consent, settings, notice = agreed_settings.approved(records)
     root = Path(consent.root)
     if not records.running():
         _require_permission(records, root)
@@ -237,7 +237,7 @@ def _run(
     from tessera.team.supervisor.background import BackgroundSupervisor
     from tessera.worker.command_handler import store_environment
 
-    consent = consents.approved(records).consent
+    consent = agreed_settings.approved(records).consent
     _require_permission(records, Path(consent.root))
     url = repository_store.default_location(records.repository)
     key = key_files.read(consent.key_file) if consent.key_file and store_urls.is_service(url) else None

@@ -35,7 +35,7 @@ from tessera.repository.worker_spec import WorkerSpec
 from tessera.team.agents.agent_limits import LimitApprovals, account_pauses
 from tessera.team.agents.daily_budget import Allowance, Ledger, is_subscription
 from tessera.team.agents.launching.choices import choices_of
-from tessera.team.setup import agreed_settings as consents
+from tessera.team.setup import agreed_settings
 from tessera.team.started.records import ANY, Consent, Records, SupervisorReport
 from tessera.team.supervisor import specs
 from tessera.team.verification import gate
@@ -61,7 +61,7 @@ class LeadTasks:
         self._settings_digest = digest_of(settings)
         if not unchecked.is_missing(settings.landing):
             unchecked.release(store, TEAM_LANDINGS)
-        budgets = consents.with_budget(settings).budgets
+        budgets = agreed_settings.with_budget(settings).budgets
         root = Path(self._consent.root)
         allowance = Allowance(Ledger(root, self._runtime), settings.budget, False, 1, store, budgets)
         # This withdraws the question about a budget that has been raised, for which no worker would start.
@@ -85,7 +85,7 @@ class LeadTasks:
         """Return the settings of the worker that reviews and lands the changes, in their leads' branches."""
         consent = self._consent
         root = Path(consent.root)
-        own = only_for_lead_tasks(consents.with_budget(settings))
+        own = only_for_lead_tasks(agreed_settings.with_budget(settings))
         reviewers: dict[str, Agents] = {}
         for name, block in own.named_blocks.items():
             for each in (name, block.executable, ANY) if block.is_startable else ():

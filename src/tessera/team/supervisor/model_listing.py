@@ -29,7 +29,7 @@ from tessera.team.agents.acp_client.acp_updates import TurnUsage
 from tessera.team.agents.acp_client.conversation import Conversation
 from tessera.team.agents.launching.choices import choices_of
 from tessera.team.agents.launching.programs import program_for
-from tessera.team.setup import agreed_settings as consents
+from tessera.team.setup import agreed_settings
 from tessera.team.started.records import Offer, Records
 
 _NO_CHOICE: Final = f"it offers no choice of models, unless the user sets `model` in {FILE}"
@@ -45,7 +45,7 @@ def list_models(name: str, records: Records, runtime: Runtime) -> Offer:
 
 
 def _offer(records: Records, name: str, runtime: Runtime) -> Offer:
-    consent, settings, _ = consents.approved(records)
+    consent, settings, _ = agreed_settings.approved(records)
     if refusal := records.refusal():
         raise InvalidRequest(refusal)
     block = settings.named_blocks[name]

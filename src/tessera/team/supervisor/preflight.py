@@ -15,7 +15,7 @@ import msgspec
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.system.disk_writes import atomic_write
-from tessera.landing.lifecycle import team_tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks
 from tessera.landing.lifecycle.team_tasks import read_title, tasks_in
 from tessera.library import Tessera
 from tessera.repository.blockers import Blocked
@@ -298,7 +298,7 @@ def require_same_target(store: Tessera, repository: Repository, queues: Sequence
 
 def _unfinished(store: Tessera, queue: str, run: _Run) -> str | None:
     """Return the id of a task or landing that `run` left unfinished, or that was retried since."""
-    for name in (queue, landing_tasks.queue_for(queue)):
+    for name in (queue, team_tasks.queue_for(queue)):
         for state in ("leased", "ready", "waiting"):
             for task in tasks_in(store, name, state):
                 if run.stopped_at is None or task.created_at <= run.stopped_at or task.requeued_from:

@@ -13,7 +13,7 @@ from tessera.changes.names import JOIN_KIND, Cause
 from tessera.changes.problems import Kind, kind_of
 from tessera.core.errors import TesseraError
 from tessera.core.text.safe_text import shortened
-from tessera.landing.lifecycle import team_tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks
 from tessera.landing.lifecycle.team_tasks import TITLE_CHARS, read_title, with_id
 from tessera.landing.lifecycle.work import split_brief, title_of
 from tessera.library import Tessera
@@ -92,7 +92,7 @@ class TaskProgress:
 
     def cannot_hand_in(self, lease: Lease, seconds: float) -> None:
         """Print that a result could not be submitted and that the worker is retrying."""
-        title = self._titles.get(lease.task_id, landing_tasks.original_id(lease.task_id))
+        title = self._titles.get(lease.task_id, team_tasks.original_id(lease.task_id))
         self._say(
             f"could not submit {title} (the store is not responding); retrying for up to {seconds:.0f} s"
         )
@@ -166,4 +166,4 @@ def _occasion(lease: Lease, *, is_agent: bool, has_run: bool) -> str:
         return " (its pull request was reopened or merged)"
     if has_run:
         return " (resumed)" if is_agent else " (restarted)"
-    return " (sent back)" if landing_tasks.original_id(lease.task_id) != lease.task_id else ""
+    return " (sent back)" if team_tasks.original_id(lease.task_id) != lease.task_id else ""

@@ -29,7 +29,7 @@ from tessera.core.paging import all_pages
 from tessera.landing.dependencies import blocked, task_status
 from tessera.landing.dependencies.task_status import UserTask
 from tessera.landing.issues.issue_tasks import is_withdrawn
-from tessera.landing.lifecycle import team_tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks
 from tessera.landing.lifecycle.origin import generation_of
 from tessera.landing.lifecycle.pull_request_state import link_of
 from tessera.landing.lifecycle.team_tasks import with_id
@@ -266,9 +266,9 @@ def _with_forge_details(store: Tessera, task: UserTask, newest: dict[str, int]) 
 def _may_have_pull_request(task: UserTask) -> bool:
     if task.pull_request or task.last.state in ("done", "cancelled") or task.status is Status.DISMISSED:
         return False
-    is_new = not task.last.attempts and task.last.task_id == landing_tasks.landing_id(task.task_ids[-1])
-    was_sent_back = any(landing_tasks.original_id(task_id) != task_id for task_id in task.task_ids)
-    return was_sent_back or (task.last.kind == landing_tasks.KIND and not is_new)
+    is_new = not task.last.attempts and task.last.task_id == team_tasks.landing_id(task.task_ids[-1])
+    was_sent_back = any(team_tasks.original_id(task_id) != task_id for task_id in task.task_ids)
+    return was_sent_back or (task.last.kind == team_tasks.KIND and not is_new)
 
 
 class NextStep(Struct, frozen=True):

@@ -16,8 +16,7 @@ from tessera.repository.config import FILE, TeamConfig
 from tessera.repository.git.checkout import HEADS, Checkout
 from tessera.repository.git.clone import content_of
 from tessera.repository.git.command import GitError
-from tessera.team.setup import agreed_settings as consents
-from tessera.team.setup import edits
+from tessera.team.setup import agreed_settings, edits
 from tessera.team.started.records import (
     PROPOSABLE_SETTINGS,
     Proposal,
@@ -52,7 +51,7 @@ class _Repair:
             raise InvalidRequest(refusal)
         self._records = records
         self._runtime = runtime
-        self._consent, self._settings, _ = consents.approved(records)
+        self._consent, self._settings, _ = agreed_settings.approved(records)
         self._root = Path(self._consent.root)
         self._target = self._settings.landing.into or Checkout(Path.cwd()).current_branch()
 
@@ -76,7 +75,7 @@ class _Repair:
         return self._try(proposal) if request.step == "try" else ""
 
     def _outcome_of_agreed_settings(self) -> str:
-        settings = consents.approved(self._records).settings
+        settings = agreed_settings.approved(self._records).settings
         return self._outcome(settings, self._records.verification, "Call again without settings")
 
     def _try(self, proposal: Proposal) -> str:

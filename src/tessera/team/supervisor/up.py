@@ -17,8 +17,7 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.locations.store_urls import is_service
 from tessera.landing.dependencies.task_status import is_success
-from tessera.landing.lifecycle import other_clones
-from tessera.landing.lifecycle import team_tasks as landing_tasks
+from tessera.landing.lifecycle import other_clones, team_tasks
 from tessera.landing.merging import destinations
 from tessera.library import Tessera
 from tessera.repository.blockers import Blocked
@@ -110,7 +109,7 @@ class ForegroundSupervisor(Supervisor):
         self._locks = ExitStack()
 
         polling = [queues[0] + POLLING_QUEUE_SUFFIX] if self._polls_forge else []
-        define_queues(store, [*queues, *map(landing_tasks.queue_for, queues), *polling])
+        define_queues(store, [*queues, *map(team_tasks.queue_for, queues), *polling])
         preflight.require_same_target(store, repository, queues)
         if not landing.push and (others := other_clones.holding_leases(store, queues, root)):
             raise InvalidRequest(other_clones.explanation(others))

@@ -24,8 +24,7 @@ from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
 from tessera.repository.processes import known_secrets
 from tessera.repository.workspace.workspaces import Workspaces
-from tessera.team.setup import agreed_settings as consents
-from tessera.team.setup import edits
+from tessera.team.setup import agreed_settings, edits
 from tessera.team.started.records import Records, Verification
 from tessera.team.supervisor import lead_tasks, locks, processes, progress, specs
 from tessera.team.verification import gate
@@ -74,7 +73,7 @@ def main() -> None:
 
 
 def _verify(records: Records, target: str, digest: str, signals: processes.Signals, runtime: Runtime) -> None:
-    consent, settings, _ = consents.approved(records)
+    consent, settings, _ = agreed_settings.approved(records)
     root = Path(consent.root)
     proposal = records.proposal()
     is_trial = digest != digest_of(settings)

@@ -12,7 +12,7 @@ from tessera.changes.names import JOIN_KIND
 from tessera.core.names import TEAM_QUEUE
 from tessera.core.runtime import Runtime
 from tessera.landing.dependencies import blocked
-from tessera.landing.lifecycle import team_tasks as landing_tasks
+from tessera.landing.lifecycle import team_tasks
 from tessera.library import Tessera
 from tessera.repository.git.repository import Repository
 from tessera.repository.worker_spec import WorkerSpec
@@ -87,7 +87,7 @@ def agent_worker(
         )
     workspaces = Workspaces.open(repository, spec.workspace, spec.sandbox, say)
     for queue in spec.queues if spec.lands else ():
-        landing_tasks.define_queue_for(store, queue)
+        team_tasks.define_queue_for(store, queue)
     cleanup.end_orphans(repository)
     limits = AgentLimits(store, spec, say, runtime)
     settings = Settings(spec, repository, workspaces, limits, store_env, say, runtime)

@@ -19,7 +19,7 @@ from tessera.repository.sandbox.policy import NO_ACCESS, Access
 from tessera.repository.transcript import WINDOW_CHARS
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.agents.acp_client.acp_sdk import SessionNotification, acp
-from tessera.team.agents.launching import program_access as named_programs
+from tessera.team.agents.launching import program_access
 from tessera.team.agents.launching.program_access import program_access, user_environment
 from tessera.team.agents.launching.programs import Program, codex_key_environment
 
@@ -57,7 +57,7 @@ class AcpProcess:
         self._adapter_advice = program.adapter_advice
         self.log = log
         pipe = subprocess.PIPE
-        argv, named = named_programs.locate_programs(program.command, workspaces, worktree)
+        argv, named = program_access.locate_programs(program.command, workspaces, worktree)
         needs = program_access(
             workspaces, worktree, program.name, model=program.model, executables=program.adapter_files
         )

@@ -17,8 +17,7 @@ from tessera.changes.stored import REMOVES_FILES, WARNINGS
 from tessera.core.limits import CHECKPOINT_BYTES_MAX
 from tessera.core.text.safe_text import visible
 from tessera.landing.gates.inspection import Inspection
-from tessera.landing.lifecycle import commit_message, delivery, other_clones
-from tessera.landing.lifecycle import team_tasks as landing_tasks
+from tessera.landing.lifecycle import commit_message, delivery, other_clones, team_tasks
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Finished
 from tessera.landing.lifecycle.commit_message import (
     INTERIM_SUBJECTS,
@@ -171,7 +170,7 @@ def output(repository: Repository, context: Context, saved: Checkpoint, *, lands
         if lands and matters and not delivery.is_exempt(store, store.task(lease.task_id)):
             _enqueue_landing(context)
         elif lands and ticks:
-            landing_tasks.enqueue_tick(store, lease.queue, lease.task_id, title, place.base)
+            team_tasks.enqueue_tick(store, lease.queue, lease.task_id, title, place.base)
         return {"answer": finished.answer, "branch": None, "outcome": finished.outcome, **warnings}
     git = repository.clone.git
     includes = tuple(commit for commit in saved.includes if git.is_ancestor(commit, finished.commit))
@@ -194,7 +193,7 @@ def resubmit(context: Context, returned: Returned) -> dict[str, Any]:
     """Enqueue another landing for the latest work of an earlier round, and return that work's output."""
     store = context.store
     lease = context.lease
-    earlier = reversed(landing_tasks.lineage_of(store, store.task(lease.task_id)))
+    earlier = reversed(team_tasks.lineage_of(store, store.task(lease.task_id)))
     outputs = filter(work_in, (stored_output(store, task.task_id) for task in earlier))
     _enqueue_landing(context)
     work = {name: getattr(returned, name) for name in Work.__struct_fields__}
@@ -223,7 +222,7 @@ def _enqueue_landing(context: Context) -> None:
     store = context.store
     lease = context.lease
     title = leased_title(context)
-    landing_tasks.enqueue_landing(
+    team_tasks.enqueue_landing(
         store, lease.queue, lease.task_id, title, path_locks.alone_of(store, lease.task_id)
     )
 
