@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager, suppress
 import pytest
 
 from tessera.errors import InvalidState, TaskCrashed, TaskFailed
-from tessera.queue.lifecycle.cleanup import id_for
+from tessera.queue.lifecycle.cleanup import cleanup_id
 from tessera.testing import temporary_store
 
 
@@ -26,7 +26,7 @@ def clean_up(pipeline, state="done"):
     """Run the clean-up task, and return its effects."""
     for _ in range(5):
         pipeline.run(600)
-    cleanup = pipeline.store.task(id_for(pipeline.handle.task_id))
+    cleanup = pipeline.store.task(cleanup_id(pipeline.handle.task_id))
     assert cleanup.state == state, cleanup.last_error
     return pipeline.effects[1:]
 
@@ -241,7 +241,7 @@ def test_a_plain_retry_outlasts_retention_and_an_export(pipeline, step):
     crash(pipeline, parent)
     (dead,) = (task.task_id for task in store.tasks(state="dead").tasks)
     store.set_retention("tasks", "*", 0)
-    assert {dead, id_for(dead)} <= expire()
+    assert {dead, cleanup_id(dead)} <= expire()
 
     with temporary_store(pipeline.world) as target:
         target.import_lines(store.export())
@@ -252,4 +252,4 @@ def test_a_plain_retry_outlasts_retention_and_an_export(pipeline, step):
 
     while pipeline.questions:
         pipeline.answer("Close?")
-    assert not {dead, id_for(dead)} & expire()
+    assert not {dead, cleanup_id(dead)} & expire()

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import tessera
-from tessera.data.recall.backfill import NOUNS_PER_CATCH_UP, finish
+from tessera.data.recall.backfill import NOUNS_PER_CATCH_UP, finish_backfill
 from tessera.storage.sqlite import migrate
 from tessera.testing import World
 from tests.claims.workspace_helpers import put, set_up_workspace, won
@@ -106,7 +106,7 @@ def test_damage_does_not_stop_indexing(old: Path, world: World) -> None:
 def test_finishing_reports_progress_and_indexes_everything(old: Path, world: World) -> None:
     reports: list[tuple[str, int, int]] = []
     with tessera.open(str(old), runtime=world.runtime()) as store:
-        finish(store._transport.engine, lambda *report: reports.append(report))
+        finish_backfill(store._transport.engine, lambda *report: reports.append(report))
         assert len(reports) > 4
         assert store.search_nouns("kit 106")[0].ref == "kits/k-106"
         assert store.match_reflex("no memory").warnings

@@ -252,11 +252,11 @@ def _record_erasure(
 ) -> None:
     """Reserve the erased version numbers, log the erasure, and reset the cursors that could hold a key."""
     what = f"{keys.kind}s"
-    erased_versions.save(tx, keys.kind, keys.place, {row.key: row.version for row in page})
+    erased_versions.save_erased(tx, keys.kind, keys.place, {row.key: row.version for row in page})
     caller.record(tx, "removed", what=what, number=len(page), name=keys.place, erased=True)
     tx.save_any("forget_sweep_key", [SimpleNamespace(what=what, name=keys.place, **keys.bounds)])
     if is_indexing:
-        backfill.restart(tx)
+        backfill.restart_backfill(tx)
 
 
 class _EventScan(msgspec.Struct, frozen=True):

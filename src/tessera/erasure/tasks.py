@@ -312,7 +312,7 @@ class _Walk:
             limit=self._limit,
         )
         succeeded = {row.task_id for row in rows if row.state == DONE}
-        cleanups = [cleanup.id_for(task_id) for task_id in task_ids if task_id not in succeeded]
+        cleanups = [cleanup.cleanup_id(task_id) for task_id in task_ids if task_id not in succeeded]
         return cleanups + [row.value for row in copies]
 
     def _check(self, rows: Sequence[EndedTask]) -> None:

@@ -63,7 +63,7 @@ class BaseKeeper:
 
     def repair_budgets(self) -> list[str]:
         """Correct the budgets whose totals differ from their recorded costs, and return their ids."""
-        return budget_audit.repair(self._engine)
+        return budget_audit.repair_budgets(self._engine)
 
     def new_epoch(self) -> Epoch:
         """Invalidate all leases and fencing tokens issued so far, as is needed after a restore."""

@@ -28,7 +28,7 @@ from tessera.queue.limits.rows import BudgetRow
 from tessera.queue.state.stored_jobs import tokens_in
 from tessera.storage.port import Engine, Transaction
 
-CHECK: Final = "budgets"
+BUDGET_CHECK: Final = "budgets"
 _DAY_US: Final = DAY_SECONDS * SECOND_US
 _COMMIT_US: Final = 60 * SECOND_US  # a charge that commits just after midnight may count in the new period
 _ROUNDING: Final = 1e-9  # sums of floats depend on their order
@@ -107,7 +107,7 @@ class _Audit:
         return usd, tokens
 
 
-def problems(tx: Transaction) -> Iterator[tuple[str, str]]:
+def budget_problems(tx: Transaction) -> Iterator[tuple[str, str]]:
     """Yield the name of each budget whose total is wrong, and a description."""
     for stored, corrected in _wrong_budgets(tx, _last_possible_import(tx)):
         yield (
@@ -117,7 +117,7 @@ def problems(tx: Transaction) -> Iterator[tuple[str, str]]:
         )
 
 
-def repair(engine: Engine) -> list[str]:
+def repair_budgets(engine: Engine) -> list[str]:
     """Correct each wrong budget in a separate transaction, and return their ids."""
     imported_until, budget_ids = engine.read(_find_wrong)
     return [each for each in budget_ids if engine.submit(_correct, (each, imported_until)).result()]

@@ -254,7 +254,7 @@ def content_advice(tx: Transaction, runtime: Runtime) -> list[Advice]:
     advice += [
         Advice("keys", "note", key.summary, key_expiry.REMEDY) for key in key_expiry.in_use(tx, runtime)
     ]
-    if backfill.is_due(tx):
+    if backfill.is_backfill_due(tx):
         message = (
             "some records and objects are not fully indexed for search, after an upgrade or a large batch"
         )

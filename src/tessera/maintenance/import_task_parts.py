@@ -554,7 +554,7 @@ class _Steps:
     def _blob(self, task: TaskRow | ImportedTask, sha256: str) -> StepBlobRow | None:
         blob = self._blobs.get((task.task_id, sha256))
         if blob is None and isinstance(task, TaskRow):
-            return blobs.find(self._plan.tx, task.serial, sha256)
+            return blobs.find_blob(self._plan.tx, task.serial, sha256)
         return blob
 
     def _save(self, task: TaskRow | ImportedTask, blob: StepBlobRow) -> None:

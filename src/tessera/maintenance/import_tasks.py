@@ -332,7 +332,7 @@ class Tasks:
             if entry.unique_key is not None:
                 keys.setdefault(entry.queue, set()).add(entry.unique_key)
         queues = self._plan.covered(list(keys))
-        return unique_tasks.holders_of(self._tx, {queue.queue: keys[queue.name] for queue in queues})
+        return unique_tasks.key_holders_of(self._tx, {queue.queue: keys[queue.name] for queue in queues})
 
     def _take_key(self, entry: TaskEntry, row: ImportedTask) -> None:
         if entry.unique_key is None:

@@ -31,7 +31,7 @@ def reap(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) ->
         raise Overdue(*(partial(schedules.process_due_schedules, row.value) for row in due))
     if tx.one("upload_left_behind", now=tx.now) is not None:
         raise Overdue(blobs.sweep)
-    if backfill.is_due(tx):
+    if backfill.is_backfill_due(tx):
         raise Overdue(backfill.catch_up)
     if removal.is_due(tx):
         raise Overdue(removal.remove_next)

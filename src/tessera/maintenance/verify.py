@@ -69,7 +69,7 @@ def require_sound(verified: Verified, summary: str, *, unsound: bool) -> None:
     The error starts with `summary` and describes the first problem found. A budget's wrong total is not
     damage: `verify --repair-budgets` corrects it in a copy just as in the original.
     """
-    first = next((each for each in verified.findings if each.check != budget_audit.CHECK), None)
+    first = next((each for each in verified.findings if each.check != budget_audit.BUDGET_CHECK), None)
     if first and not unsound:
         detail = f"{summary}: {first.thing} {first.says} (use --unsound to override)"
         raise Unavailable(detail, definite=True)
@@ -113,7 +113,7 @@ def _check_contents(tx: Transaction, report: _Report, roots: Sequence[str]) -> N
     report.query("removed", sizes.removed, "removed_keys_wrong")
     report.check("steps", files.steps, chain(_check_steps(tx, report), _check_step_blobs(tx)))
     report.query("steps", files.steps, "steps_wrong")
-    report.check(budget_audit.CHECK, sizes.budgets, budget_audit.problems(tx))
+    report.check(budget_audit.BUDGET_CHECK, sizes.budgets, budget_audit.budget_problems(tx))
 
 
 def _check_database(tx: Transaction) -> Iterator[Problem]:

@@ -34,7 +34,9 @@ def define_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
     before = queue_settings.defaults() if queue is None else queue_settings.read(tx, [queue])[0]
     changes = {name: value for name, value in asdict(request).items() if value is not UNSET}
     after = {**before, **changes}
-    calls = lines.affected_by_pause(tx, [number]) if queue and after["paused"] and not queue.paused else []
+    calls = (
+        lines.lines_affected_by_pause(tx, [number]) if queue and after["paused"] and not queue.paused else []
+    )
     runtime.reach("define_queue.read")
 
     queue_settings.save(tx, number, after)
@@ -45,7 +47,7 @@ def define_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
     caller.record(tx, "queue_defined", number)
     if after["paused"] != before["paused"]:
         _note_pause(tx, caller, number, after["paused"])
-    lines.call(tx, calls)
+    lines.call_from_lines(tx, calls)
     runtime.reach("define_queue.written")
     return _config(after)
 
@@ -88,14 +90,14 @@ def _set_paused(tx: Transaction, runtime: Runtime, caller: Caller, name: str, *,
     queue = tasks.accessible_queue(tx, caller, name)
     (before,) = queue_settings.read(tx, [queue])
     after = {**before, "paused": paused}
-    calls = lines.affected_by_pause(tx, [queue.queue]) if paused and not queue.paused else []
+    calls = lines.lines_affected_by_pause(tx, [queue.queue]) if paused and not queue.paused else []
     runtime.reach("pause_queue.read")
     if paused == queue.paused:
         return _config(after)
 
     queue_settings.save(tx, queue.queue, after)
     _note_pause(tx, caller, queue.queue, paused)
-    lines.call(tx, calls)
+    lines.call_from_lines(tx, calls)
     runtime.reach("pause_queue.written")
     return _config(after)
 

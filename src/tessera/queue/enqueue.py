@@ -117,7 +117,7 @@ class _BatchState:
         self.replaced = tasks.replacements(tx, failed) if failed else {}
         needed = (self.dependency(each) for spec in specs for each in spec.needs or ()) if failed else ()
         self.failed = {task.serial: task.state for task in needed if task and task.state in FAILED}
-        self.holders = unique_tasks.holders(tx, unique) if unique else {}
+        self.holders = unique_tasks.key_holders(tx, unique) if unique else {}
         self.added: dict[tuple[int, str], NewTask] = {}  # by queue and unique key
         # authorized queues by (name, kind, effect class)
         self.queues: dict[tuple[str, str, str], QueueRow] = {}
@@ -314,7 +314,7 @@ def _planned(
         return task
     before = 0 if holder is None else holder.serial
     return replace(
-        task, unique_key=spec.unique_key, unique_after=unique_tasks.after_end(spec), unique_before=before
+        task, unique_key=spec.unique_key, unique_after=unique_tasks.key_after_end(spec), unique_before=before
     )
 
 

@@ -14,7 +14,7 @@ from tessera.changes.names import derived_id, next_round_id, with_landings
 from tessera.core.canonical_json import json_text
 from tessera.core.names import CLEANUP_PREFIX
 from tessera.core.states import CANCELLED, DEAD, ENDED
-from tessera.queue.lifecycle.cleanup import id_for
+from tessera.queue.lifecycle.cleanup import cleanup_id
 from tessera.queue.state import lineages
 from tessera.queue.state.lineages import Lineages
 from tessera.queue.state.tasks import named, numbered
@@ -124,7 +124,7 @@ def crashed_originals(tx: Transaction, tasks: Sequence[EndedTask]) -> dict[str, 
         with suppress(DecodeError):  # any client can record a step with that key
             task_ids.add(json.decode(row.value, type=_CleanupMarker).task_id)
     originals = named(tx, task_ids).values()
-    return {id_for(row.task_id): row.serial for row in originals if row.state == DEAD}
+    return {cleanup_id(row.task_id): row.serial for row in originals if row.state == DEAD}
 
 
 def _continued_in_later_round(tx: Transaction, tasks: Sequence[EndedTask]) -> set[int]:

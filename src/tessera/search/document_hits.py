@@ -31,11 +31,13 @@ from tessera.search import previews
 from tessera.search.models import HitKind, SearchHit
 from tessera.storage.port import Transaction
 
-_KINDS: Final[dict[str | None, HitKind]] = {None: "file", REFLEXES: "reflex"}  # by the record store
+_DOCUMENT_KINDS: Final[dict[str | None, HitKind]] = {None: "file", REFLEXES: "reflex"}  # by the record store
 CANDIDATES_MAX: Final = 300
 
 
-def find(tx: Transaction, runtime: Runtime, caller: Caller, query: str, limit: int) -> list[SearchHit]:
+def _find_documents(
+    tx: Transaction, runtime: Runtime, caller: Caller, query: str, limit: int
+) -> list[SearchHit]:
     """Return the matches of a query in no order, each once."""
     nouns = search_nouns(tx, runtime, caller, SearchNouns(query, limit=limit)).nouns
     recalled = match_reflex(tx, runtime, caller, MatchReflex(query, limit))
@@ -50,7 +52,9 @@ def find(tx: Transaction, runtime: Runtime, caller: Caller, query: str, limit: i
 def _document_hit(noun: NounScent) -> SearchHit:
     title = previews.title(noun.title)
     summary = fitted(title, noun.summary.removeprefix(offset_mark(noun.first)))
-    return SearchHit(_KINDS.get(noun.store, "record"), noun.ref, title, summary, noun.score, noun.first)
+    return SearchHit(
+        _DOCUMENT_KINDS.get(noun.store, "record"), noun.ref, title, summary, noun.score, noun.first
+    )
 
 
 def _reflex_hit(match: ReflexMatch) -> SearchHit:
@@ -127,7 +131,7 @@ def _indexed_texts(tx: Transaction, caller: Caller, query: str) -> dict[str, str
     `match_reflex` is not enough: one shared word is too little for a warning, but enough for a search.
     """
     scope = dict(warns=DEAD_END, queues=dead_ends.queues_of(caller))
-    weighed = candidates.weighed(tx, "find_reflex_counts", terms.parse(query), **scope)
+    weighed = candidates.weighed_in_index(tx, "find_reflex_counts", terms.parse(query), **scope)
     if not any(term.is_known for term in weighed):
         return {}
     rows = tx.all("find_reflexes", terms=candidates.any_of(weighed), limit=CANDIDATES_MAX, **scope)

@@ -26,11 +26,11 @@ from tessera.search.models import HitKind, SearchHit
 from tessera.search.rows import ItemKey
 from tessera.storage.port import Transaction
 
-_KINDS: Final[dict[int, HitKind]] = {RESULT: "result", NOTE: "note", FEED_ITEM: "feed_item"}
+_ITEM_KINDS: Final[dict[int, HitKind]] = {RESULT: "result", NOTE: "note", FEED_ITEM: "feed_item"}
 _UNINDEXED_CANDIDATES_MAX: Final = 300  # more than the index proposes, because their order is less exact
 
 
-def find(
+def _find_items(
     tx: Transaction, caller: Caller, candidates: ItemCandidates, limit: int, *, own: bool
 ) -> list[SearchHit]:
     """Return the best matches among Tessera's own items, or among the others. The newer item wins a tie."""
@@ -82,7 +82,7 @@ def _hit(terms: list[Term], item: Item, notes: str, score: float, task: previews
         text = previews.plain(excerpts.redacted_value(decoded(row.content) or "null"))
     summary, passage = previews.summary(terms, title, redact(text, documents), redact(notes, documents))
     return SearchHit(
-        kind=_KINDS[row.kind],
+        kind=_ITEM_KINDS[row.kind],
         ref=row.ref,
         title=title,
         summary=summary,
@@ -136,7 +136,7 @@ class ItemCandidates:
         )
         keys = candidates.affordable([match.key for match in matches], limit)
         if self._is_in_index:
-            keys += candidates.propose(self.terms, limit, partial(self._indexed, limit, own))
+            keys += candidates.propose_candidates(self.terms, limit, partial(self._indexed, limit, own))
         return keys
 
     def document(self, item: Item, notes: str = "") -> Document:

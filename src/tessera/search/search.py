@@ -47,13 +47,13 @@ def _search(tx: Transaction, runtime: Runtime, caller: Caller, request: Search) 
         return SearchHits([], has_store, None)
     limit = request.limit
     candidates = ItemCandidates(tx, caller, query)
-    found = item_hits.find(tx, caller, candidates, limit, own=False)
+    found = item_hits._find_items(tx, caller, candidates, limit, own=False)
     if has_store:
-        found += document_hits.find(tx, runtime, caller, query, limit)
+        found += document_hits._find_documents(tx, runtime, caller, query, limit)
 
     hits = _best([hit for hit in found if not _is_own_record(hit)], limit)
     if room := limit - len(hits):
-        own = item_hits.find(tx, caller, candidates, room, own=True)
+        own = item_hits._find_items(tx, caller, candidates, room, own=True)
         hits += _best([*own, *filter(_is_own_record, found)], room)
     return SearchHits(hits, has_store, None)
 

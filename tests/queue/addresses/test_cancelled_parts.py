@@ -181,8 +181,8 @@ def test_a_durable_part_is_cleaned_up_and_its_clean_up_is_not_a_part(team):
     team.store.cancel("earlier", "Too slow.")
     team.store.cancel("t", "Not needed.")
 
-    assert [team.state(cleanup.id_for(task_id)) for task_id in ("earlier", "part")] == ["ready", "ready"]
-    assert team.store.steps(cleanup.id_for("part")).steps[-1].output["reason"] == part_of("t")
+    assert [team.state(cleanup.cleanup_id(task_id)) for task_id in ("earlier", "part")] == ["ready", "ready"]
+    assert team.store.steps(cleanup.cleanup_id("part")).steps[-1].output["reason"] == part_of("t")
 
 
 def test_a_schedule_that_replaces_its_task_cancels_the_parts(team):

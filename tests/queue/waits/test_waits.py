@@ -9,7 +9,7 @@ import pytest
 
 import tessera
 from tessera.errors import Forbidden, InvalidRequest, InvalidState, NotFound, StaleLease
-from tessera.queue.lifecycle.cleanup import id_for
+from tessera.queue.lifecycle.cleanup import cleanup_id
 from tests.queue.waits.family import Family, asking
 from tests.support.harness import LAPSE
 from tests.support.long_runs import LONG
@@ -247,7 +247,11 @@ def test_a_running_task_gets_a_delayed_clean_up_with_its_steps(family: Family) -
     family.world.pass_seconds(family.lease.heartbeat_seconds)
     family.wake()
 
-    assert (family.id, family.lease.brief, family.view.requeued_from) == (id_for(original), {"n": 1}, None)
+    assert (family.id, family.lease.brief, family.view.requeued_from) == (
+        cleanup_id(original),
+        {"n": 1},
+        None,
+    )
     assert store.handover(family.id).title == "Clean up: Trip"
     first, last = family.worker.steps(family.id).steps
     assert (first.key, last.key, last.detail) == ("format", "cancelled", {"type": "cancelled"})
@@ -255,7 +259,7 @@ def test_a_running_task_gets_a_delayed_clean_up_with_its_steps(family: Family) -
     assert (family.worker.step_blob(family.id, blob), store.jobs(family.id).jobs) == (b"1", [])
     store.cancel(family.id, "enough")
     with pytest.raises(NotFound):
-        store.task(id_for(family.id))
+        store.task(cleanup_id(family.id))
 
 
 @pytest.mark.parametrize("cause", ["cancel", "bulk", "group", "end", "deadline"])
@@ -278,7 +282,7 @@ def test_children_that_need_it_are_cleaned_up(family: Family, cause: str) -> Non
         family.world.pass_seconds(1)
 
     (lease,) = family.store.claim_batch(family.queue, "w", 10)
-    assert (lease.task_id, lease.parent_id) == (id_for(family.child("a")), None)
+    assert (lease.task_id, lease.parent_id) == (cleanup_id(family.child("a")), None)
 
 
 def _start_clean_up(family: Family) -> str:

@@ -222,7 +222,7 @@ def upgrade_store(url: str) -> None:
     existing(url)
     with tessera.open(url) as store, progress() as on_progress:
         if isinstance(store._transport, LocalTransport):  # a service completes its own index
-            backfill.finish(store._transport.engine, on_progress)
+            backfill.finish_backfill(store._transport.engine, on_progress)
             run_steps(indexing.catch_up(on_progress), store._transport.engine, None)
     click.echo("The store is up to date.")
 

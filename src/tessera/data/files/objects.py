@@ -91,7 +91,7 @@ def publish_object(tx: Transaction, runtime: Runtime, caller: Caller, request: S
     bucket = require_bucket(tx, put.bucket)
     head, number = check_version(tx, bucket, put.key, put.expected_version)
     publication = blobs.prepare(tx, staged)
-    ends = file_ends.of_publication(tx, publication)
+    ends = file_ends.ends_of_publication(tx, publication)
     version = ObjectRow(
         key=put.key,
         version=number,
@@ -196,7 +196,7 @@ def check_version(
     if head is not None:
         return head, compare_and_set.next_version(head.version, expected, "object")
     name = bucket.name, key
-    erased = erased_versions.read(tx, "object", [name]).get(name, 0)
+    erased = erased_versions.read_erased(tx, "object", [name]).get(name, 0)
     return None, compare_and_set.next_version(None, expected, "object", erased)
 
 

@@ -28,7 +28,7 @@ NOUNS_PER_CATCH_UP: Final = 50  # items indexed per transaction
 CATCH_UP_BYTES_MAX: Final = 1 << 20  # total size of those items, not counting the first
 
 
-def is_due(tx: Transaction) -> bool:
+def is_backfill_due(tx: Transaction) -> bool:
     """Return True if any entry of the search index is missing or incomplete."""
     return lacks_entries(tx) or bool(tx.all("incomplete_nouns", limit=1))
 
@@ -38,14 +38,14 @@ def lacks_entries(tx: Transaction) -> bool:
     return tx.one("catch_up_from") is not None
 
 
-def restart(tx: Transaction) -> None:
+def restart_backfill(tx: Transaction) -> None:
     """Forget the key at which the backfill continues. It then skips what it has already indexed."""
     _save_progress(tx, IN_STORE, "", "")
 
 
-def finish(engine: Engine, on_progress: ProgressCallback) -> None:
+def finish_backfill(engine: Engine, on_progress: ProgressCallback) -> None:
     """Index everything that is missing or incomplete, without running any other maintenance."""
-    while engine.read(lambda tx, _: is_due(tx)):
+    while engine.read(lambda tx, _: is_backfill_due(tx)):
         done, total = engine.read(lambda tx, _: tx.all("backfill_progress"))
         on_progress("Indexing for search", done.value, total.value)
         engine.submit(catch_up).result()
@@ -113,7 +113,7 @@ def _prepare_object(tx: Transaction, pending: UnindexedRow) -> Callable[[], None
     )
     if row is None:
         return None
-    return partial(index.index_object, tx, pending.place, row, file_ends.of_blob(tx, row.sha256))
+    return partial(index.index_object, tx, pending.place, row, file_ends.ends_of_blob(tx, row.sha256))
 
 
 def _save_progress(tx: Transaction, home: int, place: str, key: str) -> None:

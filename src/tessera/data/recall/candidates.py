@@ -35,15 +35,19 @@ class _Sized(Protocol):
 Proposal = TypeVar("Proposal", bound=_Sized)
 
 
-def find(tx: Transaction, caller: Caller, request: SearchNouns, terms: Sequence[Term]) -> list[FoundNoun]:
+def find_candidates(
+    tx: Transaction, caller: Caller, request: SearchNouns, terms: Sequence[Term]
+) -> list[FoundNoun]:
     """Return the documents that are most likely to match the weighed terms."""
-    proposed = propose(terms, request.limit, partial(_proposed, tx, caller, request))
+    proposed = propose_candidates(terms, request.limit, partial(_proposed, tx, caller, request))
     numbers = {row.noun for row in proposed}
     rows: list[FoundNoun] = tx.all("nouns_numbered", nouns=json_text(sorted(numbers))) if numbers else []
     return sorted(rows, key=lambda row: f"{row.place}/{row.key}")
 
 
-def propose(terms: Sequence[Term], limit: int, look_up: Callable[[str], list[Proposal]]) -> list[Proposal]:
+def propose_candidates(
+    terms: Sequence[Term], limit: int, look_up: Callable[[str], list[Proposal]]
+) -> list[Proposal]:
     """Collect candidates for the `limit` best matches. `look_up` runs a search that `lookups` has encoded."""
     minor = _minor_terms(terms)
     proposed = look_up(any_of(terms, minor))
@@ -96,7 +100,7 @@ def counted(tx: Transaction, statement: str, terms: Sequence[Term], **filters: o
     return [row.value for row in tx.all(statement, terms=listed, **filters)]
 
 
-def weighed(tx: Transaction, statement: str, terms: Sequence[Term], **filters: object) -> list[Term]:
+def weighed_in_index(tx: Transaction, statement: str, terms: Sequence[Term], **filters: object) -> list[Term]:
     """Set each term's rarity with a statement for `counted`."""
     total, *counts = counted(tx, statement, terms, **filters)
     return relevance.weighed(terms, counts, max([total, *counts]))  # an estimated total may be too low

@@ -53,7 +53,7 @@ def _json_of(tx: Transaction, row: NounRow) -> str:
     if not row.in_bucket:
         record = tx.one("record_bytes", store=row.place, key=row.key)
         return "" if record is None else record.bytes.decode(errors="replace")
-    data = file_ends.of_blob(tx, row.sha256) if row.size <= NOUN_TEXT_BYTES_MAX else b""
+    data = file_ends.ends_of_blob(tx, row.sha256) if row.size <= NOUN_TEXT_BYTES_MAX else b""
     text = decoded_with_replacements(data)
     return text if lenient.decode(text, object) else ""
 

@@ -13,13 +13,13 @@ _END_BYTES: Final = NOUN_TEXT_BYTES_MAX // 2
 _GAP: Final = b"\n" * 4  # four bytes keep UTF-16 and UTF-32 aligned
 
 
-def of_publication(tx: Transaction, publication: Publication) -> bytes:
+def ends_of_publication(tx: Transaction, publication: Publication) -> bytes:
     """Read the ends of a file that is being stored."""
     known = None if publication.known is None else publication.known.upload
     return _ends(tx, publication.staged.upload or known, publication.staged.size)
 
 
-def of_blob(tx: Transaction, sha256: str) -> bytes:
+def ends_of_blob(tx: Transaction, sha256: str) -> bytes:
     """Read the ends of a stored file, without verifying it. A missing file is empty."""
     blob: BlobRow | None = tx.one("blob_named", sha256=sha256)
     return b"" if blob is None else _ends(tx, blob.upload, blob.size)

@@ -55,7 +55,7 @@ def _similar(
 ) -> dict[str, float]:
     """Score the reflexes, or else the dead tasks, that the indexes propose. Return the scores by key."""
     scope = dict(warns=warns, queues=dead_ends.queues_of(caller) if warns else None)
-    terms = candidates.weighed(tx, "find_reflex_counts", terms, **scope)
+    terms = candidates.weighed_in_index(tx, "find_reflex_counts", terms, **scope)
     rows = _candidates(tx, terms, limit=max(request.limit, CANDIDATES_MIN), **scope)
     if not rows:
         return {}

@@ -148,10 +148,10 @@ def _named_by_stop_word(
 
 
 def _search(tx: Transaction, caller: Caller, request: SearchNouns, terms: Sequence[Term]) -> list[NounScent]:
-    terms = candidates.weighed(tx, "find_noun_counts", terms, queues=dead_ends.queues_of(caller))
+    terms = candidates.weighed_in_index(tx, "find_noun_counts", terms, queues=dead_ends.queues_of(caller))
     if not any(term.is_known for term in terms):
         return []
-    rows = candidates.find(tx, caller, request, terms)
+    rows = candidates.find_candidates(tx, caller, request, terms)
     ranked = relevance.rank(terms, [Document(Text(f"{row.title} {row.key}"), Text(row.text)) for row in rows])
     if request.store is None:
         ranked = _knowledge_first(rows, _one_per_cause(rows, ranked))
@@ -209,7 +209,7 @@ def _result(tx: Transaction, row: FoundNoun, terms: Sequence[Term], score: float
 def _offset(tx: Transaction, row: FoundNoun, passage: str) -> int:
     """Return the byte offset of a passage in the stored record or file."""
     if row.in_bucket:
-        ends = file_ends.of_blob(tx, row.sha256)
+        ends = file_ends.ends_of_blob(tx, row.sha256)
         return file_ends.offset_in_file(excerpts.locate(ends, passage), row.size)
     value: ChunkRow | None = tx.one("record_bytes", store=row.place, key=row.key)
     return 0 if value is None else excerpts.locate(value.bytes, passage)

@@ -33,7 +33,7 @@ class LatestVersions:
     def __init__(self, tx: Transaction, names: Sequence[Name]) -> None:
         self.read = latest_numbers(tx, names)
         self.now = dict(self.read)
-        self.erased = erased_versions.read(tx, "record", set(names) - self.read.keys())
+        self.erased = erased_versions.read_erased(tx, "record", set(names) - self.read.keys())
 
 
 def reject_reserved_store(store: str) -> None:

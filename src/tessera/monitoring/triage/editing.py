@@ -72,7 +72,7 @@ def edit_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: EditT
     else:
         edits = _restored(tx, request.undo, rows, passed_over)
     edits = _where_allowed(tx, caller, edits, passed_over)
-    keys, taken = unique_tasks.moved(
+    keys, taken = unique_tasks.moved_keys(
         tx, [edit.after for edit in edits if edit.after.queue != edit.before.queue]
     )
     passed_over |= {

@@ -31,18 +31,18 @@ _DETAIL: Final = json_text({"type": "cancelled"})
 Cleanup = tuple[TaskRow, NewTask]  # a task that is ending, and its clean-up task
 
 
-def id_for(task_id: str) -> str:
+def cleanup_id(task_id: str) -> str:
     """Return the id of the task that cleans up after the given one."""
     return CLEANUP_PREFIX + hashlib.sha256(task_id.encode()).hexdigest()[:32]
 
 
-def plan(tx: Transaction, serials: Collection[int]) -> dict[int, Cleanup]:
+def plan_cleanups(tx: Transaction, serials: Collection[int]) -> dict[int, Cleanup]:
     """Build a clean-up task for each of the given tasks that needs one, keyed by that task's serial."""
     found = tx.all("needing_cleanup", serials=json_text(sorted(serials))) if serials else []
     if not found:
         return {}
     titles = {row.serial: row.title for row in found}
-    rows = {id_for(row.task_id): row for row in tasks.numbered(tx, titles).values()}
+    rows = {cleanup_id(row.task_id): row for row in tasks.numbered(tx, titles).values()}
     taken = tasks.named(tx, rows) | removed_tasks.named(tx, set(rows))
     inputs = briefs.each_intact(tx, list(rows.values()))
     return {
@@ -52,13 +52,15 @@ def plan(tx: Transaction, serials: Collection[int]) -> dict[int, Cleanup]:
     }
 
 
-def after_crashes(tx: Transaction, lapsed: Sequence[TaskRow]) -> list[Cleanup]:
+def cleanups_after_crashes(tx: Transaction, lapsed: Sequence[TaskRow]) -> list[Cleanup]:
     """Build the clean-up tasks for those that an expired lease makes dead. `lapsed` has their new rows."""
     dead = {row.serial: row for row in lapsed if row.state == DEAD}
-    return [(dead[serial], replace(new, not_before=None)) for serial, (_, new) in plan(tx, dead).items()]
+    return [
+        (dead[serial], replace(new, not_before=None)) for serial, (_, new) in plan_cleanups(tx, dead).items()
+    ]
 
 
-def write(
+def write_cleanups(
     tx: Transaction, planned: Sequence[Cleanup], reasons: Mapping[int, str], key_id: str | None
 ) -> None:
     """Insert clean-up tasks with their steps. `reasons` has each cancelled task's reason, by serial."""

@@ -108,7 +108,7 @@ def plan(tx: Transaction, changed: Sequence[TaskRow], *, stops_jobs: bool = Fals
         branches=branches,
         family=orphans,
         running=running,
-        cleanups=cleanup.plan(tx, orphans),
+        cleanups=cleanup.plan_cleanups(tx, orphans),
         locks=held_locks.plan(tx, orphans.values()),
     )
 
@@ -151,7 +151,7 @@ def plan_cancellation(tx: Transaction, rows: Sequence[TaskRow]) -> Cancellation:
         branches,
         family,
         stored_jobs.running(tx, ever_leased),
-        cleanup.plan(tx, family),
+        cleanup.plan_cleanups(tx, family),
         locks=held_locks.plan(tx, family.values()),
     )
 
@@ -172,7 +172,7 @@ def write_cancellation(
         reasons |= _cancel_all(tx, key_id, planned.branches, data, planned.locks)
     held_locks.keep(tx, planned.locks.values())
     cleanups = [planned.cleanups[serial] for serial in reasons if serial in planned.cleanups]
-    cleanup.write(tx, cleanups, reasons, key_id)
+    cleanup.write_cleanups(tx, cleanups, reasons, key_id)
     stored_jobs.request_stop(tx, planned.running, planned.family, key_id)
     _pass_on_budget_questions(tx, planned.family.values())
     release_waiters(tx, planned.waiters)

@@ -124,7 +124,7 @@ def _process(tx: Transaction, runtime: Runtime, due: list[TaskRow]) -> int:
         return _save_grace_periods(tx, runtime, extended)
     lapsed = [_plan_lapse(tx, runtime, task) for task in held]
     ended = endings.plan(tx, [item.after for item in lapsed], stops_jobs=True)
-    cleanups = cleanup.after_crashes(tx, [item.after for item in lapsed])
+    cleanups = cleanup.cleanups_after_crashes(tx, [item.after for item in lapsed])
     running = stored_jobs.running(tx, [item.before.serial for item in lapsed])
     # The rows of these relatives are about to change, so their timers fire in the next pass.
     relatives = {*(item.task.serial for item in ended.waiters), *ended.family}
@@ -154,7 +154,7 @@ def _process(tx: Transaction, runtime: Runtime, due: list[TaskRow]) -> int:
         tx.write("insert_input", input=TIMED_OUT, **answer)
         tasks.move(tx, task, transitions.started(task, tx.now), "park_expired", None, park=task.parks)
     endings.write(tx, ended)
-    cleanup.write(tx, cleanups, {}, None)
+    cleanup.write_cleanups(tx, cleanups, {}, None)
     runtime.reach("settle.written")
     return len(held) + len(startable) + len(parked)
 

@@ -36,12 +36,12 @@ def front_params(resource: str, now: int) -> dict[str, object]:
     return dict(resource=resource, now=now, call_us=CALL_US, limit=FRONT_TASKS_MAX)
 
 
-def front(tx: Transaction, resource: str) -> list[Place]:
+def front_of_line(tx: Transaction, resource: str) -> list[Place]:
     """Return the first places of a resource's line, in order."""
     return tx.all("line_front", **front_params(resource, tx.now))
 
 
-def next_due(tx: Transaction, task: TaskRow) -> tuple[str | None, float]:
+def next_call_due(tx: Transaction, task: TaskRow) -> tuple[str | None, float]:
     """Return the resource that a task must ask for next, and the seconds until then."""
     places = tx.all("places_of_task", task_id=task.task_id)
     waiting = (each for each in places if each.is_waiting and each.due_at > _overdue_before(tx))
@@ -50,27 +50,27 @@ def next_due(tx: Transaction, task: TaskRow) -> tuple[str | None, float]:
 
 
 def confirm_uncalled(tx: Transaction, task: TaskRow, seconds: float) -> None:
-    """Check that a task, which is being suspended, has not been called since `next_due` gave `seconds`."""
+    """Check that a task, which is being suspended, has not been called since `next_call_due` gave `seconds`."""
     if seconds:
         due_at = tx.now + round(seconds * SECOND_US)
         tx.expect_none("places_due_between", serial=task.serial, after=_overdue_before(tx), before=due_at)
 
 
-def counts(tx: Transaction, queue: int = 0) -> list[StepUsage]:
+def line_counts(tx: Transaction, queue: int = 0) -> list[StepUsage]:
     """Return the running steps and the waiting tasks of each resource, in one queue or by default in all."""
     rows = tx.all("permit_counts", queue=queue, now=tx.now, overdue=_overdue_before(tx), limit=PAGE_DEFAULT)
     return [StepUsage(row.resource, row.running, row.waiting) for row in rows]
 
 
-def call(tx: Transaction, places: Iterable[Place]) -> None:
+def call_from_lines(tx: Transaction, places: Iterable[Place]) -> None:
     """Notify tasks that their turn has come. One that is about to be suspended continues immediately."""
     if uncalled := [replace(place, due_at=tx.now) for place in places if place.due_at > tx.now]:
         tx.save_any("call_place", uncalled)
         _wake_called(tx, {place.queued_in for place in uncalled if place.queued_in})
 
 
-def affected_by_pause(tx: Transaction, queues: Collection[int], resource: str = "") -> list[Place]:
-    """Return the tasks to `call` when `queues`, or a kind or `resource` in them, are about to be paused.
+def lines_affected_by_pause(tx: Transaction, queues: Collection[int], resource: str = "") -> list[Place]:
+    """Return the tasks to `call_from_lines` when `queues`, or a kind or `resource` in them, are about to be paused.
 
     A line may be relying on a task that the pause stops, so the first task of each kind in each queue asks
     again. Those that are paused do so when the pause ends.

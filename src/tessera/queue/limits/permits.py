@@ -208,7 +208,7 @@ class StepLimit:
 
     @cached_property
     def _front(self) -> list[Place]:
-        return [] if self.rule and not self._usage else lines.front(self._tx, self.name)
+        return [] if self.rule and not self._usage else lines.front_of_line(self._tx, self.name)
 
     def room(self) -> tuple[int, int]:
         """Return how many steps may start, and when the next one may (now, if that is unknown)."""
@@ -285,7 +285,9 @@ class StepLimits:
 
     def call(self) -> None:
         """Notify the tasks whose turn has come."""
-        lines.call(self._tx, (each for limit in self._limits.values() for each in limit.called.values()))
+        lines.call_from_lines(
+            self._tx, (each for limit in self._limits.values() for each in limit.called.values())
+        )
 
     def confirm(self) -> None:
         """Check, after the new permits are written, that no other transaction has taken the same room."""

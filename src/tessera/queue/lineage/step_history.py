@@ -22,7 +22,7 @@ from tessera.core.errors import InvalidState
 from tessera.core.limits import STEP_OVERHEAD_BYTES
 from tessera.core.names import CLEANUP_PREFIX, DECISION_PREFIX
 from tessera.core.states import ENDED, FAILED
-from tessera.queue.lifecycle.cleanup import id_for
+from tessera.queue.lifecycle.cleanup import cleanup_id
 from tessera.queue.lineage.links import Links
 from tessera.queue.lineage.retry_plan import Item, Part, split
 from tessera.queue.lineage.rows import RecordedCall
@@ -143,7 +143,7 @@ class Cleanups:
         prefixed = [serial for serial, task_id in first.items() if task_id.startswith(CLEANUP_PREFIX)]
         self._are_cleanups |= self._with_step("cancelled", prefixed)
         ended = {row.serial: self._links.with_history(row) for row in sources}
-        failed = {id_for(row.task_id): serial for serial, row in ended.items() if row.state in FAILED}
+        failed = {cleanup_id(row.task_id): serial for serial, row in ended.items() if row.state in FAILED}
         if not failed:
             return
         named = tasks.named(tx, failed)

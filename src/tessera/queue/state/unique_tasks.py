@@ -24,7 +24,7 @@ from tessera.storage.port import Transaction
 CLAIMED: Final = "claimed"  # the `unique_until` value that frees a key once its task is claimed
 
 
-def holders(tx: Transaction, specs: Sequence[TaskSpec]) -> dict[tuple[int, str], KeyHolder]:
+def key_holders(tx: Transaction, specs: Sequence[TaskSpec]) -> dict[tuple[int, str], KeyHolder]:
     """Find which task last used each of the unique keys in `specs`.
 
     Return these tasks in a dict, by (queue number, unique key).
@@ -34,10 +34,10 @@ def holders(tx: Transaction, specs: Sequence[TaskSpec]) -> dict[tuple[int, str],
         if spec.unique_key is not None:
             wanted.setdefault(spec.queue, set()).add(spec.unique_key)
     queues: list[QueueRow | None] = [tx.one("queue_named", name=name) for name in sorted(wanted)]
-    return holders_of(tx, {queue.queue: wanted[queue.name] for queue in queues if queue is not None})
+    return key_holders_of(tx, {queue.queue: wanted[queue.name] for queue in queues if queue is not None})
 
 
-def holders_of(tx: Transaction, wanted: Mapping[int, set[str]]) -> dict[tuple[int, str], KeyHolder]:
+def key_holders_of(tx: Transaction, wanted: Mapping[int, set[str]]) -> dict[tuple[int, str], KeyHolder]:
     """Find the latest task that was enqueued with each of the given `unique_key` values.
 
     `wanted` maps queue ids to the values to look up. The result maps `(queue id, unique_key)` to the task.
@@ -62,7 +62,7 @@ def holds_key(holder: KeyHolder, now: int) -> bool:
     return holder.state not in ENDED
 
 
-def after_end(spec: TaskSpec) -> int | None:
+def key_after_end(spec: TaskSpec) -> int | None:
     """Return how long a task keeps blocking duplicates after it succeeds, in microseconds.
 
     Return None for `unique_until="claimed"`, where blocking ends as soon as a worker claims the task.
@@ -90,7 +90,7 @@ class Inheritance:
         for key in self._tx.all("original_keys", serials=json_text(sorted(queues))):
             self._keys[key.serial] = key
             wanted.setdefault(queues[key.serial], set()).add(key.unique_key)
-        self._holders |= holders_of(self._tx, wanted)
+        self._holders |= key_holders_of(self._tx, wanted)
 
     def take(self, new: NewTask, lineage: Sequence[int]) -> NewTask:
         """Return a copy of `new` with the `unique_key` of the failed task that it replaces.
@@ -136,7 +136,7 @@ class Move(Struct, frozen=True):
         tx.save("hold_unique_key", self)
 
 
-def moved(tx: Transaction, moving: Sequence[TaskRow]) -> tuple[list[Move], dict[str, str]]:
+def moved_keys(tx: Transaction, moving: Sequence[TaskRow]) -> tuple[list[Move], dict[str, str]]:
     """Plan the transfer of each task's `unique_key` to the queue that the task is moving to.
 
     Each row in `moving` must already name the new queue. Return `(moves, conflicts)`. `conflicts` lists the

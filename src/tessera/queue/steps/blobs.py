@@ -57,13 +57,13 @@ def step_blob(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadSt
 
     The blob is verified against its hash first.
     """
-    blob = find(tx, tasks.task_with_readable_steps(tx, caller, request.task_id).serial, request.sha256)
+    blob = find_blob(tx, tasks.task_with_readable_steps(tx, caller, request.task_id).serial, request.sha256)
     if blob is None:
         raise NotFound("the task has no step output blob with the requested `sha256`")
     return blobs.content_of(tx, as_blob(blob), request.range)
 
 
-def find(tx: Transaction, serial: int, sha256: str) -> StepBlobRow | None:
+def find_blob(tx: Transaction, serial: int, sha256: str) -> StepBlobRow | None:
     """Look up a step output blob by its hash and its task's `serial` (internal id).
 
     Return None if there is no such blob, or if it has expired and is partly deleted.
@@ -75,7 +75,7 @@ def find(tx: Transaction, serial: int, sha256: str) -> StepBlobRow | None:
     return blob if upload is not None and upload.chunks == blobs.chunks_in(blob.size) else None
 
 
-def keep(tx: Transaction, blob: StepBlobRow) -> None:
+def keep_blobs(tx: Transaction, blob: StepBlobRow) -> None:
     """Stop a blob from expiring, because a step now refers to it.
 
     This writes to the store. Call it after all reads, because a Tessera transaction may not read once it has

@@ -129,7 +129,7 @@ class _NewSteps(msgspec.Struct):
                 continue
             known.add(step.key)
             for sha256 in (sha256 for sha256 in step.blobs if (task.serial, sha256) not in used):
-                blob = blobs.find(tx, task.serial, sha256)
+                blob = blobs.find_blob(tx, task.serial, sha256)
                 if blob is None:
                     raise InvalidRequest(
                         f"steps[{index}].blobs: the task does not have the blob {sha256}, or it has expired: "
@@ -162,7 +162,7 @@ class _NewSteps(msgspec.Struct):
             tasks.save(tx, replace(transitions.revised(task), lapse=None))  # progress resets the crash count
             tx.ready(task.queue)  # its worker may now take another crashed task
         for blob in self.used.values():
-            blobs.keep(tx, blob)
+            blobs.keep_blobs(tx, blob)
 
 
 def columns_of(step: NewStep, where: str) -> dict[str, Any]:

@@ -45,7 +45,7 @@ def update_waits(tx: Transaction, runtime: Runtime, caller: Caller, request: Upd
         request = UpdateWaits(request.task_id, request.fencing_token, groups=request.groups)
     limit = None
     if request.await_limit:
-        limit, seconds = lines.next_due(tx, task)
+        limit, seconds = lines.next_call_due(tx, task)
         request = replace(
             request, wake_in=seconds if request.wake_in is None else min(seconds, request.wake_in)
         )

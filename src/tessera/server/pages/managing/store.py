@@ -17,7 +17,7 @@ from tessera.core.models import Model
 from tessera.core.names import APP_DECLARATIONS, APP_SIGNATURES, OCTETS, REFLEXES, TOMBSTONES
 from tessera.core.paging import page_of
 from tessera.data import browsing
-from tessera.monitoring.triage.task_details import word_pattern
+from tessera.monitoring.triage.ui_queries import word_pattern
 from tessera.server.endpoints.blob_routes import SANDBOX, StreamedContent
 from tessera.server.http.request import Pairs
 from tessera.server.http.responses import NO_STORE, Response

@@ -22,7 +22,7 @@ from tessera.core.names import DEFAULT_MAILBOX, ERROR_CAUSE, LANDING_KIND, LITE,
 from tessera.core.states import step_interruption
 from tessera.core.task_addresses import sender_of
 from tessera.data.recall.rows import NamedFileRow
-from tessera.monitoring.triage.task_details import About, about
+from tessera.monitoring.triage.ui_queries import About, about
 from tessera.monitoring.workflows.details import AskDetails, AskHistory, History, history
 from tessera.monitoring.workflows.folding import group
 from tessera.monitoring.workflows.members import Workflow, counts

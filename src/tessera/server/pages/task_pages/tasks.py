@@ -23,8 +23,8 @@ from tessera.core.times.timestamps import parse_time, rfc3339
 from tessera.monitoring.triage.causes import GROUPS_MAX
 from tessera.monitoring.triage.paging import extended, is_short
 from tessera.monitoring.triage.search import count_once, find_top_level
-from tessera.monitoring.triage.task_details import Details, list_details, word_pattern
 from tessera.monitoring.triage.ui_changes import Progress
+from tessera.monitoring.triage.ui_queries import Details, list_details, word_pattern
 from tessera.server.http.responses import Response
 from tessera.server.pages.monitoring.attention import read_agents, totals_by_state
 from tessera.server.pages.page_request import PageRequest, check_query, redirect
