@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 import tessera
+from tessera.claims.claim_next import Pending
 from tessera.claims.models import Claimed, NoTasks, Rejected
-from tessera.claims.reserve_claim import Pending
 from tessera.core.limits import CLAIM_POLLS_MAX, CLAIM_REPLAY_SECONDS
 from tessera.library import Tessera
 from tessera.testing import World

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from tessera.core import compare_and_set
 from tessera.core.errors import VersionConflict
+from tessera.data.records import versions
 
 
 def test_the_next_version() -> None:
     """The first version is 1, and each later one is the expected version plus one."""
-    assert compare_and_set.next_version(None, None, "record") == 1
-    assert compare_and_set.next_version(7, 7, "record") == 8
+    assert versions.next_version(None, None, "record") == 1
+    assert versions.next_version(7, 7, "record") == 8
 
 
 @pytest.mark.parametrize(
@@ -21,5 +21,5 @@ def test_the_next_version() -> None:
 def test_another_version(current: int | None, expected: int | None, words: str) -> None:
     """A wrong expected version is a conflict that reports the current version."""
     with pytest.raises(VersionConflict, match=words) as caught:
-        compare_and_set.next_version(current, expected, "record")
+        versions.next_version(current, expected, "record")
     assert caught.value.extra == {"current_version": current}

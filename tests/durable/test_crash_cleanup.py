@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager, suppress
 import pytest
 
 from tessera.errors import InvalidState, TaskCrashed, TaskFailed
-from tessera.queue.lifecycle.cleanup import cleanup_id
+from tessera.queue.lifecycle.endings import cleanup_id
 from tessera.testing import temporary_store
 
 

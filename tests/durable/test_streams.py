@@ -190,7 +190,7 @@ def test_a_long_stream_keeps_its_beginning_and_its_end(pipeline, monkeypatch):
             context.step("say", context.emit, f"{number:060000}")
         raise tessera.worker.Failed("the traceback is in the same transcript", retry=False)
 
-    monkeypatch.setattr("tessera.queue.transcripts.appender.STREAM_HEAD_BYTES", 3 << 20)
+    monkeypatch.setattr("tessera.queue.transcripts.operations.STREAM_HEAD_BYTES", 3 << 20)
     pipeline.start(flow)
 
     numbers = [

@@ -11,7 +11,7 @@ import pytest
 import tessera
 from tessera.core.errors import InvalidState, NotFound
 from tessera.erasure import tasks
-from tessera.monitoring.alerts import node_role, stored_alerts
+from tessera.monitoring.alerts import stored_alerts
 from tessera.monitoring.alerts.detection import DetectorState, detect
 from tests.erasure.tenants import rows_with
 from tests.monitoring.alerts.rules import EVERYTHING, poll_once
@@ -255,7 +255,7 @@ def test_a_concurrent_poll_for_alerts_does_not_store_the_text_again(harness, sto
     engine = store._transport._engine
     found = engine.read(detect, EVERYTHING, DetectorState(), False)
     store.erase_tasks([task_id])
-    assert engine.submit(node_role.take_role, "node").result()
+    assert engine.submit(stored_alerts.take_role, "node").result()
     assert engine.submit(stored_alerts.save_poll, "node", found).result()
     assert tables_with(harness, "private") == set()
 

@@ -5,8 +5,8 @@ import json
 import pytest
 
 import tessera
-from tessera.data.recall import candidates
-from tessera.search import indexing, item_hits
+from tessera.data.recall import relevance
+from tessera.search import indexing, search
 from tests.claims.workspace_helpers import agents_key, put, set_up_workspace, won
 from tests.mcp.store_urls import url  # noqa: F401
 from tests.search.scene import ANSWERS, FILLER, end_next, fill, finish, refs
@@ -62,8 +62,8 @@ def test_results_match_as_indexed_documents_do(store, output, query):
 
 
 def test_an_old_result_with_a_rare_word_beats_many_with_common_ones(store, monkeypatch):
-    monkeypatch.setattr(item_hits, "_UNINDEXED_CANDIDATES_MAX", 2)
-    monkeypatch.setattr(candidates, "SPARE_CANDIDATES", 1)
+    monkeypatch.setattr(search, "_UNINDEXED_CANDIDATES_MAX", 2)
+    monkeypatch.setattr(relevance, "SPARE_CANDIDATES", 1)
     finish(store, "old", {}, "ERR_LOCKFILE")
     for number in range(8):
         finish(store, f"t{number}", {}, "The nightly build failed")

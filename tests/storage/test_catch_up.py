@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import tessera
-from tessera.data.recall.backfill import NOUNS_PER_CATCH_UP, finish_backfill
+from tessera.data.recall.index import NOUNS_PER_CATCH_UP, finish_backfill
 from tessera.storage.sqlite import migrate
 from tessera.testing import World
 from tests.claims.workspace_helpers import put, set_up_workspace, won

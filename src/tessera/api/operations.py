@@ -221,7 +221,7 @@ _ROWS: tuple[Row, ...] = (
         "/v1/leases/heartbeat-batch", _HOLDER, "heartbeat-batch", urgent=True, idempotent=True,
     ),
     Row(
-        "queue.reclaim.reclaim", "Reclaim", "Lease", "/v1/leases/reclaim",
+        "queue.heartbeat.reclaim", "Reclaim", "Lease", "/v1/leases/reclaim",
         "the key that claimed; if that is revoked or expired, the permissions of `claim`", "work",
         urgent=True, idempotent=True,
     ),
@@ -473,12 +473,13 @@ _ROWS: tuple[Row, ...] = (
         "admin", "tasks doubts", idempotent=True,
     ),
     Row(
-        "queue.steps.blobs.put_step_blob", "PutStepBlob", "Blob", "/v1/tasks/{task_id}/steps/blobs", _HOLDER,
-        "work", status=201, body="bytes", idempotent=True,
+        "queue.steps.recorded_steps.put_step_blob", "PutStepBlob", "Blob", "/v1/tasks/{task_id}/steps/blobs",
+        _HOLDER, "work", status=201, body="bytes", idempotent=True,
     ),
     Row(
-        "queue.steps.blobs.step_blob", "ReadStepBlob", "Content", "/v1/tasks/{task_id}/steps/blobs/{sha256}",
-        _QUEUE, "steps", "GET", header="range", response_body="bytes", shows_steps=True,
+        "queue.steps.recorded_steps.step_blob", "ReadStepBlob", "Content",
+        "/v1/tasks/{task_id}/steps/blobs/{sha256}", _QUEUE, "steps", "GET", header="range",
+        response_body="bytes", shows_steps=True,
     ),
     Row(
         "queue.model_jobs.register_job", "RegisterJob", "Job", "/v1/jobs", _HOLDER, "jobs register",

@@ -31,8 +31,8 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED
 from tessera.core.text import text_sizes
 from tessera.data.files.rows import BlobRow
-from tessera.data.recall import backfill, index
-from tessera.data.records import erased_versions, versions
+from tessera.data.recall import index
+from tessera.data.records import versions
 from tessera.erasure import purging
 from tessera.erasure.models import EraseBlob, ErasedBlob, ErasedKeys, EraseKeys, EraseObjects, EraseRecords
 from tessera.erasure.rows import BlobHolder, BlobUse, EventWithKeys, KeyTotals, VersionToErase
@@ -48,13 +48,13 @@ ERASURE_EVENTS_PAGE: Final = 100  # rewritten per transaction
 class KeyRange(Struct, frozen=True):
     """The keys from `first` up to but excluding `beyond`, in the record store or bucket `place`."""
 
-    kind: erased_versions.Kind
+    kind: versions.Kind
     place: str
     first: str
     beyond: str
 
     @classmethod
-    def of(cls, kind: erased_versions.Kind, place: str, request: EraseKeys) -> KeyRange:
+    def of(cls, kind: versions.Kind, place: str, request: EraseKeys) -> KeyRange:
         """Return the range that a request selects, or raise `InvalidRequest`."""
         if sum(map(bool, (request.key, request.prefix, request.all_keys))) != 1:
             raise InvalidRequest("specify exactly one of key, prefix and all_keys")
@@ -100,7 +100,7 @@ def _erase_record_page(tx: Transaction, runtime: Runtime, caller: Caller, keys: 
     last = {row.key: row.version for row in page}
     heads = versions.latest_numbers(tx, [(store, key) for key in last])
     complete = [key for key, version in last.items() if heads.get((store, key)) == version]
-    is_indexing = backfill.lacks_entries(tx)
+    is_indexing = index.lacks_entries(tx)
     runtime.reach("erase_records.read")
 
     if complete:
@@ -154,7 +154,7 @@ def _erase_object_page(tx: Transaction, runtime: Runtime, caller: Caller, keys: 
         "blob_uses", hashes=json_text(sorted(in_page)), bucket=bucket, limit=len(page) + 1, **keys.bounds
     )
     unused = [blob for blob in uses if not blob.is_shared and blob.versions == in_page[blob.sha256]]
-    is_indexing = backfill.lacks_entries(tx)
+    is_indexing = index.lacks_entries(tx)
     runtime.reach("erase_objects.read")
 
     if complete:
@@ -252,11 +252,11 @@ def _record_erasure(
 ) -> None:
     """Reserve the erased version numbers, log the erasure, and reset the cursors that could hold a key."""
     what = f"{keys.kind}s"
-    erased_versions.save_erased(tx, keys.kind, keys.place, {row.key: row.version for row in page})
+    versions.save_erased(tx, keys.kind, keys.place, {row.key: row.version for row in page})
     caller.record(tx, "removed", what=what, number=len(page), name=keys.place, erased=True)
     tx.save_any("forget_sweep_key", [SimpleNamespace(what=what, name=keys.place, **keys.bounds)])
     if is_indexing:
-        backfill.restart_backfill(tx)
+        index.restart_backfill(tx)
 
 
 class _EventScan(msgspec.Struct, frozen=True):

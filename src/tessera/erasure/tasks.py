@@ -39,15 +39,15 @@ from tessera.monitoring.alerts.details import REMOVED_TEXT, remove_quotes
 from tessera.monitoring.statistics import rollup
 from tessera.monitoring.triage import ui_changes
 from tessera.queue.inbox.rows import InboxRow
-from tessera.queue.lifecycle import cleanup
+from tessera.queue.lifecycle import endings
 from tessera.queue.limits import resources
 from tessera.queue.limits.rows import LimitStateRow
 from tessera.queue.limits.rules import MINUTE_US, recent_starts
 from tessera.queue.rows import TaskRow
 from tessera.queue.state import label_index, removed_tasks, tasks
 from tessera.queue.state.lineages import Lineages
-from tessera.retention import owners, task_deletion
-from tessera.retention.needed_tasks import crashed_originals
+from tessera.retention import task_deletion
+from tessera.retention.removal import crashed_originals
 from tessera.retention.rows import EndedTask
 from tessera.retention.task_deletion import TaskDeletion, serials_of
 from tessera.storage.operations import Operation, ReadStep, VerbStep
@@ -178,7 +178,7 @@ def _selected_batches(
     while rows := label_index.candidates(tx, labels, _ANY_LANE, after, limit, oldest_first=True):
         after = rows[-1].serial
         yield [row.task_id for row in rows if label_text.has_all(row.labels, labels)], after
-    wanted = [owners.LABEL + label for label in labels]
+    wanted = [task_deletion.LABEL + label for label in labels]
     removed = tx.all(
         "removed_with_owners",
         first=wanted[0],
@@ -274,7 +274,7 @@ class _Walk:
         """Return the lineages of the given tasks, except those of which nothing is left."""
         self._read(task_ids)
         removed = task_ids.difference(self.rows)
-        present = (task_ids - removed) | owners.with_remains(self._tx, removed)
+        present = (task_ids - removed) | task_deletion.with_remains(self._tx, removed)
         lineages = {task_id: frozenset([task_id]) for task_id in present}
         seen: set[str] = set()
         while task_ids:
@@ -296,8 +296,10 @@ class _Walk:
         for origin in {self.lineages.origin(row.serial) for row in self.existing(task_ids)}:
             if members := self.lineages.members(origin):
                 yield frozenset(member.task_id for member in members)
-        for link in self._query("removed_retries", task_ids, owners=_owner_names(owners.RETRY, task_ids)):
-            yield frozenset([link.task_id, link.owner.removeprefix(owners.RETRY)])
+        for link in self._query(
+            "removed_retries", task_ids, owners=_owner_names(task_deletion.RETRY, task_ids)
+        ):
+            yield frozenset([link.task_id, link.owner.removeprefix(task_deletion.RETRY)])
 
     def _visit(self, task_ids: Sequence[str]) -> list[str]:
         """Check the given tasks, and return the ids that their direct copies may have."""
@@ -308,11 +310,11 @@ class _Walk:
             "copies_of_tasks",
             task_ids,
             serials=serials_of(row for row in rows if row.children),
-            owners=_owner_names(owners.ANCESTOR, task_ids),
+            owners=_owner_names(task_deletion.ANCESTOR, task_ids),
             limit=self._limit,
         )
         succeeded = {row.task_id for row in rows if row.state == DONE}
-        cleanups = [cleanup.cleanup_id(task_id) for task_id in task_ids if task_id not in succeeded]
+        cleanups = [endings.cleanup_id(task_id) for task_id in task_ids if task_id not in succeeded]
         return cleanups + [row.value for row in copies]
 
     def _check(self, rows: Sequence[EndedTask]) -> None:

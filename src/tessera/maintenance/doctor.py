@@ -11,7 +11,7 @@ from tessera.core.errors import TesseraError
 from tessera.core.limits import BUSY_SECONDS_MAX, HELD_BACK_COUNTED_MAX, REAP_SECONDS_MAX, WAL_BYTES_LARGE
 from tessera.core.runtime import Runtime
 from tessera.core.system.install_hints import how_to_install
-from tessera.data.recall import backfill
+from tessera.data.recall import index
 from tessera.maintenance import health
 from tessera.maintenance.models import Advice, Diagnosis, FileFigures, TimeFigures
 from tessera.monitoring.triage.models import AskFailures
@@ -254,7 +254,7 @@ def content_advice(tx: Transaction, runtime: Runtime) -> list[Advice]:
     advice += [
         Advice("keys", "note", key.summary, key_expiry.REMEDY) for key in key_expiry.in_use(tx, runtime)
     ]
-    if backfill.is_backfill_due(tx):
+    if index.is_backfill_due(tx):
         message = (
             "some records and objects are not fully indexed for search, after an upgrade or a large batch"
         )

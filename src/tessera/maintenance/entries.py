@@ -419,7 +419,7 @@ class RemovedEntry(Model, frozen=True, tag="removed"):
     removed_on: str
     receipts: Annotated[list[RemovedReceipt], Meta(min_length=1)]
     tombstone: Tombstone | None = None
-    owners: list[Annotated[str, Meta(max_length=256)]] | UnsetType = UNSET  # see retention/owners.py
+    owners: list[Annotated[str, Meta(max_length=256)]] | UnsetType = UNSET  # see retention/task_deletion.py
 
 
 class CostEntry(Model, frozen=True, tag="cost"):

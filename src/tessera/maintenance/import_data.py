@@ -26,8 +26,8 @@ from tessera.core.names import TOMBSTONES
 from tessera.core.text.text_sizes import check_text_size
 from tessera.data.files.blobs import Publication, Staged
 from tessera.data.files.rows import BlobRow, BucketRow, ObjectRow
-from tessera.data.recall import file_ends, index
-from tessera.data.records import erased_versions, versions
+from tessera.data.recall import index
+from tessera.data.records import versions
 from tessera.data.records.rows import FeedRow, RecordRow
 from tessera.maintenance.entries import (
     BUILT_IN_BUCKETS,
@@ -55,9 +55,9 @@ class Records:
         given = [(item.store, item.key, item.version) for item in entries if isinstance(item, RecordEntry)]
         names = sorted({(store, key) for store, key, _ in given})
         self._stored_heads = versions.latest_numbers(plan.tx, names) if names else {}
-        self._erased = erased_versions.read_erased(plan.tx, "record", set(names) - self._stored_heads.keys())
+        self._erased = versions.read_erased(plan.tx, "record", set(names) - self._stored_heads.keys())
         hashes = {item.name_hash for item in entries if isinstance(item, ErasedEntry)}
-        self._erased_hashes = erased_versions.read_erased_by_hash(plan.tx, hashes)
+        self._erased_hashes = versions.read_erased_by_hash(plan.tx, hashes)
         stored: list[StoredVersion] = (
             plan.tx.all("stored_versions", versions=json_text(given)) if self._stored_heads else []
         )
@@ -160,7 +160,7 @@ class Objects:
             if (row := tx.one("object_head", bucket=self._buckets[name].bucket, key=key))
         }
         missing = {(entry.bucket, entry.key) for entry in objects} - self._stored_heads.keys()
-        self._erased = erased_versions.read_erased(tx, "object", missing)
+        self._erased = versions.read_erased(tx, "object", missing)
         self._new: dict[_ObjectName, dict[int, ObjectRow]] = {}
         self._blobs: dict[str, BlobRow | None] = {
             sha256: tx.one("blob_named", sha256=sha256)
@@ -265,9 +265,7 @@ class Objects:
                 plan.count_removed("objects", bucket, min(added) - 1)
             stored = Publication(Staged(row.sha256, row.size), self._blobs[row.sha256])
             plan.then(
-                partial(
-                    index.index_object, plan.tx, bucket, row, file_ends.ends_of_publication(plan.tx, stored)
-                )
+                partial(index.index_object, plan.tx, bucket, row, index.ends_of_publication(plan.tx, stored))
             )
         for bucket in sorted(objects):
             plan.add("import_bucket_totals", bucket=bucket, objects=objects[bucket], bytes=sizes[bucket])

@@ -62,7 +62,7 @@ from tessera.monitoring.statistics.rows import UncountedChange
 from tessera.queue.parking import input_schema
 from tessera.queue.rows import TaskRow
 from tessera.queue.state import briefs, removed_tasks, stored_results
-from tessera.queue.steps import blobs, recorded_steps
+from tessera.queue.steps import recorded_steps
 from tessera.queue.steps.models import NewStep
 from tessera.queue.steps.rows import StepBlobRow
 from tessera.retention.receipt_log import ReceiptWriter
@@ -554,7 +554,7 @@ class _Steps:
     def _blob(self, task: TaskRow | ImportedTask, sha256: str) -> StepBlobRow | None:
         blob = self._blobs.get((task.task_id, sha256))
         if blob is None and isinstance(task, TaskRow):
-            return blobs.find_blob(self._plan.tx, task.serial, sha256)
+            return recorded_steps.find_blob(self._plan.tx, task.serial, sha256)
         return blob
 
     def _save(self, task: TaskRow | ImportedTask, blob: StepBlobRow) -> None:

@@ -39,7 +39,7 @@ from tessera.queue.lifecycle import failures
 from tessera.queue.limits import resources, task_groups
 from tessera.queue.parking import input_schema
 from tessera.queue.rows import KeyHolder, PortableColumns, QueueRow, TaskRow
-from tessera.queue.state import briefs, label_index, removed_tasks, tasks, titles, unique_tasks
+from tessera.queue.state import briefs, label_index, new_tasks, removed_tasks, tasks, titles
 from tessera.queue.waits import suspensions
 
 OTHER_TASK: Final = "another task has this id"
@@ -332,7 +332,7 @@ class Tasks:
             if entry.unique_key is not None:
                 keys.setdefault(entry.queue, set()).add(entry.unique_key)
         queues = self._plan.covered(list(keys))
-        return unique_tasks.key_holders_of(self._tx, {queue.queue: keys[queue.name] for queue in queues})
+        return new_tasks.key_holders_of(self._tx, {queue.queue: keys[queue.name] for queue in queues})
 
     def _take_key(self, entry: TaskEntry, row: ImportedTask) -> None:
         if entry.unique_key is None:
@@ -355,11 +355,7 @@ class Tasks:
         if entry.unique_key is None or entry.unique_key_released:
             return False
         holder = self._holders.get((row.queue, entry.unique_key))
-        if (
-            holder is None
-            or holder.task_id == row.task_id
-            or not unique_tasks.holds_key(holder, self._tx.now)
-        ):
+        if holder is None or holder.task_id == row.task_id or not new_tasks.holds_key(holder, self._tx.now):
             return True
         own = KeyHolder(
             entry.unique_key,
@@ -370,7 +366,7 @@ class Tasks:
             row.updated_at,
             _key_held_after_end_us(entry),
         )
-        if unique_tasks.holds_key(own, self._tx.now):
+        if new_tasks.holds_key(own, self._tx.now):
             self._plan.passed_over[f"unique key of {row.task_id}"] = (
                 f"task {holder.task_id} holds it, so both tasks exist: cancel one if it is a duplicate"
             )

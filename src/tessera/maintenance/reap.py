@@ -8,7 +8,7 @@ from tessera.access.grants import Caller, require_admin
 from tessera.core.models import Nothing
 from tessera.core.runtime import Runtime
 from tessera.data.files import blobs
-from tessera.data.recall import backfill
+from tessera.data.recall import index
 from tessera.queue.lifecycle import overdue
 from tessera.queue.models import Reaped
 from tessera.queue.schedules import schedules, slot_clock
@@ -31,8 +31,8 @@ def reap(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) ->
         raise Overdue(*(partial(schedules.process_due_schedules, row.value) for row in due))
     if tx.one("upload_left_behind", now=tx.now) is not None:
         raise Overdue(blobs.sweep)
-    if backfill.is_backfill_due(tx):
-        raise Overdue(backfill.catch_up)
+    if index.is_backfill_due(tx):
+        raise Overdue(index.catch_up)
     if removal.is_due(tx):
         raise Overdue(removal.remove_next)
     runtime.reach("reap.read")

@@ -11,7 +11,7 @@ from msgspec.structs import asdict, fields
 from tessera.access.grants import Caller, require_admin, require_queue_access
 from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import Runtime
-from tessera.queue.limits import lines, task_groups
+from tessera.queue.limits import shared_usage, task_groups
 from tessera.queue.limits.reservations import RESOURCE_LIMITS
 from tessera.queue.models import DefineQueue, QueueConfig, QueueRef
 from tessera.queue.rows import QueueRow
@@ -35,7 +35,9 @@ def define_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
     changes = {name: value for name, value in asdict(request).items() if value is not UNSET}
     after = {**before, **changes}
     calls = (
-        lines.lines_affected_by_pause(tx, [number]) if queue and after["paused"] and not queue.paused else []
+        shared_usage.lines_affected_by_pause(tx, [number])
+        if queue and after["paused"] and not queue.paused
+        else []
     )
     runtime.reach("define_queue.read")
 
@@ -47,7 +49,7 @@ def define_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
     caller.record(tx, "queue_defined", number)
     if after["paused"] != before["paused"]:
         _note_pause(tx, caller, number, after["paused"])
-    lines.call_from_lines(tx, calls)
+    shared_usage.call_from_lines(tx, calls)
     runtime.reach("define_queue.written")
     return _config(after)
 
@@ -90,14 +92,14 @@ def _set_paused(tx: Transaction, runtime: Runtime, caller: Caller, name: str, *,
     queue = tasks.accessible_queue(tx, caller, name)
     (before,) = queue_settings.read(tx, [queue])
     after = {**before, "paused": paused}
-    calls = lines.lines_affected_by_pause(tx, [queue.queue]) if paused and not queue.paused else []
+    calls = shared_usage.lines_affected_by_pause(tx, [queue.queue]) if paused and not queue.paused else []
     runtime.reach("pause_queue.read")
     if paused == queue.paused:
         return _config(after)
 
     queue_settings.save(tx, queue.queue, after)
     _note_pause(tx, caller, queue.queue, paused)
-    lines.call_from_lines(tx, calls)
+    shared_usage.call_from_lines(tx, calls)
     runtime.reach("pause_queue.written")
     return _config(after)
 

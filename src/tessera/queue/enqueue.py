@@ -31,7 +31,7 @@ from tessera.queue.models import (
 )
 from tessera.queue.parking import blocked_tasks
 from tessera.queue.rows import KeyHolder, NamedTask, QueueRow
-from tessera.queue.state import briefs, new_tasks, removed_tasks, tasks, titles, unique_tasks
+from tessera.queue.state import briefs, new_tasks, removed_tasks, tasks, titles
 from tessera.queue.state.transitions import NewTask
 from tessera.storage.port import Transaction
 
@@ -117,7 +117,7 @@ class _BatchState:
         self.replaced = tasks.replacements(tx, failed) if failed else {}
         needed = (self.dependency(each) for spec in specs for each in spec.needs or ()) if failed else ()
         self.failed = {task.serial: task.state for task in needed if task and task.state in FAILED}
-        self.holders = unique_tasks.key_holders(tx, unique) if unique else {}
+        self.holders = new_tasks.key_holders(tx, unique) if unique else {}
         self.added: dict[tuple[int, str], NewTask] = {}  # by queue and unique key
         # authorized queues by (name, kind, effect class)
         self.queues: dict[tuple[str, str, str], QueueRow] = {}
@@ -247,7 +247,7 @@ def authorize(caller: Caller, spec: TaskSpec, workspace_id: str | None) -> None:
 def validate(spec: TaskSpec) -> None:
     """Make the checks of `plan` that need no store."""
     titles.of_task(spec.title, briefs.accepted(spec.brief, "brief"))
-    unique_tasks.validate_uniqueness(spec)
+    new_tasks.validate_uniqueness(spec)
     resources.encode(spec.uses, spec.alone)
     label_text.encode(labels_of(spec))
     if spec.cancel_after_seconds:
@@ -270,7 +270,7 @@ def _planned(
     If a task with the same id or unique key exists, return that task as a `NamedTask`. Nothing needs to be
     inserted in that case.
     """
-    unique_tasks.validate_uniqueness(spec)
+    new_tasks.validate_uniqueness(spec)
     if spec.labels:
         label_text.check_count(spec.labels)
     target = spec.queue, spec.kind, spec.effect_class
@@ -289,7 +289,7 @@ def _planned(
         if added is not None:
             return known.tasks[added.task_id]
         holder = known.holders.get((queue.queue, spec.unique_key))
-        if holder is not None and unique_tasks.holds_key(holder, tx.now):
+        if holder is not None and new_tasks.holds_key(holder, tx.now):
             return NamedTask(holder.serial, holder.task_id, queue.queue, holder.state, queue.name, None)
     has_dependencies = spec.depends_on or spec.needs
     depends_on, pending_deps, mark = _dependencies(caller, spec, known) if has_dependencies else ((), 0, None)
@@ -314,7 +314,7 @@ def _planned(
         return task
     before = 0 if holder is None else holder.serial
     return replace(
-        task, unique_key=spec.unique_key, unique_after=unique_tasks.key_after_end(spec), unique_before=before
+        task, unique_key=spec.unique_key, unique_after=new_tasks.key_after_end(spec), unique_before=before
     )
 
 

@@ -860,7 +860,7 @@ order by r.leaf;
 
 -- name: facts_of_removed
 -- row: Text
--- What retention has recorded about a removed task, in the format of retention/owners.py.
+-- What retention has recorded about a removed task, in the format of retention/task_deletion.py.
 select owner as value from removed_owners where task_id = :task_id;
 
 -- name: removed_tasks_keyed

@@ -24,7 +24,7 @@ from tessera.core.progress import ProgressCallback, ignore_progress
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes
 from tessera.data.recall import plain_text
-from tessera.data.recall.words import indexable
+from tessera.data.recall.terms import indexable
 from tessera.search import previews
 from tessera.search.rows import ItemKey, ItemRow
 from tessera.storage.operations import Operation, PauseStep, ReadStep, VerbStep

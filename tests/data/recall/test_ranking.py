@@ -6,7 +6,7 @@ import pytest
 
 from tessera.core.names import APP_SIGNATURES, TOMBSTONES
 from tessera.core.progress import ignore_progress
-from tessera.data.recall import backfill
+from tessera.data.recall import index
 from tests.data.recall.scenes import TRACEBACK, fail, keys, put
 from tests.support import raw_sql
 
@@ -92,5 +92,5 @@ def test_a_version_matches_with_and_without_its_v(store):
 def test_finishing_the_index_completes_a_large_batch(store):
     put(store, {f"k{n}": f"{'hay ' * 4_000}needle{n} {'hay ' * 4_000}" for n in range(70)})
     assert keys(store, "needle69") == []
-    backfill.finish_backfill(store._transport.engine, ignore_progress)
+    index.finish_backfill(store._transport.engine, ignore_progress)
     assert keys(store, "needle69") == ["k69"]

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from tessera.data.recall import index, relevance, summaries, terms, words
+from tessera.data.recall import index, relevance, summaries, terms
 from tessera.data.recall.relevance import Document, Text
 
 
@@ -68,9 +68,9 @@ def test_a_question_is_stemmed_in_its_language():
 
 
 def test_indexed_words():
-    assert words.indexable("Café 東京都, x") == "cafe 東京 京都 都 x"
-    assert words.indexable("call getUser() now") == "call getuser now get user"
-    assert words.folded("  ÉCOLE\n Straße \uff57\uff49\uff44\uff45 ") == "ecole strasse wide"
+    assert terms.indexable("Café 東京都, x") == "cafe 東京 京都 都 x"
+    assert terms.indexable("call getUser() now") == "call getuser now get user"
+    assert terms.folded("  ÉCOLE\n Straße \uff57\uff49\uff44\uff45 ") == "ecole strasse wide"
 
 
 @given(st.text(max_size=900), st.text(max_size=900), st.integers(1, 40))

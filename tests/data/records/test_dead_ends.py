@@ -8,7 +8,7 @@ import pytest
 import tessera
 from tessera.core.errors import NotFound
 from tessera.core.names import TOMBSTONES
-from tessera.data.recall import candidates, reflexes
+from tessera.data.recall import reflexes, relevance
 from tessera.testing.postgres import database
 from tests.system.cloudflare.databases import Databases
 
@@ -77,7 +77,7 @@ def test_pages_are_full_and_their_cursors_name_no_other_task(limited):
 
 def test_better_matches_in_other_queues_take_no_places(limited, monkeypatch):
     monkeypatch.setattr(reflexes, "CANDIDATES_MIN", 2)
-    monkeypatch.setattr(candidates, "SPARE_CANDIDATES", 0)
+    monkeypatch.setattr(relevance, "SPARE_CANDIDATES", 0)
     found = limited.search_nouns("invoice rejected", limit=2)
     assert {noun.ref for noun in found} == {f"{TOMBSTONES}/a1", f"{TOMBSTONES}/c"}
     for query in ("invoice rejected", "invoise rejectd"):

@@ -6,11 +6,11 @@ from pathlib import Path
 
 from tessera.core.runtime import Runtime
 from tessera.library import Tessera
-from tessera.monitoring.alerts import node_role, stored_alerts
+from tessera.monitoring.alerts import stored_alerts
 from tessera.monitoring.alerts.detection import DetectorState, PollResult, detect
-from tessera.monitoring.alerts.node_role import name_of_this_node
 from tessera.monitoring.alerts.rows import AlertRow
 from tessera.monitoring.alerts.rules_file import Channel, Rule, Rules
+from tessera.monitoring.alerts.stored_alerts import name_of_this_node
 from tests.monitoring.alerts.receiver import SECRET, Receiver
 
 EVERYTHING = Rules(
@@ -37,11 +37,11 @@ def poll_once(store: Tessera, runtime: Runtime) -> list[AlertRow]:
     """Run one alert poll up to the start of delivery, and return the alerts that would be sent."""
     engine = store._transport._engine
     me = name_of_this_node(runtime)
-    assert engine.submit(node_role.take_role, me).result()
+    assert engine.submit(stored_alerts.take_role, me).result()
     assert engine.submit(
         stored_alerts.save_poll, me, engine.read(detect, EVERYTHING, DetectorState(), False)
     ).result()
     found: PollResult = engine.read(detect, EVERYTHING, DetectorState(), False)
     sent = engine.submit(stored_alerts.begin_delivery, me, "desk", found.due["desk"], found.messages).result()
-    engine.submit(node_role.leave_role, me).result()
+    engine.submit(stored_alerts.leave_role, me).result()
     return [delivery.alert for delivery in sent]

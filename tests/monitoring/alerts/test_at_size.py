@@ -11,7 +11,7 @@ import pytest
 import tessera
 from tessera.core.runtime import real_runtime
 from tessera.library import Tessera
-from tessera.monitoring.alerts import node_role, stored_alerts
+from tessera.monitoring.alerts import stored_alerts
 from tessera.monitoring.alerts.detection import DetectorState, PollResult, detect
 from tessera.storage import catalogue, dialects
 from tests.monitoring.alerts.polling import fail_with, park_with
@@ -47,9 +47,9 @@ class Sender:
 
     def __init__(self, store: Tessera) -> None:
         self._engine = store._transport._engine
-        self._me = node_role.name_of_this_node(real_runtime())
+        self._me = stored_alerts.name_of_this_node(real_runtime())
         self._known = DetectorState()
-        assert self._write(node_role.take_role, self._me)
+        assert self._write(stored_alerts.take_role, self._me)
 
     def deliver(self) -> list[stored_alerts.Delivery]:
         """Save new alerts, and record the delivery of everything that is due."""

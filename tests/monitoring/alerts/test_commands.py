@@ -23,7 +23,7 @@ def test_the_service_does_not_import_the_notifier() -> None:
     """Importing the service does not import the notifier or Apprise."""
     code = (
         "import sys, tessera.opening, tessera.server.lifecycle\n"
-        "assert not {'apprise', 'tessera.monitoring.alerts.quiet_hours', "
+        "assert not {'apprise', 'tessera.monitoring.alerts.rules_file', "
         "'tessera.monitoring.alerts.notifier'} & set(sys.modules)"
     )
     subprocess.run([sys.executable, "-c", code], check=True)

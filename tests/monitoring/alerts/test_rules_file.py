@@ -10,9 +10,8 @@ import pytest
 from tessera.core.errors import InvalidRequest
 from tessera.core.times.timestamps import instant_us
 from tessera.monitoring.alerts.detection import due_by_channel
-from tessera.monitoring.alerts.quiet_hours import daily_hours, time_zone
 from tessera.monitoring.alerts.rows import AlertMessageRow, AlertRow
-from tessera.monitoring.alerts.rules_file import read_rules
+from tessera.monitoring.alerts.rules_file import daily_hours, read_rules, time_zone
 from tests.monitoring.alerts.receiver import SECRET
 
 GUIDE = Path(__file__).parents[3] / "docs" / "guides" / "alerts.md"

@@ -8,7 +8,7 @@ import pytest
 import tessera
 from tessera.core.errors import StaleLease
 from tessera.core.task_addresses import ORIGIN, origin_of
-from tessera.queue.lifecycle import cleanup
+from tessera.queue.lifecycle import endings
 from tests.queue.addresses.conftest import on_every_engine
 from tests.system.cloudflare.production import is_write, production
 
@@ -181,8 +181,8 @@ def test_a_durable_part_is_cleaned_up_and_its_clean_up_is_not_a_part(team):
     team.store.cancel("earlier", "Too slow.")
     team.store.cancel("t", "Not needed.")
 
-    assert [team.state(cleanup.cleanup_id(task_id)) for task_id in ("earlier", "part")] == ["ready", "ready"]
-    assert team.store.steps(cleanup.cleanup_id("part")).steps[-1].output["reason"] == part_of("t")
+    assert [team.state(endings.cleanup_id(task_id)) for task_id in ("earlier", "part")] == ["ready", "ready"]
+    assert team.store.steps(endings.cleanup_id("part")).steps[-1].output["reason"] == part_of("t")
 
 
 def test_a_schedule_that_replaces_its_task_cancels_the_parts(team):

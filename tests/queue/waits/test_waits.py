@@ -9,7 +9,7 @@ import pytest
 
 import tessera
 from tessera.errors import Forbidden, InvalidRequest, InvalidState, NotFound, StaleLease
-from tessera.queue.lifecycle.cleanup import cleanup_id
+from tessera.queue.lifecycle.endings import cleanup_id
 from tests.queue.waits.family import Family, asking
 from tests.support.harness import LAPSE
 from tests.support.long_runs import LONG

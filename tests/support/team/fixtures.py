@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tessera.retention import needed_tasks
+from tessera.retention import removal
 from tests.support.team import forking
 from tests.support.team.cli_runner import InProcess
 from tests.support.team.project import IDENTITY, Project
@@ -29,7 +29,7 @@ def fork_python() -> Iterator[None]:
 @pytest.fixture
 def old_retention(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let retention remove the earlier rounds of an unfinished task, as version 0.5 does."""
-    monkeypatch.setattr(needed_tasks, "_continued_in_later_round", lambda *_: set())
+    monkeypatch.setattr(removal, "_continued_in_later_round", lambda *_: set())
 
 
 @pytest.fixture

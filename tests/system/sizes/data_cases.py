@@ -11,7 +11,7 @@ from tessera.claims.models import ACCOUNTS_PER_ROLE_MAX, CAPABILITIES_MAX, ROLES
 from tessera.claims.recover_claims import CLAIMS_PER_RECOVERY_MAX
 from tessera.core import limits
 from tessera.library import Tessera
-from tessera.monitoring.alerts import node_role, stored_alerts
+from tessera.monitoring.alerts import stored_alerts
 from tessera.monitoring.alerts.detection import DetectorState, detect
 from tessera.monitoring.alerts.rules_file import Channel, Rule, Rules
 from tessera.testing import temporary_store
@@ -246,7 +246,7 @@ def _deliver_alerts(
     engine = fixture.store.door._engine
     rule = Rule(about, (fixture.queue,), ("desk",), None, 0, None)
     rules = Rules("alerts.toml", {"desk": Channel("desk")}, (rule,), None)
-    assert engine.submit(node_role.take_role, "node").result()
+    assert engine.submit(stored_alerts.take_role, "node").result()
     messages: list[stored_alerts.Delivery] = []
     while True:
         found = engine.read(detect, rules, known, False)

@@ -214,7 +214,7 @@ def upgrade_store(url: str) -> None:
     Example:
       tessera upgrade-store
     """
-    from tessera.data.recall import backfill
+    from tessera.data.recall import index
     from tessera.opening import LocalTransport, existing
     from tessera.search import indexing
     from tessera.storage.operations import run_steps
@@ -222,7 +222,7 @@ def upgrade_store(url: str) -> None:
     existing(url)
     with tessera.open(url) as store, progress() as on_progress:
         if isinstance(store._transport, LocalTransport):  # a service completes its own index
-            backfill.finish_backfill(store._transport.engine, on_progress)
+            index.finish_backfill(store._transport.engine, on_progress)
             run_steps(indexing.catch_up(on_progress), store._transport.engine, None)
     click.echo("The store is up to date.")
 

@@ -13,8 +13,8 @@ from tessera.core.limits import SECOND_US
 from tessera.core.times.timestamps import format_duration, moment
 
 if TYPE_CHECKING:  # importing these at run time would slow down every other command
+    from tessera.monitoring.alerts.channels import Trial
     from tessera.monitoring.alerts.rules_file import Rules
-    from tessera.monitoring.alerts.trial_messages import Trial
 
 
 class RuleShown(Struct, frozen=True):

@@ -103,8 +103,8 @@ def test(emit: Any, file: str, channels: tuple[str, ...]) -> None:
     """
     from tessera.cli.monitoring.alert_views import Trials
     from tessera.core.runtime import real_runtime
+    from tessera.monitoring.alerts.channels import trials
     from tessera.monitoring.alerts.rules_file import read_rules
-    from tessera.monitoring.alerts.trial_messages import trials
 
     rules = read_rules(file)
     if unknown := [name for name in channels if name not in rules.channels]:

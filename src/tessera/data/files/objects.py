@@ -10,7 +10,7 @@ from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from tessera.access.grants import Caller, require_store_scope
-from tessera.core import compare_and_set, paging
+from tessera.core import paging
 from tessera.core.errors import NotFound
 from tessera.core.limits import DESCRIPTION_BYTES_MAX
 from tessera.core.models import ListNames
@@ -34,8 +34,8 @@ from tessera.data.files.models import (
     Versions,
 )
 from tessera.data.files.rows import BucketRow, ObjectRow
-from tessera.data.recall import file_ends, index
-from tessera.data.records import erased_versions
+from tessera.data.recall import index
+from tessera.data.records import versions
 from tessera.storage.port import Transaction
 
 
@@ -91,7 +91,7 @@ def publish_object(tx: Transaction, runtime: Runtime, caller: Caller, request: S
     bucket = require_bucket(tx, put.bucket)
     head, number = check_version(tx, bucket, put.key, put.expected_version)
     publication = blobs.prepare(tx, staged)
-    ends = file_ends.ends_of_publication(tx, publication)
+    ends = index.ends_of_publication(tx, publication)
     version = ObjectRow(
         key=put.key,
         version=number,
@@ -194,10 +194,10 @@ def check_version(
     """
     head: ObjectRow | None = tx.one("object_head", bucket=bucket.bucket, key=key)
     if head is not None:
-        return head, compare_and_set.next_version(head.version, expected, "object")
+        return head, versions.next_version(head.version, expected, "object")
     name = bucket.name, key
-    erased = erased_versions.read_erased(tx, "object", [name]).get(name, 0)
-    return None, compare_and_set.next_version(None, expected, "object", erased)
+    erased = versions.read_erased(tx, "object", [name]).get(name, 0)
+    return None, versions.next_version(None, expected, "object", erased)
 
 
 def require_version(tx: Transaction, bucket: BucketRow, key: str, version: int | None) -> ObjectRow:

@@ -18,7 +18,7 @@ from tessera.core.credentials.redaction import MARK, is_suspect, redact
 from tessera.core.documents import lenient
 from tessera.core.limits import NOUN_TEXT_BYTES_MAX
 from tessera.core.text.text_decoding import decoded_with_replacements
-from tessera.data.recall import file_ends, plain_text, words
+from tessera.data.recall import index, plain_text, terms
 from tessera.data.recall.plain_text import ExtractedText
 from tessera.data.recall.rows import NounRow
 from tessera.storage.port import Transaction
@@ -53,7 +53,7 @@ def _json_of(tx: Transaction, row: NounRow) -> str:
     if not row.in_bucket:
         record = tx.one("record_bytes", store=row.place, key=row.key)
         return "" if record is None else record.bytes.decode(errors="replace")
-    data = file_ends.ends_of_blob(tx, row.sha256) if row.size <= NOUN_TEXT_BYTES_MAX else b""
+    data = index.ends_of_blob(tx, row.sha256) if row.size <= NOUN_TEXT_BYTES_MAX else b""
     text = decoded_with_replacements(data)
     return text if lenient.decode(text, object) else ""
 
@@ -71,7 +71,7 @@ def locate(content: bytes, passage: str) -> int:
     verbatim = content.find(_as_stored(content, passage))
     if verbatim >= 0:
         return verbatim
-    stored = (_as_stored(content, word) for word in dict.fromkeys(words.split(passage)))
+    stored = (_as_stored(content, word) for word in dict.fromkeys(terms.split(passage)))
     present = [word for word in stored if word in content]
     if not present:
         return 0

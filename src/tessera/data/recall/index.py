@@ -8,13 +8,17 @@ line. A reflex starts with its normalized trigger, for exact matches. A dead tas
 error. Its input must be the last line, because that is the line which every version's retention removes. A
 tab separates the input's title from its body.
 
+Entries are missing after an upgrade from a version without search. They are incomplete if version 0.6 or
+older wrote them, or if they were part of a very large batch.
+
 Why: docs/decisions/files-and-search.md#one-index-for-records-and-objects
 """
 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, Final
 
 import msgspec
@@ -23,15 +27,25 @@ from tessera.core import text_tasks
 from tessera.core.canonical_json import json_text
 from tessera.core.documents import lenient
 from tessera.core.error_causes import error_summary
-from tessera.core.limits import BATCH_BYTES_MAX, NOUN_TEXT_BYTES_MAX, TRIGGER_CHARS_MAX
+from tessera.core.limits import (
+    BATCH_BYTES_MAX,
+    CHUNK_BYTES_MAX,
+    NOUN_TEXT_BYTES_MAX,
+    RECORD_BYTES_MAX,
+    TRIGGER_CHARS_MAX,
+)
 from tessera.core.names import REFLEXES, TOMBSTONES
-from tessera.data.files.rows import ObjectRow
+from tessera.core.progress import ProgressCallback
+from tessera.core.runtime import Runtime
+from tessera.core.text import text_sizes
+from tessera.data.files.blobs import Publication
+from tessera.data.files.rows import BlobRow, BucketRow, ChunkRow, ObjectRow
 from tessera.data.recall import plain_text
 from tessera.data.recall.plain_text import cut, line
-from tessera.data.recall.rows import BriefStart, NounKeys, NounRow
-from tessera.data.recall.words import folded, indexable, normalized, spaced
+from tessera.data.recall.rows import BriefStart, NounKeys, NounRow, SliceRow, UnindexedRow
+from tessera.data.recall.terms import folded, indexable, normalized, spaced
 from tessera.data.records.rows import RecordRow
-from tessera.storage.port import Transaction
+from tessera.storage.port import Engine, Transaction
 
 # Ends the text of a complete entry. `backfill.py` finds and rebuilds the entries that lack it.
 _COMPLETE: Final = "\n"
@@ -43,6 +57,10 @@ DEAD_END = 1
 BRIEF_BYTES_READ: Final = 32 << 10
 _INPUT_CHARS_MAX: Final = 2_000
 _INDEX_ENTRY_BYTES_MAX: Final = 2_600  # PostgreSQL rejects longer values in an ordinary index
+NOUNS_PER_CATCH_UP: Final = 50  # items indexed per transaction
+CATCH_UP_BYTES_MAX: Final = 1 << 20  # total size of those items, not counting the first
+_END_BYTES: Final = NOUN_TEXT_BYTES_MAX // 2
+_GAP: Final = b"\n" * 4  # four bytes keep UTF-16 and UTF-32 aligned
 
 
 def index_record(
@@ -210,3 +228,131 @@ def wordings(text: str) -> set[str]:
 def without_input(dead_end: str) -> str:
     """Return a dead task's text without its last line, which is the task's input."""
     return dead_end[: dead_end.rfind("\n") + 1]
+
+
+def is_backfill_due(tx: Transaction) -> bool:
+    """Return True if any entry of the search index is missing or incomplete."""
+    return lacks_entries(tx) or bool(tx.all("incomplete_nouns", limit=1))
+
+
+def lacks_entries(tx: Transaction) -> bool:
+    """Return True if the search index still lacks data that a version without search stored."""
+    return tx.one("catch_up_from") is not None
+
+
+def restart_backfill(tx: Transaction) -> None:
+    """Forget the key at which the backfill continues. It then skips what it has already indexed."""
+    _save_progress(tx, IN_STORE, "", "")
+
+
+def finish_backfill(engine: Engine, on_progress: ProgressCallback) -> None:
+    """Index everything that is missing or incomplete, without running any other maintenance."""
+    while engine.read(lambda tx, _: is_backfill_due(tx)):
+        done, total = engine.read(lambda tx, _: tx.all("backfill_progress"))
+        on_progress("Indexing for search", done.value, total.value)
+        engine.submit(catch_up).result()
+
+
+def catch_up(tx: Transaction, runtime: Runtime) -> int:
+    """Index one batch of missing entries, or else of incomplete ones.
+
+    Always return 0. Maintenance jobs return the number of tasks that they changed, and this job changes none.
+    """
+    position = tx.one("catch_up_from")
+    writes = _complete(tx) if position is None else _add_missing(tx, position.value)
+    runtime.reach("catch_up.read")
+
+    for write in writes:
+        write()
+    runtime.reach("catch_up.written")
+    return 0
+
+
+def _add_missing(tx: Transaction, position: str) -> list[Callable[[], None]]:
+    home, place, key = msgspec.json.decode(position, type=tuple[int, str, str])
+    batch = _batch(tx, "objects_left" if home == IN_BUCKET else "records_left", place=place, key=key)
+    if batch:
+        advance = partial(_save_progress, tx, home, batch[-1].place, batch[-1].key)
+    elif home == IN_STORE:
+        advance = partial(_save_progress, tx, IN_BUCKET, "", "")
+    else:
+        advance = partial(tx.write, "end_catch_up")
+    return [*(_prepare(tx, pending) for pending in batch), advance]
+
+
+def _complete(tx: Transaction) -> list[Callable[[], None]]:
+    batch = _batch(tx, "incomplete_nouns")
+    # This conflicts with a concurrent write or erasure, which the old text must not undo.
+    marks = [partial(tx.save, "complete_noun", pending) for pending in batch]
+    return [*marks, *(_prepare(tx, pending) for pending in batch)]
+
+
+def _batch(tx: Transaction, statement: str, **position: str) -> list[UnindexedRow]:
+    found: list[UnindexedRow] = tx.all(statement, limit=NOUNS_PER_CATCH_UP, **position)
+    return found[: text_sizes.fitting((pending.size for pending in found), CATCH_UP_BYTES_MAX)]
+
+
+def _prepare(tx: Transaction, pending: UnindexedRow) -> Callable[[], None]:
+    """Read a record or file, and return a function that indexes it. `verify` reports one that is missing."""
+    write = _prepare_object(tx, pending) if pending.in_bucket else _prepare_record(tx, pending)
+    return write or (lambda: None)
+
+
+def _prepare_record(tx: Transaction, pending: UnindexedRow) -> Callable[[], None] | None:
+    params = dict(store=pending.place, key=pending.key, version=pending.version)
+    # Read bytes rather than text, so that a damaged record cannot make the read fail.
+    row: SliceRow | None = tx.one("record_slice", **params, first=0, length=RECORD_BYTES_MAX)
+    if row is None:
+        return None
+    brief = brief_beginning(tx, pending.key) if pending.place == TOMBSTONES else ""
+    return partial(index_value, tx, pending.place, pending.key, pending.version, row.bytes, brief)
+
+
+def _prepare_object(tx: Transaction, pending: UnindexedRow) -> Callable[[], None] | None:
+    bucket: BucketRow = tx.one("bucket_named", name=pending.place)
+    row: ObjectRow | None = tx.one(
+        "object_version", bucket=bucket.bucket, key=pending.key, version=pending.version
+    )
+    if row is None:
+        return None
+    return partial(index_object, tx, pending.place, row, ends_of_blob(tx, row.sha256))
+
+
+def _save_progress(tx: Transaction, home: int, place: str, key: str) -> None:
+    tx.write("set_meta", name="catch_up", value=json_text([home, place, key]))
+
+
+def ends_of_publication(tx: Transaction, publication: Publication) -> bytes:
+    """Read the ends of a file that is being stored."""
+    known = None if publication.known is None else publication.known.upload
+    return _ends(tx, publication.staged.upload or known, publication.staged.size)
+
+
+def ends_of_blob(tx: Transaction, sha256: str) -> bytes:
+    """Read the ends of a stored file, without verifying it. A missing file is empty."""
+    blob: BlobRow | None = tx.one("blob_named", sha256=sha256)
+    return b"" if blob is None else _ends(tx, blob.upload, blob.size)
+
+
+def offset_in_file(offset: int, size: int) -> int:
+    """Convert an offset in a file's ends to an offset in the file, which has `size` bytes."""
+    if size <= NOUN_TEXT_BYTES_MAX or offset < _END_BYTES:
+        return offset
+    return size - NOUN_TEXT_BYTES_MAX - len(_GAP) + offset
+
+
+def _ends(tx: Transaction, upload: str | None, size: int) -> bytes:
+    if size <= NOUN_TEXT_BYTES_MAX:
+        return _range(tx, upload, 0, size)
+    return _range(tx, upload, 0, _END_BYTES) + _GAP + _range(tx, upload, size - _END_BYTES, size)
+
+
+def _range(tx: Transaction, upload: str | None, start: int, end: int) -> bytes:
+    data = b""
+    while (at := start + len(data)) < end:
+        chunk, first = divmod(at, CHUNK_BYTES_MAX)
+        row: ChunkRow | None = tx.one("chunk_slice", upload=upload, chunk=chunk, first=first, length=end - at)
+        if row is None or not row.bytes:  # the file is damaged
+            break
+        data += row.bytes
+    return data

@@ -16,7 +16,8 @@ from tessera.core.documents import lenient
 from tessera.core.names import REFLEXES, TOMBSTONES
 from tessera.core.runtime import Runtime
 from tessera.data.files.rows import ChunkRow
-from tessera.data.recall import candidates, index, similarity, words
+from tessera.data.recall import index, relevance, similarity
+from tessera.data.recall import terms as words
 from tessera.data.recall.index import DEAD_END, STEP
 from tessera.data.recall.models import DeadEnd, MatchReflex, Recalled, ReflexMatch
 from tessera.data.recall.rows import ReflexRow
@@ -55,7 +56,7 @@ def _similar(
 ) -> dict[str, float]:
     """Score the reflexes, or else the dead tasks, that the indexes propose. Return the scores by key."""
     scope = dict(warns=warns, queues=dead_ends.queues_of(caller) if warns else None)
-    terms = candidates.weighed_in_index(tx, "find_reflex_counts", terms, **scope)
+    terms = relevance.weighed_in_index(tx, "find_reflex_counts", terms, **scope)
     rows = _candidates(tx, terms, limit=max(request.limit, CANDIDATES_MIN), **scope)
     if not rows:
         return {}
@@ -71,7 +72,7 @@ def _candidates(tx: Transaction, terms: Sequence[Term], **scope: object) -> set[
     """Search by the words that the index has, and by the trigrams of the others."""
     rows: set[ReflexRow] = set()
     if any(term.is_known for term in terms):
-        rows.update(tx.all("find_reflexes", terms=candidates.any_of(terms), **scope))
+        rows.update(tx.all("find_reflexes", terms=relevance.any_of(terms), **scope))
     misspelt = [term.written for term in terms if term.role is Role.WORD and not term.is_known]
     trigrams = dict.fromkeys(word[at : at + 3] for word in misspelt for at in range(len(word) - 2))
     if 0 < len(trigrams) <= TRIGRAMS_MAX:

@@ -19,7 +19,7 @@ from tessera.core.text import text_sizes
 from tessera.core.times.timestamps import rfc3339
 from tessera.data.files import blobs, objects
 from tessera.data.files.rows import BucketRow, ChunkRow, ObjectRow
-from tessera.data.recall import candidates, excerpts, file_ends, relevance, summaries
+from tessera.data.recall import excerpts, index, relevance, summaries
 from tessera.data.recall.index import IN_BUCKET, IN_STORE
 from tessera.data.recall.models import (
     Noun,
@@ -33,8 +33,7 @@ from tessera.data.recall.models import (
 )
 from tessera.data.recall.relevance import Document, Ranked, Text
 from tessera.data.recall.rows import FoundNoun, SliceRow
-from tessera.data.recall.terms import Role, Term, as_prefixes, parse
-from tessera.data.recall.words import folded
+from tessera.data.recall.terms import Role, Term, as_prefixes, folded, parse
 from tessera.data.records import dead_ends
 from tessera.data.records.rows import RecordHeadRow
 from tessera.storage.port import Transaction
@@ -148,10 +147,10 @@ def _named_by_stop_word(
 
 
 def _search(tx: Transaction, caller: Caller, request: SearchNouns, terms: Sequence[Term]) -> list[NounScent]:
-    terms = candidates.weighed_in_index(tx, "find_noun_counts", terms, queues=dead_ends.queues_of(caller))
+    terms = relevance.weighed_in_index(tx, "find_noun_counts", terms, queues=dead_ends.queues_of(caller))
     if not any(term.is_known for term in terms):
         return []
-    rows = candidates.find_candidates(tx, caller, request, terms)
+    rows = relevance.find_candidates(tx, caller, request, terms)
     ranked = relevance.rank(terms, [Document(Text(f"{row.title} {row.key}"), Text(row.text)) for row in rows])
     if request.store is None:
         ranked = _knowledge_first(rows, _one_per_cause(rows, ranked))
@@ -209,8 +208,8 @@ def _result(tx: Transaction, row: FoundNoun, terms: Sequence[Term], score: float
 def _offset(tx: Transaction, row: FoundNoun, passage: str) -> int:
     """Return the byte offset of a passage in the stored record or file."""
     if row.in_bucket:
-        ends = file_ends.ends_of_blob(tx, row.sha256)
-        return file_ends.offset_in_file(excerpts.locate(ends, passage), row.size)
+        ends = index.ends_of_blob(tx, row.sha256)
+        return index.offset_in_file(excerpts.locate(ends, passage), row.size)
     value: ChunkRow | None = tx.one("record_bytes", store=row.place, key=row.key)
     return 0 if value is None else excerpts.locate(value.bytes, passage)
 

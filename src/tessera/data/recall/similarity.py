@@ -12,7 +12,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from tessera.data.recall import terms, words
+from tessera.data.recall import terms
+from tessera.data.recall import terms as words
 from tessera.data.recall.relevance import Text, bounded_weight
 from tessera.data.recall.terms import ROUTINE_WORDS, Role, Term, parse, without_frames
 

@@ -10,7 +10,8 @@ from typing import Final
 
 from msgspec import Struct
 
-from tessera.data.recall import relevance, words
+from tessera.data.recall import relevance
+from tessera.data.recall import terms as words
 from tessera.data.recall.plain_text import cut
 from tessera.data.recall.relevance import Text
 from tessera.data.recall.terms import Term, meaningful

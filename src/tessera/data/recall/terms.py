@@ -1,4 +1,11 @@
-"""Turn a query into search terms. Any text is a valid query, and nothing in it is an operator.
+"""Turn texts into the words that the search index stores, and queries into terms that match them.
+
+Case, accents and character width are normalized. An identifier such as `getUserProfile` also yields its
+parts. Some writing systems, such as Chinese, have no spaces between words. Such text is split into
+overlapping character pairs (bigrams), so that a query can match any part of it.
+
+SQLite's trigram tokenizer is not used for such text: its index is three times larger, and it cannot match
+two-character words.
 
 The index stores words as they were written, and only queries are stemmed. So an index stays valid when the
 stemmer changes, and a document needs no language.
@@ -6,6 +13,7 @@ stemmer changes, and a document needs no language.
 
 from __future__ import annotations
 
+import os
 import re
 import unicodedata
 from collections import Counter
@@ -17,8 +25,17 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from tessera.data.recall import words
-
+# Scripts without spaces between words: Thai, Lao, Tibetan, Burmese, Khmer, kana and Han.
+_UNSEPARATED: Final = (
+    "\u0e00-\u0eff\u0f00-\u0fff\u1000-\u109f\u1780-\u17ff\u3005-\u3007\u3040-\u30ff\u31f0-\u31ff"
+    "\u3400-\u4dbf\u4e00-\u9fff\uf900-\ufaff\U00020000-\U0003ffff"
+)
+_ACCENTS = re.compile("[\u0300-\u036f]")
+_CONTROLS = re.compile(r"[\x00-\x1f\x7f]")
+# A capital that starts a later part of an identifier: the S of `httpServer` and `HTTPServer`, but not `URLs`.
+_HUMP = re.compile(r"[A-Z](?:(?<=[a-z].)|(?<=[A-Z0-9].)(?=[a-z]{2}))")
+_SENTENCE_END = re.compile("\n|[.!?\u061f\u0964] |[\u3002\uff01\uff1f]")
+WORD_CHARS_MAX: Final = 64  # a longer word is probably encoded data
 TERMS_MAX: Final = 256  # a longer query loses its middle, because a traceback ends with its error
 _COMPOUND_WORDS_MAX: Final = 8
 # Stack frames have most of a pasted error's words, but little of its meaning.
@@ -105,6 +122,84 @@ ROUTINE_WORDS: Final = frozenset(
 )
 
 
+class _Separators(dict[int, int]):
+    """A table for `str.translate` that replaces everything but letters, marks and digits with spaces."""
+
+    def __missing__(self, code: int) -> int:
+        self[code] = code if unicodedata.category(chr(code))[0] in "LMN" else ord(" ")
+        return self[code]
+
+
+_SEPARATORS: Final = _Separators()
+
+
+@cache  # compiled lazily: the pattern is slow to compile and ASCII does not need it
+def unseparated_run() -> re.Pattern[str]:
+    """Return a pattern that captures a run of characters from scripts without spaces."""
+    return re.compile(f"([{_UNSEPARATED}]+)")
+
+
+def split(text: str) -> list[str]:
+    """Split text at spaces and punctuation, without normalizing it."""
+    return text.translate(_SEPARATORS).split()
+
+
+def indexable(text: str) -> str:
+    """Return the words of a text as the index receives them."""
+    return " ".join(of_text(text))
+
+
+def of_text(text: str) -> list[str]:
+    """Return the normalized words of a text.
+
+    The parts of identifiers come last, so that they do not interrupt phrases.
+    """
+    if _HUMP.search(text):
+        identifiers = [word for word in filter(_HUMP.search, split(text)) if len(word) <= WORD_CHARS_MAX]
+        text = f"{text} {spaced(' '.join(identifiers))}"
+    text = normalized(text).translate(_SEPARATORS)
+    if not text.isascii():
+        text = unseparated_run().sub(lambda run: f" {' '.join(bigrams(run[0]))} {run[0][-1]} ", text)
+    return text.split()
+
+
+def spaced(text: str) -> str:
+    """Put spaces between the parts of camel-case identifiers."""
+    return _HUMP.sub(lambda hump: f" {hump[0]}", text)
+
+
+def folded(text: str) -> str:
+    """Normalize text for comparison. Each run of whitespace or control characters becomes one space."""
+    plain = normalized(text)
+    return " ".join((plain if plain.isprintable() else _CONTROLS.sub(" ", plain)).split())
+
+
+def normalized(text: str) -> str:
+    """Normalize case, accents and width. Korean syllables are recomposed and stay intact."""
+    if text.isascii():
+        return text.lower()
+    bare = _ACCENTS.sub("", unicodedata.normalize("NFKD", text))
+    return unicodedata.normalize("NFKC", bare.casefold())
+
+
+def common_start(texts: Sequence[str]) -> str:
+    """Return the characters that all texts start with."""
+    return os.path.commonprefix(texts)  # noqa: RUF071 - these are not paths
+
+
+def bigrams(run: str) -> list[str]:
+    """Return the overlapping character pairs of a run, or its only character."""
+    return [run[index : index + 2] for index in range(len(run) - 1)] or [run]
+
+
+def sentences(text: str) -> list[str]:
+    """Split text after each sentence and line. Joining the result gives the text again."""
+    starts = [0, *(end.end() for end in _SENTENCE_END.finditer(text))]
+    return [
+        text[start:end] for start, end in zip(starts, [*starts[1:], len(text)], strict=True) if start < end
+    ]
+
+
 class Role(Enum):
     """What a term contributes to a match."""
 
@@ -142,13 +237,13 @@ class Term(Struct, frozen=True, dict=True, cache_hash=True):
     @cached_property
     def root(self) -> str:
         """The letters that every form starts with, which rule out most texts in one comparison."""
-        return words.common_start(self.forms).partition(" ")[0].removesuffix("*")
+        return common_start(self.forms).partition(" ")[0].removesuffix("*")
 
 
 def parse(query: str) -> list[Term]:
     """Return the distinct terms of a query, in order."""
     query = unicodedata.normalize("NFKC", query)
-    language = _language_of_text(set(words.of_text(query)))
+    language = _language_of_text(set(of_text(query)))
     if query.isupper() and " " in query:  # emphasis, rather than acronyms
         query = query.lower()
     found = {term.forms: replace(term, stress=_FRAME_STRESS) for term in _of_text(query, language)}
@@ -199,42 +294,42 @@ def _as_version(term: Term, chunk: str) -> Term:
 
 def _of_chunk(chunk: str, language: str) -> Iterator[Term]:
     """Yield the terms of text without spaces, such as `retries`, `src/main.py` or a Chinese sentence."""
-    runs = [chunk] if chunk.isascii() else words.unseparated_run().split(chunk)
+    runs = [chunk] if chunk.isascii() else unseparated_run().split(chunk)
     for place, run in enumerate(runs):
-        pieces = words.split(run)
+        pieces = split(run)
         if place % 2:
             for piece in pieces:
-                pairs = words.bigrams(piece)
+                pairs = bigrams(piece)
                 yield from (Term(pair, (pair if len(pair) > 1 else f"{pair}*",)) for pair in pairs)
                 yield from _phrase(pairs)
             continue
         for piece in pieces:
             yield from _of_identifier(piece, language)
         if "'" not in run.strip("'") and "\u2019" not in run:  # `don't` is not a compound
-            yield from _phrase(words.split(words.normalized(run)))
+            yield from _phrase(split(normalized(run)))
 
 
 def _phrase(parts: Sequence[str]) -> Iterator[Term]:
-    if 1 < len(parts) <= _COMPOUND_WORDS_MAX and max(map(len, parts)) <= words.WORD_CHARS_MAX:
+    if 1 < len(parts) <= _COMPOUND_WORDS_MAX and max(map(len, parts)) <= WORD_CHARS_MAX:
         phrase = " ".join(parts)
         yield Term(phrase, (phrase,), Role.COMPOUND)
 
 
 def _of_identifier(identifier: str, language: str) -> Iterator[Term]:
-    whole = words.normalized(identifier)
-    if len(whole) > words.WORD_CHARS_MAX:
-        prefix = f"{whole[: words.WORD_CHARS_MAX]}*"
+    whole = normalized(identifier)
+    if len(whole) > WORD_CHARS_MAX:
+        prefix = f"{whole[:WORD_CHARS_MAX]}*"
         yield Term(prefix, (prefix,))
         return
-    parts = words.spaced(identifier).split()
-    for part in filter(words.normalized, parts):  # a lone accent is normalized to nothing
+    parts = spaced(identifier).split()
+    for part in filter(normalized, parts):  # a lone accent is normalized to nothing
         yield replace(_of_word(part, language), within=f"{whole}*" if len(parts) > 1 else "")
     if len(parts) > 1:
         yield Term(whole, (whole,), Role.COMPOUND)
 
 
 def _of_word(word: str, default_language: str) -> Term:
-    written = words.normalized(word)
+    written = normalized(word)
     language = _language_of_word(word, default_language)
     is_acronym = len(word) > 1 and word.isupper()
     if written in stop_words(language) and not is_acronym:
@@ -245,7 +340,7 @@ def _of_word(word: str, default_language: str) -> Term:
 @cache
 def stop_words(language: str) -> frozenset[str]:
     """Return a language's normalized stop words."""
-    return frozenset(words.normalized(STOP_WORDS.get(language, "")).split())
+    return frozenset(normalized(STOP_WORDS.get(language, "")).split())
 
 
 def _language_of_text(text_words: Set[str]) -> str:
@@ -276,24 +371,24 @@ def word_forms(word: str, language: str) -> tuple[str, ...]:
     """Return the normalized forms that share a lower-case word's stem. A prefix ends with `*`."""
     import snowballstemmer  # imported lazily: it loads every language
 
-    plain = words.normalized(word)
+    plain = normalized(word)
     if any(map(str.isdigit, word)):
         return (plain,)
     stem_of = snowballstemmer.stemmer(language).stemWord  # a stemmer cannot be shared between threads
     if language == ENGLISH and plain.isascii():
         return _english_forms(plain, stem_of)
-    stem = words.normalized(stem_of(word))
+    stem = normalized(stem_of(word))
     if language == "arabic" and len(stem) >= _PREFIX_CHARS_MIN:
         prefixes = tuple(start + stem for start in _ARABIC_STARTS)
         if plain.startswith(prefixes):
             return tuple(f"{prefix}*" for prefix in prefixes)
-    root = words.common_start([plain, stem])
+    root = common_start([plain, stem])
     return (f"{root}*" if len(root) >= _PREFIX_CHARS_MIN else plain,)
 
 
 def _english_forms(word: str, stem_of: Callable[[str], str]) -> tuple[str, ...]:
     stem = stem_of(word)
-    root = words.common_start([word, stem])
+    root = common_start([word, stem])
     if root.endswith(("e", "i")):  # these letters change with the ending: `policies` and `policy`
         root = root[:-1]
     if len(root) >= _ENGLISH_PREFIX_CHARS_MIN:

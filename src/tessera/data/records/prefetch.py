@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from tessera.core.canonical_json import json_text
-from tessera.data.records.erased_versions import hashed_name
+from tessera.data.records.versions import hashed_name
 from tessera.storage.hints import Calls, Hints, Planner, Read
 
 

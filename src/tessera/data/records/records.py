@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from tessera.access.grants import Caller, require_store_scope
-from tessera.core import compare_and_set, paging
+from tessera.core import paging
 from tessera.core.batch_outcomes import only, result_or_error
 from tessera.core.canonical_json import canonical
 from tessera.core.errors import NotFound, TesseraError
@@ -142,7 +142,7 @@ def _prepare(
 def _row(tx: Transaction, write: PutRecord, current: int | None, erased: int) -> RecordRow:
     versions.reject_reserved_store(write.store)
     value = canonical(write.value, "value", RECORD_BYTES_MAX)
-    version = compare_and_set.next_version(current, write.expected_version, "record", erased)
+    version = versions.next_version(current, write.expected_version, "record", erased)
     return RecordRow(write.store, write.key, version, value, tx.now)
 
 

@@ -39,7 +39,7 @@ from tessera.durable.running.execution import EFFECTS, Execution
 from tessera.durable.running.interception import interceptor
 from tessera.durable.running.waits import Children, Wait, describe_brief
 from tessera.durable.stored.exceptions import text_of
-from tessera.queue.lineage.retry_plan import PLAN_PREFIX, Item, split
+from tessera.queue.lineage.step_history import PLAN_PREFIX, Item, split
 from tessera.worker import reports
 from tessera.worker.activity import as_failure
 from tessera.worker.children import causes

@@ -23,14 +23,17 @@ from importlib.util import find_spec
 from typing import Any, Final, Protocol
 
 import httpx
+from msgspec import Struct
 
 from tessera.core.errors import InvalidRequest, TesseraError
+from tessera.core.limits import SECOND_US
 from tessera.core.names import VERSION
 from tessera.core.proxies import is_loopback, proxy_for
 from tessera.core.retries import retry_after_seconds
+from tessera.core.runtime import Runtime
 from tessera.core.system.install_hints import HOW_TO_GET_APPRISE
-from tessera.monitoring.alerts.messages import Message, Section, combine
-from tessera.monitoring.alerts.rules_file import Channel
+from tessera.monitoring.alerts.messages import Message, Section, combine, trial_message
+from tessera.monitoring.alerts.rules_file import Channel, Rules
 
 TIMEOUT_SECONDS: Final = 20.0  # Standard Webhooks recommends 15 to 30
 RETRY_AFTER_SECONDS_MAX: Final = 86_400
@@ -46,7 +49,6 @@ _ZERO_WIDTH_SPACE: Final = "\u200b"
 _MENTION: Final = re.compile(r"(?<![^\W_])@(?=\S)|@(?=everyone|here|room)")
 _FENCE: Final = "```"
 _INSIDE_FENCE: Final = re.compile(r"`(?=``)")
-
 _SILENCED_LOGGERS: Final = ("httpx", "apprise", "urllib3")  # their request logs may contain secret URLs
 
 
@@ -323,3 +325,47 @@ def _code_blocks(sections: Iterable[Section], chars_max: int) -> Iterator[str]:
             yield f"{_FENCE}\n{text[start : start + chars_max]}\n{_FENCE}"
         if section.link is not None:
             yield section.link
+
+
+class Trial(Struct, frozen=True):
+    """The result of sending one test message. If the message was not delivered, `says` holds the error."""
+
+    channel: str
+    to: str
+    arrived: bool
+    says: str | None
+
+
+def trials(rules: Rules, channels: tuple[str, ...], runtime: Runtime) -> list[Trial]:
+    """Send a test message to each of the channels concurrently."""
+    # Create the transports first, because importing Apprise would block the event loop.
+    transports = [_transport_to(rules.channels[name]) for name in channels]
+
+    async def send_all() -> list[Trial]:
+        return list(
+            await asyncio.gather(
+                *(_send_test(channel, transport, runtime) for channel, transport in transports)
+            )
+        )
+
+    return asyncio.run(send_all())
+
+
+def _transport_to(channel: Channel) -> tuple[Channel, Transport | InvalidRequest]:
+    try:
+        return channel, transport_to(channel)
+    except InvalidRequest as error:
+        return channel, error
+
+
+async def _send_test(channel: Channel, transport: Transport | InvalidRequest, runtime: Runtime) -> Trial:
+    if isinstance(transport, InvalidRequest):
+        return Trial(channel.name, channel.shown, False, str(transport))
+    now = runtime.now_us()
+    try:
+        await transport.send([trial_message(runtime.new_id("trial_"), now)], now // SECOND_US)
+    except NotDelivered as error:
+        return Trial(channel.name, channel.shown, False, str(error))
+    finally:
+        await transport.close()
+    return Trial(channel.name, channel.shown, True, None)

@@ -42,7 +42,7 @@ from tessera.monitoring.alerts.rows import (
     TaskDied,
 )
 from tessera.monitoring.alerts.rules_file import DEAD, KEY, QUESTION, STALLED, Rule, Rules
-from tessera.monitoring.triage.causes import causes_of
+from tessera.monitoring.triage.filters import causes_of
 from tessera.queue.lifecycle.handover import titled_inputs
 from tessera.queue.limits import waiting
 from tessera.queue.rows import HealthRow

@@ -18,13 +18,13 @@ from tessera.core.limits import ALERT_ROLE_SECONDS, SECOND_US
 from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
 from tessera.core.system.asyncio_waits import cancel_all, wait_until_set
-from tessera.monitoring.alerts import node_role, stored_alerts
+from tessera.monitoring.alerts import stored_alerts
 from tessera.monitoring.alerts.channels import NotDelivered, Transport, transport_to
 from tessera.monitoring.alerts.detection import DetectorState, PollResult, detect
 from tessera.monitoring.alerts.messages import Message, combine, message_about, trial_message
-from tessera.monitoring.alerts.node_role import name_of_this_node
 from tessera.monitoring.alerts.rows import AlertRow
 from tessera.monitoring.alerts.rules_file import STALLED, Rules
+from tessera.monitoring.alerts.stored_alerts import name_of_this_node
 from tessera.storage.port import AsyncEngine
 
 log = get_logger("tessera.alerts")
@@ -191,8 +191,8 @@ class Notifier:
         if self._is_sender and now_us < self._renew_us:
             return True
         was_sender = self._is_sender
-        self._is_sender = await engine.read(node_role.role_is_free, self._node) and await engine.submit(
-            node_role.take_role, self._node
+        self._is_sender = await engine.read(stored_alerts.role_is_free, self._node) and await engine.submit(
+            stored_alerts.take_role, self._node
         )
         self._renew_us = now_us + ALERT_ROLE_SECONDS * SECOND_US // 3
         if self._is_sender and not was_sender:
@@ -281,4 +281,4 @@ class Notifier:
         if self._is_sender:
             with suppress(TesseraError, TimeoutError):
                 async with asyncio.timeout(SHUTDOWN_SECONDS):
-                    await engine.submit(node_role.leave_role, self._node)
+                    await engine.submit(stored_alerts.leave_role, self._node)

@@ -5,10 +5,13 @@ from __future__ import annotations
 import base64
 import re
 from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
 from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Annotated, Any, Final, Literal, TypeVar
 from urllib.parse import urlsplit
+from zoneinfo import ZoneInfo, available_timezones
 
 import msgspec
 from msgspec import Meta, Struct
@@ -17,13 +20,12 @@ from tessera.core.documents.decoding_errors import expected, nearest
 from tessera.core.documents.toml_documents import parse_toml, with_line_feeds
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
+from tessera.core.system.install_hints import how_to_install
 from tessera.core.text.text_decoding import NotText, read
 from tessera.core.times.time_parsing import DURATIONS, seconds
-from tessera.monitoring.alerts.quiet_hours import DailyHours, daily_hours, time_zone
 
 ALERT_RULES_BYTES_MAX: Final = 64 << 10  # the alert rules file
 ALERT_SECONDS_MAX: Final = 366 * 86_400  # the longest delay before an alert, and between its reminders
-
 About = Literal["question", "dead", "stalled", "key"]
 QUESTION = "question"
 DEAD = "dead"
@@ -37,10 +39,13 @@ _NAME: Final = re.compile(r"[\w .-]{1,40}")  # other values may be secrets, so e
 _DEFAULT_REPEAT: Final[dict[str, str]] = {QUESTION: "1h", DEAD: "1d", STALLED: "1h", KEY: "1d"}
 # Default delay before the first message. Tasks that die of one cause within it share a message.
 _DEFAULT_AFTER: Final[dict[str, str]] = {QUESTION: "0s", DEAD: "10s", STALLED: "15m", KEY: "0s"}
-
 Text = Annotated[str, Meta(min_length=1)]
 KeyPath = tuple[str | int, ...]  # location of a value in the TOML document
 Schema = TypeVar("Schema", bound=Struct)
+HOURS: Final = "a time range, such as 22:00-07:00"
+_HOURS: Final = re.compile(r"([01]?\d|2[0-4]):([0-5]\d)\s*-\s*([01]?\d|2[0-4]):([0-5]\d)", re.ASCII)
+_DAY_MINUTES: Final = 24 * 60
+_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 class Channel(Struct, frozen=True):
@@ -345,3 +350,46 @@ def _has(value: Any, path: KeyPath) -> bool:
         except (KeyError, IndexError, TypeError):
             return False
     return True
+
+
+@dataclass(frozen=True, slots=True)
+class DailyHours:
+    """A daily time range, which may span midnight."""
+
+    begin: int  # minutes after midnight
+    end: int
+    zone: ZoneInfo
+
+    def __str__(self) -> str:
+        begin, end = (f"{minutes // 60:02}:{minutes % 60:02}" for minutes in (self.begin, self.end))
+        return f"{begin}-{end} {self.zone.key}"
+
+    def contains(self, instant_us: int) -> bool:
+        """Return True if a time, in microseconds since 1970, is within the range."""
+        local = (_EPOCH + timedelta(microseconds=instant_us)).astimezone(self.zone)
+        minute = local.hour * 60 + local.minute
+        if self.begin < self.end:
+            return self.begin <= minute < self.end
+        return minute >= self.begin or minute < self.end
+
+
+def daily_hours(text: str, zone: ZoneInfo) -> DailyHours:
+    """Parse a range such as `22:00-07:00`. Raise `ValueError` if it is invalid."""
+    match = _HOURS.fullmatch(text.strip())
+    if match is None:
+        raise ValueError(f"invalid quiet hours: expected {HOURS}")
+    begin = int(match[1]) * 60 + int(match[2])
+    end = int(match[3]) * 60 + int(match[4])
+    if max(begin, end) > _DAY_MINUTES or begin % _DAY_MINUTES == end % _DAY_MINUTES:
+        raise ValueError("quiet hours need two different times, each between 00:00 and 24:00")
+    return DailyHours(begin % _DAY_MINUTES, end % _DAY_MINUTES, zone)
+
+
+def time_zone(name: str) -> ZoneInfo:
+    """Return the time zone with an IANA name. Raise `ValueError` if it is unknown."""
+    known = available_timezones()
+    if name in known:
+        return ZoneInfo(name)
+    if not known:
+        raise ValueError(f"no time zone database is installed: {how_to_install('tzdata')}")
+    raise ValueError("unknown time zone: expected an IANA name, such as Europe/Berlin or UTC")

@@ -26,7 +26,7 @@ from tessera.monitoring.triage.rows import EditRow
 from tessera.queue.lifecycle import handover
 from tessera.queue.limits import resources, task_groups
 from tessera.queue.rows import QueueRow, TaskRow
-from tessera.queue.state import briefs, event_log, tasks, titles, transitions, unique_tasks
+from tessera.queue.state import briefs, event_log, new_tasks, tasks, titles, transitions
 from tessera.storage.port import Transaction
 
 FIELDS: Final = ("queue", "priority", "delay_seconds", "cancel_after_seconds", "title")
@@ -72,7 +72,7 @@ def edit_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: EditT
     else:
         edits = _restored(tx, request.undo, rows, passed_over)
     edits = _where_allowed(tx, caller, edits, passed_over)
-    keys, taken = unique_tasks.moved_keys(
+    keys, taken = new_tasks.moved_keys(
         tx, [edit.after for edit in edits if edit.after.queue != edit.before.queue]
     )
     passed_over |= {

@@ -15,7 +15,7 @@ from tessera.core.times.timestamps import rfc3339
 from tessera.monitoring.triage.models import ListWorkflowWaits, WorkflowWait, WorkflowWaits
 from tessera.monitoring.triage.rows import WorkflowMember
 from tessera.queue.lifecycle import handover
-from tessera.queue.limits import budgets, lines
+from tessera.queue.limits import budgets, shared_usage
 from tessera.queue.models import Question
 from tessera.queue.rows import TIMED_OUT, TaskRow
 from tessera.queue.state import tasks
@@ -37,7 +37,7 @@ def workflow_waits(
         serial=Lineages(tx, [task.serial]).origin(task.serial),
         queues=tasks.queue_filter(tx, caller, None),
         after=tasks.readable_task(tx, caller, request.after).serial if request.after else 0,
-        overdue=tx.now - lines.CALL_US,
+        overdue=tx.now - shared_usage.CALL_US,
         limit=request.limit + 1,
     )
     members, last = page_of(found, request.limit, "serial")

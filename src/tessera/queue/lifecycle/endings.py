@@ -1,4 +1,4 @@
-"""Apply the consequences of a task's end to its relatives.
+"""Apply the consequences of a task's end.
 
 - Its parent and its dependents (the *waiters*) stop waiting for it.
 - Its unfinished descendants are cancelled, and so are the *parts* of it that its agent has delegated.
@@ -6,11 +6,17 @@
 A transaction must finish all reads before its first write, so this takes two calls. Use `plan` and `write`
 for tasks that become done or dead, and `plan_cancellation` and `write_cancellation` to cancel tasks.
 
+Such a task ends immediately, so its `finally` blocks run in a separate task. That task gets a copy of
+the recorded steps, followed by a step that tells the worker how the task has ended.
+
 Why: docs/decisions/team.md#the-store-cancels-delegated-parts
+
+Why: docs/decisions/waits.md#clean-up-is-a-separate-task
 """
 
 from __future__ import annotations
 
+import hashlib
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import chain
@@ -20,21 +26,26 @@ from typing import Final
 from msgspec import Struct, structs
 from msgspec.structs import replace
 
-from tessera.core.canonical_json import json_text
-from tessera.core.states import CANCELLED, DEPENDENCIES, ENDED, FAILED, LEASED, READY
+from tessera.core import needs, task_addresses
+from tessera.core.canonical_json import json_text, step_hash
+from tessera.core.limits import SECOND_US, STEP_OVERHEAD_BYTES, TITLE_CHARS_MAX
+from tessera.core.names import CLEANUP_PREFIX
+from tessera.core.states import CANCELLED, DEAD, DEPENDENCIES, ENDED, FAILED, LEASED, READY
 from tessera.core.task_addresses import ORIGIN, PART_CANCELLED, origin_of
 from tessera.core.text import label_text
-from tessera.queue.lifecycle import cleanup
 from tessera.queue.limits import held_locks, reservations, task_groups
 from tessera.queue.limits.rows import HeldLocks
 from tessera.queue.parking import blocked_tasks
 from tessera.queue.rows import Descendant, HeldBack, TaskRow
-from tessera.queue.state import label_index, stored_jobs, tasks, transitions
+from tessera.queue.state import briefs, label_index, removed_tasks, stored_jobs, tasks, transitions
+from tessera.queue.state.transitions import NewTask
 from tessera.queue.waits import suspensions
 from tessera.storage.port import Transaction
 
 Cause = tuple[str, str]  # the id of the task whose ending cancels others, and the reason that they get
 PARENT_ENDED: Final = "the parent task ended before this task"
+_DETAIL: Final = json_text({"type": "cancelled"})
+Cleanup = tuple[TaskRow, NewTask]  # a task that is ending, and its clean-up task
 
 
 class Waiter(Struct, frozen=True):
@@ -61,7 +72,7 @@ class Cancellation(Struct, frozen=True):
     branches: dict[Cause, list[Descendant]] = {}  # delegated parts, and the descendants of ended tasks
     family: dict[int, TaskRow | Descendant] = {}  # all of these by serial
     running: dict[int, int] = {}  # number of running model jobs by task serial
-    cleanups: dict[int, cleanup.Cleanup] = {}  # by the cancelled task's serial
+    cleanups: dict[int, Cleanup] = {}  # by the cancelled task's serial
     reasons: dict[str, str] = {}  # by id, for roots that have their own; their descendants share it
     locks: dict[int, HeldLocks] = {}  # by the serial of the running task that keeps them
 
@@ -108,7 +119,7 @@ def plan(tx: Transaction, changed: Sequence[TaskRow], *, stops_jobs: bool = Fals
         branches=branches,
         family=orphans,
         running=running,
-        cleanups=cleanup.plan_cleanups(tx, orphans),
+        cleanups=plan_cleanups(tx, orphans),
         locks=held_locks.plan(tx, orphans.values()),
     )
 
@@ -151,7 +162,7 @@ def plan_cancellation(tx: Transaction, rows: Sequence[TaskRow]) -> Cancellation:
         branches,
         family,
         stored_jobs.running(tx, ever_leased),
-        cleanup.plan_cleanups(tx, family),
+        plan_cleanups(tx, family),
         locks=held_locks.plan(tx, family.values()),
     )
 
@@ -172,7 +183,7 @@ def write_cancellation(
         reasons |= _cancel_all(tx, key_id, planned.branches, data, planned.locks)
     held_locks.keep(tx, planned.locks.values())
     cleanups = [planned.cleanups[serial] for serial in reasons if serial in planned.cleanups]
-    cleanup.write_cleanups(tx, cleanups, reasons, key_id)
+    write_cleanups(tx, cleanups, reasons, key_id)
     stored_jobs.request_stop(tx, planned.running, planned.family, key_id)
     _pass_on_budget_questions(tx, planned.family.values())
     release_waiters(tx, planned.waiters)
@@ -316,3 +327,77 @@ def _pass_on_budget_questions(tx: Transaction, cancelled: Iterable[TaskRow | Des
     if serials := [task.serial for task in cancelled if task.labels]:
         move = SimpleNamespace(serials=json_text(serials), awaited=suspensions.FOR_BUDGET)
         tx.save_any("pass_budget_questions", [move])
+
+
+def cleanup_id(task_id: str) -> str:
+    """Return the id of the task that cleans up after the given one."""
+    return CLEANUP_PREFIX + hashlib.sha256(task_id.encode()).hexdigest()[:32]
+
+
+def plan_cleanups(tx: Transaction, serials: Collection[int]) -> dict[int, Cleanup]:
+    """Build a clean-up task for each of the given tasks that needs one, keyed by that task's serial."""
+    found = tx.all("needing_cleanup", serials=json_text(sorted(serials))) if serials else []
+    if not found:
+        return {}
+    titles = {row.serial: row.title for row in found}
+    rows = {cleanup_id(row.task_id): row for row in tasks.numbered(tx, titles).values()}
+    taken = tasks.named(tx, rows) | removed_tasks.named(tx, set(rows))
+    inputs = briefs.each_intact(tx, list(rows.values()))
+    return {
+        row.serial: (row, _new_task(tx, task_id, row, inputs[row.serial], titles[row.serial] or row.kind))
+        for task_id, row in rows.items()
+        if task_id not in taken and row.serial in inputs
+    }
+
+
+def cleanups_after_crashes(tx: Transaction, lapsed: Sequence[TaskRow]) -> list[Cleanup]:
+    """Build the clean-up tasks for those that an expired lease makes dead. `lapsed` has their new rows."""
+    dead = {row.serial: row for row in lapsed if row.state == DEAD}
+    return [
+        (dead[serial], replace(new, not_before=None)) for serial, (_, new) in plan_cleanups(tx, dead).items()
+    ]
+
+
+def write_cleanups(
+    tx: Transaction, planned: Sequence[Cleanup], reasons: Mapping[int, str], key_id: str | None
+) -> None:
+    """Insert clean-up tasks with their steps. `reasons` has each cancelled task's reason, by serial."""
+    if not planned:
+        return
+    data = {new.task_id: json_text({"cleanup_of": row.task_id}) for row, new in planned}
+    tasks.add_all(tx, [new for _, new in planned], "enqueued", key_id, data)
+    copies = SimpleNamespace(rows=json_text([(new.task_id, row.serial) for row, new in planned]))
+    tx.save("inherit_steps", copies)
+    tx.save_any("inherit_step_blobs", [copies])
+    tx.save_all("insert_cancelled_step", [_last_step(row, new, reasons) for row, new in planned])
+
+
+def _new_task(tx: Transaction, task_id: str, row: TaskRow, brief: briefs.Brief, title: str) -> NewTask:
+    from tessera.queue.state import new_tasks  # deferred: claims and submits also load this module
+
+    # A running worker learns of the cancellation from its next heartbeat.
+    stopped_at = tx.now + tasks.queue_of(tx, row).heartbeat_seconds * SECOND_US
+    labels = needs.without_mark(label_text.decode(row.labels))
+    labels.pop(task_addresses.SENDER, None)  # the sender does not wait for a clean-up
+    return replace(
+        new_tasks.copy_of(tx, row, task_id, brief, f"Clean up: {title}"[:TITLE_CHARS_MAX]),
+        not_before=stopped_at if row.state == LEASED else None,
+        labels=label_text.encode(labels),
+        budget=None,
+    )
+
+
+def _last_step(row: TaskRow, new: NewTask, reasons: Mapping[int, str]) -> SimpleNamespace:
+    ending = (
+        {"reason": row.last_error, "crashed": True} if row.state == DEAD else {"reason": reasons[row.serial]}
+    )
+    output = json_text({"task_id": row.task_id, **ending})
+    documents = b"[]", _DETAIL.encode(), output.encode()
+    return SimpleNamespace(
+        task_id=new.task_id,
+        size=sum(map(len, documents)) + STEP_OVERHEAD_BYTES,
+        attempt=max(row.attempts, 1),
+        sha256=step_hash("cancelled", *documents),
+        detail=_DETAIL,
+        output=output,
+    )

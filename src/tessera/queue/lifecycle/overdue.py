@@ -23,7 +23,7 @@ from tessera.core.limits import NEVER_US, OVERDUE_BATCH_MAX, RECLAIM_SECONDS_MAX
 from tessera.core.names import LAPSED
 from tessera.core.runtime import Runtime
 from tessera.core.states import INPUT, LEASED, READY, WAITING
-from tessera.queue.lifecycle import cleanup, endings, failures
+from tessera.queue.lifecycle import endings, failures
 from tessera.queue.limits import held_locks, task_groups
 from tessera.queue.rows import TIMED_OUT, QueueRow, TaskRow
 from tessera.queue.state import event_log, stored_jobs, tasks, transitions
@@ -124,7 +124,7 @@ def _process(tx: Transaction, runtime: Runtime, due: list[TaskRow]) -> int:
         return _save_grace_periods(tx, runtime, extended)
     lapsed = [_plan_lapse(tx, runtime, task) for task in held]
     ended = endings.plan(tx, [item.after for item in lapsed], stops_jobs=True)
-    cleanups = cleanup.cleanups_after_crashes(tx, [item.after for item in lapsed])
+    cleanups = endings.cleanups_after_crashes(tx, [item.after for item in lapsed])
     running = stored_jobs.running(tx, [item.before.serial for item in lapsed])
     # The rows of these relatives are about to change, so their timers fire in the next pass.
     relatives = {*(item.task.serial for item in ended.waiters), *ended.family}
@@ -154,7 +154,7 @@ def _process(tx: Transaction, runtime: Runtime, due: list[TaskRow]) -> int:
         tx.write("insert_input", input=TIMED_OUT, **answer)
         tasks.move(tx, task, transitions.started(task, tx.now), "park_expired", None, park=task.parks)
     endings.write(tx, ended)
-    cleanup.write_cleanups(tx, cleanups, {}, None)
+    endings.write_cleanups(tx, cleanups, {}, None)
     runtime.reach("settle.written")
     return len(held) + len(startable) + len(parked)
 

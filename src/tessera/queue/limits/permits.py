@@ -18,7 +18,7 @@ from typing import Final
 from msgspec.structs import asdict, replace
 
 from tessera.core.limits import SECOND_US
-from tessera.queue.limits import lines, resources
+from tessera.queue.limits import resources, shared_usage
 from tessera.queue.limits.rows import PermitUsage, Place
 from tessera.queue.limits.rules import MINUTE_US, Rule, SharedRules
 from tessera.queue.rows import TaskRow
@@ -130,7 +130,7 @@ class Permits:
         if gate.ahead > gate.free:
             seconds = min(max(waited, RECHECK_SECONDS), RECHECK_SECONDS_MAX)
         else:
-            backoff = max(0 if gate.free else waited, lines.CALL_SECONDS)
+            backoff = max(0 if gate.free else waited, shared_usage.CALL_SECONDS)
             seconds = min(known_seconds or backoff, RECHECK_SECONDS)
         new = replace(old, permit=self._permit, due_at=tx.now + round(seconds * SECOND_US), is_waiting=1)
         if not (old.is_waiting and old.permit == new.permit and tx.now < old.due_at <= new.due_at):
@@ -183,7 +183,7 @@ def demand(uses: Iterable[Sequence[str]]) -> Counter[str]:
 
 def usage_params(name: str, rule: Rule, wanted: int, now: int) -> dict[str, object]:
     """Return the parameters of the query `contended_usage`."""
-    constants = dict(assumed_tokens=ASSUMED_TOKENS, call_us=lines.CALL_US)
+    constants = dict(assumed_tokens=ASSUMED_TOKENS, call_us=shared_usage.CALL_US)
     return asdict(rule) | constants | dict(resource=name, wanted=wanted, now=now)
 
 
@@ -208,15 +208,15 @@ class StepLimit:
 
     @cached_property
     def _front(self) -> list[Place]:
-        return [] if self.rule and not self._usage else lines.front_of_line(self._tx, self.name)
+        return [] if self.rule and not self._usage else shared_usage.front_of_line(self._tx, self.name)
 
     def room(self) -> tuple[int, int]:
         """Return how many steps may start, and when the next one may (now, if that is unknown)."""
         now = self._tx.now
         if self.rule is None or self._usage is None:
-            return lines.FRONT_TASKS_MAX, now
+            return shared_usage.FRONT_TASKS_MAX, now
         rooms = _rooms(self.rule, self._usage, now)
-        if len(self._front) == lines.FRONT_TASKS_MAX:  # no step may pass the places that were not read
+        if len(self._front) == shared_usage.FRONT_TASKS_MAX:  # no step may pass the places that were not read
             rooms.append((len(self._waiting(self._front)), 0))
         free = max(0, min(room for room, _ in rooms))
         return free, max([now, *(opens_at for room, opens_at in rooms if room <= 0)])
@@ -285,7 +285,7 @@ class StepLimits:
 
     def call(self) -> None:
         """Notify the tasks whose turn has come."""
-        lines.call_from_lines(
+        shared_usage.call_from_lines(
             self._tx, (each for limit in self._limits.values() for each in limit.called.values())
         )
 
@@ -304,7 +304,7 @@ class StepLimits:
 
 def _rooms(limit: Rule, usage: PermitUsage, now: int) -> list[tuple[int, int]]:
     """Return how many steps each part of a limit lets start, and when it opens again (0 if unknown)."""
-    rooms = [(0 if usage.paused_until > now else lines.FRONT_TASKS_MAX, usage.paused_until)]
+    rooms = [(0 if usage.paused_until > now else shared_usage.FRONT_TASKS_MAX, usage.paused_until)]
     if limit.per_minute is not None:
         rooms.append((limit.per_minute - usage.started, usage.first_started_at + MINUTE_US))
     if limit.at_once is not None:

@@ -25,7 +25,7 @@ from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes
 from tessera.core.times.timestamps import rfc3339
-from tessera.queue.limits import lines, reservations, resources, shared_usage, task_groups, waiting
+from tessera.queue.limits import reservations, resources, shared_usage, task_groups, waiting
 from tessera.queue.limits.resources import TOGETHER
 from tessera.queue.limits.rows import LimitStateRow, Place, SharedLimitRow
 from tessera.queue.limits.rules import Rule, Rules, SharedRules
@@ -187,7 +187,7 @@ def limits(tx: Transaction, runtime: Runtime, caller: Caller, request: AskLimits
         held_back=waiting.held_back(tx, queue),
         next=after,
         shared=matching_limits(tx, queue.queue),
-        steps=lines.line_counts(tx, queue.queue),
+        steps=shared_usage.line_counts(tx, queue.queue),
     )
 
 
@@ -254,7 +254,7 @@ def shared_limits(
         limits=[_shared_limit_model(row) for row in tx.all("shared_limits_page")],
         used=[_shared_in_use(name, usage, tx.now) for name, usage in shared.usages.items()],
         next=after,
-        steps=lines.line_counts(tx),
+        steps=shared_usage.line_counts(tx),
     )
 
 
@@ -304,7 +304,9 @@ def plan_pauses(
             pauses.append(Pause(queue.queue, resource, kind, before, row.reason, sharing))
         else:
             queues = [each.queue for each in (queue, *sharing)]
-            calls = lines.lines_affected_by_pause(tx, queues, resource) if before <= tx.now < until else ()
+            calls = (
+                shared_usage.lines_affected_by_pause(tx, queues, resource) if before <= tx.now < until else ()
+            )
             pauses.append(Pause(queue.queue, resource, kind, until, reason, sharing, tuple(calls)))
     return pauses
 
@@ -318,7 +320,7 @@ def write_pauses(tx: Transaction, caller: Caller, queue: QueueRow, pauses: list[
     tx.save_all("pause_starts", pauses)
     for pause in pauses:
         tx.alarm(queue.queue, pause.paused_until)
-        lines.call_from_lines(tx, pause.calls)
+        shared_usage.call_from_lines(tx, pause.calls)
         caller.record(
             tx,
             "starts_paused",

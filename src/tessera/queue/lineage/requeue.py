@@ -31,7 +31,7 @@ from tessera.queue.models import Requeue, Successor
 from tessera.queue.parking import blocked_tasks
 from tessera.queue.rows import DependencyQuestion
 from tessera.queue.state import tasks, transitions
-from tessera.queue.transcripts.appender import Appender
+from tessera.queue.transcripts.operations import Appender
 from tessera.queue.waits import suspensions
 from tessera.storage.port import Transaction
 from tessera.storage.tables.declarations import TABLES, Inherited

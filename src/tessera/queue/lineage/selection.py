@@ -24,7 +24,7 @@ from tessera.queue.lineage.links import Links, Prerequisite, takes_successor, wa
 from tessera.queue.lineage.step_history import Cleanups, Plan, plans_of, predates_plans
 from tessera.queue.parking import blocked_tasks
 from tessera.queue.rows import TaskRow
-from tessera.queue.state import briefs, new_tasks, tasks, titles, unique_tasks
+from tessera.queue.state import briefs, new_tasks, tasks, titles
 from tessera.queue.state.transitions import NewTask
 from tessera.queue.waits import suspensions
 from tessera.storage.port import Transaction
@@ -97,7 +97,7 @@ class Selection:
         self._briefs: dict[int, briefs.Brief] = {}
         self._titles: dict[int, str] = {}
         self._awaiting: set[int] = set()  # the sources that were waiting for a message or for budget
-        self._keys = unique_tasks.Inheritance(tx)
+        self._keys = new_tasks.Inheritance(tx)
         self.cleanups = Cleanups(tx, self.links)
         self._load(row.serial for row in named)
 

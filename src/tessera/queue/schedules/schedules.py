@@ -40,7 +40,7 @@ from tessera.queue.schedules.models import DefineSchedule, Schedule, ScheduleRef
 from tessera.queue.schedules.rows import ScheduleRow
 from tessera.queue.schedules.slot_clock import LATE_US, wall_clock
 from tessera.queue.schedules.slots import Times, checked, latest_slots, next_slot
-from tessera.queue.state import briefs, removed_tasks, tasks, unique_tasks
+from tessera.queue.state import briefs, new_tasks, removed_tasks, tasks
 from tessera.storage.port import Transaction
 
 MISSED_SLOTS_MAX: Final = 100  # missed slots that are enqueued together
@@ -264,7 +264,7 @@ def validated_spec(task: str) -> TaskSpec:
     label_text.encode(spec.labels)
     if not spec.labels.keys().isdisjoint(task_addresses.KEYS):
         raise InvalidRequest("task.labels: a scheduled task cannot have `tessera:` keys")
-    unique_tasks.validate_uniqueness(spec)
+    new_tasks.validate_uniqueness(spec)
     return spec
 
 

@@ -22,7 +22,7 @@ from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.queue.lifecycle import leases
-from tessera.queue.limits import budgets, lines
+from tessera.queue.limits import budgets, shared_usage
 from tessera.queue.limits.permits import Permits, StepLimits
 from tessera.queue.rows import JobRow, TaskRow
 from tessera.queue.state import tasks
@@ -207,11 +207,11 @@ class Charges:
             self._budgeted.append((task, jobs))
         return existing
 
-    def next_in_line(self, tx: Transaction) -> lines.Returns | None:
+    def next_in_line(self, tx: Transaction) -> shared_usage.Returns | None:
         """Prepare to pass each returned permit on to a waiting task."""
-        return lines.Returns(tx, self._permits) if self._permits else None
+        return shared_usage.Returns(tx, self._permits) if self._permits else None
 
-    def write(self, tx: Transaction, returns: lines.Returns | None) -> None:
+    def write(self, tx: Transaction, returns: shared_usage.Returns | None) -> None:
         """Save the costs as model jobs, charge the budgets, and pass the permits on."""
         if self._jobs:
             tx.save_all("insert_job", self._jobs)

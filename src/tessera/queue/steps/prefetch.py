@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from tessera.core.canonical_json import json_text
-from tessera.queue.limits import lines, permits, resources
+from tessera.queue.limits import permits, resources, shared_usage
 from tessera.queue.limits.rules import shared_rule
 from tessera.queue.rows import TaskRow
 from tessera.queue.steps.metering import costs_of, job_ids
@@ -34,7 +34,7 @@ def _record_reads(planner: Planner, requests: Sequence[RecordSteps | RecordCosts
         if ids := job_ids(request.task_id, costs_of(request)):
             yield planner.read("jobs_among", job_ids=json_text([*ids.values()]))
     if permits := {cost.permit for request in requests for cost in costs_of(request) if cost.permit}:
-        yield planner.read("queues_next_in_line", **lines.next_params(permits, 0))
+        yield planner.read("queues_next_in_line", **shared_usage.next_params(permits, 0))
 
 
 def _limit_reads(planner: Planner, requests: Sequence[StartStep]) -> Iterator[Read]:
@@ -43,7 +43,7 @@ def _limit_reads(planner: Planner, requests: Sequence[StartStep]) -> Iterator[Re
         if rules and (rule := shared_rule(rules.value, name)):
             yield planner.read("contended_usage", **permits.usage_params(name, rule, wanted, 0))
         # In this order, a step that starts meanwhile does not count as both waiting and running.
-        yield planner.read("line_front", **lines.front_params(name, 0))
+        yield planner.read("line_front", **shared_usage.front_params(name, 0))
 
 
 def _start_reads(planner: Planner, request: StartStep) -> Iterator[Read]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tessera.core.rows import Row
-from tessera.queue.transcripts.entries import CHUNK, LINKS
+from tessera.queue.transcripts.stream_format import CHUNK, LINKS
 
 
 class TranscriptRow(Row, frozen=True):

@@ -24,8 +24,6 @@ from tessera.queue.lifecycle import leases
 from tessera.queue.rows import Member, TaskRow
 from tessera.queue.state import tasks
 from tessera.queue.state.lineages import Lineages
-from tessera.queue.transcripts.appender import Appender
-from tessera.queue.transcripts.entries import CHUNK, RESET, Label, Link, Mark, Text
 from tessera.queue.transcripts.models import (
     AppendStreams,
     ReadStream,
@@ -37,8 +35,19 @@ from tessera.queue.transcripts.models import (
     StreamPart,
     StreamsAppended,
 )
+from tessera.queue.transcripts.operations import Appender
 from tessera.queue.transcripts.rows import StreamRow
-from tessera.queue.transcripts.stream_format import LATEST, Cursor, Place
+from tessera.queue.transcripts.stream_format import (
+    CHUNK,
+    LATEST,
+    RESET,
+    Cursor,
+    Label,
+    Link,
+    Mark,
+    Place,
+    Text,
+)
 from tessera.storage.port import Transaction
 
 _NUMBERED_KEY: Final = re.compile(r"(.+)\.seq\.([0-9]+)")

@@ -19,7 +19,7 @@ from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
 from tessera.queue import split
 from tessera.queue.lifecycle import leases
 from tessera.queue.lifecycle.endings import plan_cancellation, write_cancellation
-from tessera.queue.limits import budgets, lines
+from tessera.queue.limits import budgets, shared_usage
 from tessera.queue.rows import TaskRow
 from tessera.queue.state import event_log, stored_jobs, tasks, transitions
 from tessera.queue.state.lineages import Lineages
@@ -45,7 +45,7 @@ def update_waits(tx: Transaction, runtime: Runtime, caller: Caller, request: Upd
         request = UpdateWaits(request.task_id, request.fencing_token, groups=request.groups)
     limit = None
     if request.await_limit:
-        limit, seconds = lines.next_call_due(tx, task)
+        limit, seconds = shared_usage.next_call_due(tx, task)
         request = replace(
             request, wake_in=seconds if request.wake_in is None else min(seconds, request.wake_in)
         )
@@ -72,7 +72,7 @@ def update_waits(tx: Transaction, runtime: Runtime, caller: Caller, request: Upd
     runtime.reach("update_waits.read")
 
     if limit is not None:
-        lines.confirm_uncalled(tx, task, seconds)
+        shared_usage.confirm_uncalled(tx, task, seconds)
     children.write(tx, caller.key_id)
     questions.write(tx, question)
     mailboxes.write(tx)

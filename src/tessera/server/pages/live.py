@@ -22,7 +22,7 @@ from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
-from tessera.monitoring.triage.activity import Snapshot, snapshot
+from tessera.monitoring.triage.ui_queries import Snapshot, snapshot
 from tessera.server.http.responses import NO_STORE, Response
 from tessera.server.long_polling import until_disconnect
 from tessera.server.pages.page_request import SECURITY_HEADERS, PageActions, PageRequest, check_query

@@ -7,7 +7,7 @@ from typing import Final
 
 from tessera.core.limits import SAMPLES_MAX, SECOND_US
 from tessera.monitoring.statistics.models import Series
-from tessera.monitoring.triage.activity import RecentThroughput
+from tessera.monitoring.triage.ui_queries import RecentThroughput
 
 CHART_WIDTH: Final = 240
 CHART_HEIGHT: Final = 40

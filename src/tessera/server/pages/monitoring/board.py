@@ -14,7 +14,7 @@ from tessera.api.operations import SURFACE
 from tessera.core.limits import SECOND_US
 from tessera.core.models import Nothing
 from tessera.core.times.timestamps import rfc3339
-from tessera.monitoring.triage.activity import recent_throughput
+from tessera.monitoring.triage.ui_queries import recent_throughput
 from tessera.server.authentication import ANONYMOUS
 from tessera.server.http.responses import Response
 from tessera.server.pages.drawing.sparklines import CHART_HEIGHT, CHART_WIDTH, Activity, bars

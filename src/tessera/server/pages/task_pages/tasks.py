@@ -20,7 +20,7 @@ from tessera.core.names import EFFECT_CLASSES
 from tessera.core.states import STATES
 from tessera.core.times.time_parsing import seconds
 from tessera.core.times.timestamps import parse_time, rfc3339
-from tessera.monitoring.triage.causes import GROUPS_MAX
+from tessera.monitoring.triage.filters import GROUPS_MAX
 from tessera.monitoring.triage.paging import extended, is_short
 from tessera.monitoring.triage.search import count_once, find_top_level
 from tessera.monitoring.triage.ui_changes import Progress
