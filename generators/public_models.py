@@ -44,6 +44,7 @@ def __getattr__(name: str) -> Any:
 def __dir__() -> list[str]:
     return sorted({*globals(), *__all__})
 """
+INTERNAL: Final = ("Initial",)  # marks a default in the models' annotations
 # Public names that are not classes.
 OTHERS: Final = {
     "core": ("NULL", "AnyModel", "EffectClass", "convert", "decode"),
@@ -81,7 +82,7 @@ def _as_sorted(name: str) -> tuple[bool, bool, str]:
 def _public(path: Path) -> list[str]:
     tree = ast.parse(path.read_text(encoding="utf-8"))
     classes = [node.name for node in tree.body if isinstance(node, ast.ClassDef) and node.name[0] != "_"]
-    return [*classes, *OTHERS.get(path.parent.name, ())]
+    return [*(name for name in classes if name not in INTERNAL), *OTHERS.get(path.parent.name, ())]
 
 
 def _packed(names: list[str], indent: str = "") -> str:
