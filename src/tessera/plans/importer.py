@@ -32,7 +32,7 @@ from tessera.plans import structured
 from tessera.plans.identity import digest
 from tessera.plans.model import Place, Plan, Remark
 from tessera.plans.records import csv_cells, sheet_rows, workbooks
-from tessera.plans.records.dependency_fields import for_store
+from tessera.plans.records.dependency_fields import request_fields
 from tessera.plans.records.tables import Table
 from tessera.plans.records.task_files import TABLES, FileTask, TaskFile
 from tessera.plans.structured import csv_formats, json_formats, json_records
@@ -175,7 +175,7 @@ class Importer:
             task = entry.task
             if self.for_one_queue and isinstance(task, str) and task.strip():
                 task = {**self.defaults, **text_tasks.fields(task, self.defaults.get("labels"))}
-            task = for_store(task)
+            task = request_fields(task)
             yield entry if task is entry.task else entry._replace(task=task)
 
     def _plan(self, file: TaskFile) -> Plan:

@@ -48,7 +48,7 @@ class LegacyItem:
         return identity.ID_PREFIX + identity.digest(self.instructions)
 
 
-def outline_of(text: str) -> tuple[str, str]:
+def legacy_outline(text: str) -> tuple[str, str]:
     """Return `(item's first line, parent's first line)` for the plan item that a task came from.
 
     `text` is the task's instructions, in the format of an earlier Tessera release.
@@ -56,7 +56,7 @@ def outline_of(text: str) -> tuple[str, str]:
     return text.partition("\n")[0], text.partition(PART_OF)[2].partition("\n")[0]
 
 
-def items_by_line(text: str) -> dict[int, LegacyItem]:
+def legacy_items_by_line(text: str) -> dict[int, LegacyItem]:
     """Parse a plan as earlier releases did, and return its items keyed by line number."""
     lines = text.splitlines()
     numbers = [1]

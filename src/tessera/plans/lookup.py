@@ -19,7 +19,7 @@ from tessera.queue.models import TaskView
 _ITEM_KEY: Final = re.compile(r"^Item: #?(\d+)$", re.MULTILINE)  # in a task's instructions
 
 
-def task_ids(store: Tessera, name: str) -> list[str]:
+def task_ids_by_name(store: Tessera, name: str) -> list[str]:
     """Return the newest task of each item that `name` may mean. An `id=` takes precedence.
 
     A number may be written as `#8` or `8`. The latter raises `NotFound` if it could mean something else.

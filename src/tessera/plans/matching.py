@@ -226,11 +226,11 @@ def _legacy(plan: Plan, missing: Sequence[Item], stored: StoredTasks) -> dict[It
     Those releases created a single task for identical items. Unless that task is done, only the first of the
     items is mapped to it.
     """
-    by_line = legacy_ids.items_by_line(plan.text) if missing else {}
+    by_line = legacy_ids.legacy_items_by_line(plan.text) if missing else {}
     items_per_line = Counter(item.place.line for item in plan.items if not item.is_group)
     listed = {old.task_id for old in by_line.values()}
     edited = {
-        legacy_ids.outline_of(str(task.brief.get("do"))): task.task_id
+        legacy_ids.legacy_outline(str(task.brief.get("do"))): task.task_id
         for task in stored.from_plans
         if identity.SOURCE not in task.brief and task.task_id not in listed
     }
@@ -243,7 +243,7 @@ def _legacy(plan: Plan, missing: Sequence[Item], stored: StoredTasks) -> dict[It
         task_id = (
             old.task_id
             if stored.is_taken(old.task_id)
-            else edited.get(legacy_ids.outline_of(old.instructions))
+            else edited.get(legacy_ids.legacy_outline(old.instructions))
         )
         task = stored.by_id.get(task_id or "")
         if task_id is None or (task and identity.SOURCE in task.brief):

@@ -3,7 +3,7 @@
 import pytest
 
 import tessera
-from tessera.core.system import machine_identity
+from tessera.core.system import identity
 from tests.server.pages.page_parts import table
 from tests.server.running import serving
 
@@ -17,9 +17,7 @@ def service(tmp_path_factory):
     directory = tmp_path_factory.mktemp("service")
     with tessera.open(str(directory / "store.db")) as store:
         store.define_queue("q")
-        store.announce_agent(
-            "lead", ["q"], "claude", "idle", machine_identity.machine_id(directory), pid=UNUSED_PID
-        )
+        store.announce_agent("lead", ["q"], "claude", "idle", identity.machine_id(directory), pid=UNUSED_PID)
         store.announce_agent("ann", ["q"], "claude", "busy", "far", pid=UNUSED_PID)
         store.announce_agent("bob", ["q"], "claude", "idle", "far", problem="cannot be <woken>")
         for task_id in ("ended", "held"):

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from tessera.core.runtime import real_runtime
-from tessera.core.system import machine_identity
+from tessera.core.system import identity
 from tessera.landing.lifecycle import other_clones
 from tessera.team.joined.joining import OwnSessions
 from tessera.team.joined.launch import Launch
@@ -19,7 +19,7 @@ def be(tmp_path, monkeypatch):
 
     def be(name, machine=b"laptop"):
         monkeypatch.setattr("platform.node", lambda: name)
-        monkeypatch.setattr(machine_identity, "system_id", lambda: machine)
+        monkeypatch.setattr(identity, "system_id", lambda: machine)
 
     return be
 
@@ -48,13 +48,13 @@ def test_teams_on_cloned_machines_stay_apart(be, monkeypatch):
     monkeypatch.setattr("sys.platform", "linux")
     for name in ("vm1", "vm2"):
         be(name)
-        monkeypatch.setattr(machine_identity, "_boot_id", name.encode)
+        monkeypatch.setattr(identity, "_boot_id", name.encode)
         assert other_clones.worker_name("c", Path("/api")) == f"c@{name}:/api"
 
 
 def test_without_a_machine_id_or_a_writable_home_the_current_name_is_used(be):
     for name in ("home", "office"):
         be(name, machine=b"")
-        assert machine_identity.host_name() == name
+        assert identity.host_name() == name
         be(name)
-        assert machine_identity.host_name({"HOME": "/dev/null"}) == name
+        assert identity.host_name({"HOME": "/dev/null"}) == name

@@ -153,7 +153,7 @@ def _plan_items(store: Tessera, key: str) -> list[FoundTask]:
     try:
         return [
             task
-            for each in lookup.task_ids(store, key)
+            for each in lookup.task_ids_by_name(store, key)
             for task in store.find_tasks(limit=1, id_prefix=each).tasks
         ]
     except (Forbidden, InvalidRequest, ScopeDenied):

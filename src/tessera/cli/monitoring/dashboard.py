@@ -32,7 +32,7 @@ from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.locations.default_catalog import default_catalog
 from tessera.core.paging import all_items
 from tessera.core.states import STATES, state_word
-from tessera.core.system.machine_identity import host_name
+from tessera.core.system.identity import host_name
 from tessera.core.task_addresses import agent_name
 from tessera.core.text.money import amount_text, total_text
 from tessera.core.text.safe_text import visible

@@ -238,7 +238,7 @@ def _add(store: Tessera, fields: dict[str, Any], *, creates_queue: bool) -> str:
     if isinstance(words := fields.get("brief"), str):
         meant = command_lines.with_arguments(fields["queue"], words, "--kind", fields["kind"])
         raise InvalidRequest(f"brief: JSON input must be an object.\nFor a task in words: {meant}")
-    request = strict_json(dependency_fields.for_store(fields))
+    request = strict_json(dependency_fields.request_fields(fields))
     try:
         result = store.door.call("enqueue", request)
     except NotFound:

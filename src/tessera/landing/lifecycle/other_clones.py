@@ -21,7 +21,7 @@ from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import SECOND_US, WORKER_CHARS_MAX
 from tessera.core.names import CALL_KIND
 from tessera.core.system.disk_writes import write_atomically
-from tessera.core.system.machine_identity import host_name
+from tessera.core.system.identity import host_name
 from tessera.core.task_addresses import STARTED_WORKER
 from tessera.core.times.timestamps import instant_us, rfc3339
 from tessera.landing.lifecycle import call_branches, resolution, team_tasks

@@ -284,7 +284,7 @@ def _missing_order(document: Document, plan: Plan) -> Iterator[Doubt]:
     causes = {group: "look like the steps of one change" for group in lists if _are_steps(document, group)}
     concurrent = max(Counter(tuple(item.follows) for item in tasks).values())
     prose = len(plain_lists.prose_lines(document)) + len(document.code)
-    if "todos" in front_matter.names(document.lines[: document.start]) and concurrent > 1:
+    if "todos" in front_matter.front_matter_names(document.lines[: document.start]) and concurrent > 1:
         causes[tasks] = "are an agent's plan for one change"
     elif (
         concurrent > _CONCURRENT_TASKS_MAX

@@ -9,12 +9,14 @@ from tessera.core.errors import InvalidRequest
 
 _FIELD: Final = re.compile(r"[\w-]+:(?:\s|$)")
 _LEADING: Final = re.compile(r"\s*+(?:<!-- [0-9a-f -]+ -->\s*+)?")  # Cursor can put an id there
-_ORDER: Final = re.compile(r"(?:sequential: *+(true|yes|false|no)|order: *+(sequential|parallel))\b", re.I)
+_FRONT_MATTER_ORDER: Final = re.compile(
+    r"(?:sequential: *+(true|yes|false|no)|order: *+(sequential|parallel))\b", re.I
+)
 _HANDLE: Final = re.compile(r"^( *+- ++|\w++: ++\[?)(@[\w.-]++)", re.M)  # common, but invalid without quotes
 _SIZE_MAX: Final = 65_536
 
 
-def length(lines: list[str]) -> int:
+def front_matter_length(lines: list[str]) -> int:
     """Return the number of lines of the front matter, including its delimiters, or 0 if there is none."""
     start = next((index for index, line in enumerate(lines) if not _LEADING.fullmatch(line)), 0)
     if lines[start].rstrip() != "---":
@@ -24,7 +26,7 @@ def length(lines: list[str]) -> int:
     return end + 1 if _FIELD.match(first) else 0
 
 
-def names(lines: list[str]) -> set[str]:
+def front_matter_names(lines: list[str]) -> set[str]:
     """Return the names of the top-level fields."""
     return {line.partition(":")[0] for line in lines if _FIELD.match(line)}
 
@@ -34,11 +36,11 @@ def is_sequential(lines: list[str]) -> bool | None:
 
     Reads `sequential: true|false` and `order: sequential|parallel`. Returns None if neither is present.
     """
-    order = next(filter(None, map(_ORDER.match, lines)), None)
+    order = next(filter(None, map(_FRONT_MATTER_ORDER.match, lines)), None)
     return order and (order[1] or order[2]).lower() in ("true", "yes", "sequential")
 
 
-def texts(fields: dict[str, Any], name: str) -> list[str]:
+def front_matter_texts(fields: dict[str, Any], name: str) -> list[str]:
     """Return the strings in a field, which may hold one or a list."""
     value = fields.get(name)
     return [
@@ -46,12 +48,12 @@ def texts(fields: dict[str, Any], name: str) -> list[str]:
     ]
 
 
-def text(fields: dict[str, Any], name: str) -> str:
+def front_matter_text(fields: dict[str, Any], name: str) -> str:
     """Return a field as one string, which is empty if the field is missing."""
-    return " ".join(texts(fields, name))
+    return " ".join(front_matter_texts(fields, name))
 
 
-def fields(lines: list[str], file: str, offset: int = 0) -> dict[str, Any]:
+def front_matter_fields(lines: list[str], file: str, offset: int = 0) -> dict[str, Any]:
     """Parse the front matter into a dict, with every scalar as a string.
 
     `offset` is the number of the file's lines that precede `lines`.

@@ -51,7 +51,7 @@ def parse(text: str, file: str) -> Document:
 
 
 def _parse(lines: list[str], source: list[str], file: str) -> Document:
-    document = Document(file, lines, front_matter.length(lines))
+    document = Document(file, lines, front_matter.front_matter_length(lines))
     document.is_sequential = front_matter.is_sequential(lines[: document.start])
     _Builder(document).add(_block_tokens([""] * document.start + source[document.start :], file))
     return document

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 
-def for_store(task: Any) -> Any:
+def request_fields(task: Any) -> Any:
     """Return a task with `needs` and `depends_on` as the store means them. Leave invalid values for it."""
     if not isinstance(task, dict) or not ("depends_on" in task or "after" in task):
         return task

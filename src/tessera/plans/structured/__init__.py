@@ -31,7 +31,7 @@ def read(text: str, file: str, format: str | None = None) -> Plan | None:
     """
     if (
         format not in _CSV
-        and (documents := json_records.parse(text, file, is_required=bool(format))) is not None
+        and (documents := json_records.parse_records(text, file, is_required=bool(format))) is not None
     ):
         format = format or _json_format(documents)
         if not format:

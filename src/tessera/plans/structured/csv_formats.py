@@ -14,11 +14,11 @@ from collections.abc import Callable, Iterable, Iterator, Set
 from itertools import islice
 from typing import Final, NamedTuple
 
-from tessera.core.documents.csv_rows import SEPARATORS, TITLE_ROWS_MAX, field_name, read_rows
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import BRIEF_BYTES_MAX
 from tessera.plans import vocabulary
 from tessera.plans.model import DONE, DROPPED, Item, Place, Plan, Remark
+from tessera.plans.records.csv_text import SEPARATORS, TITLE_ROWS_MAX, field_name, read_rows
 from tessera.plans.structured.builder import Builder, Entry, body
 
 _HEAD_CHARS: Final = 256 << 10

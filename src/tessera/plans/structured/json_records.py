@@ -55,7 +55,7 @@ def objects(values: list[Any], place: Place, what: str = "every entry") -> list[
     return values
 
 
-def parse(text: str, file: str, *, is_required: bool) -> list[Any] | None:
+def parse_records(text: str, file: str, *, is_required: bool) -> list[Any] | None:
     """Parse JSON or JSON Lines into a list of values, in which every object is a `Record`.
 
     A top-level array is unpacked into its elements. Returns None if the text does not look like JSON and

@@ -11,9 +11,9 @@ from collections.abc import Sequence
 from pathlib import PurePath
 from typing import Any, Final
 
-from tessera.core.documents.csv_rows import first_row, read_rows
 from tessera.core.errors import InvalidRequest
 from tessera.core.text.safe_text import shortened
+from tessera.plans.records.csv_text import first_row, read_rows
 from tessera.plans.structured import csv_formats
 
 _BY_SUFFIX: Final = {

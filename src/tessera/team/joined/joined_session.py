@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from tessera.core.errors import TesseraError
-from tessera.core.system import machine_identity
+from tessera.core.system import identity
 from tessera.core.times.timestamps import moment, rfc3339
 from tessera.library import Tessera
 from tessera.messages import Mail
@@ -87,7 +87,7 @@ class JoinedSession(Conversation):
         self._task_wakes = TaskWakes(host, self.store, team.source, self.roster.agents)
         self._led = set[str]()  # the conversations that have delegated tasks of their own
         state = host.presence.directory
-        machine = machine_identity.machine_id(state)
+        machine = identity.machine_id(state)
         self.checkouts = Checkouts(team.directory, machine, state / "checkouts" / host.store_id, self.roster)
         unnamed = Member(
             "",

@@ -23,7 +23,7 @@ from tessera.core.locations.store_paths import is_file, path_of
 from tessera.core.locations.store_urls import is_service
 from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
-from tessera.core.system.machine_identity import host_name
+from tessera.core.system.identity import host_name
 from tessera.core.system.processes import PROCESS_ERRORS
 from tessera.library import Tessera
 from tessera.messages import Mail

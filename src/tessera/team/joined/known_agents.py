@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from tessera.core.errors import TesseraError
-from tessera.core.system import machine_identity
+from tessera.core.system import identity
 from tessera.monitoring.triage.agent_list import GONE, AgentList
 from tessera.monitoring.triage.models import AgentView, JoinedAgents
 from tessera.wake.presence import Member, Presence
@@ -25,7 +25,7 @@ def read(presence: Presence, store_id: str, store: Callable[[], Tessera] | None)
     with suppress(TesseraError):
         found = store().agents_and_workers() if store else found
     reported = found.agents
-    machine = machine_identity.machine_id(presence.directory)
+    machine = identity.machine_id(presence.directory)
     remote = [agent for agent in reported if agent.machine != machine]
     # They may reach the same store under another URL, such as that of its service.
     processes = {(agent.name, agent.pid) for agent in reported if agent.machine == machine}

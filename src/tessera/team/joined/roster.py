@@ -11,7 +11,7 @@ from msgspec.structs import asdict, replace
 from tessera.core.errors import TesseraError
 from tessera.core.limits import AGENT_KEEP_ALIVE_SECONDS, SECOND_US
 from tessera.core.models import Model
-from tessera.core.system import machine_identity
+from tessera.core.system import identity
 from tessera.core.task_addresses import is_reserved
 from tessera.core.text.safe_text import shortened
 from tessera.library import Tessera
@@ -113,7 +113,7 @@ class Roster:
         is_another = (holder.process, holder.thread) != (member.process, member.thread)
         if is_another and presence.is_running(holder.process):
             return  # it has taken over the name, and reports for itself
-        machine = machine_identity.machine_id(presence.directory)
+        machine = identity.machine_id(presence.directory)
         agent = known_agents.view_of(member, presence, machine)
         directory = shortened(agent.directory, AGENT_TEXT_CHARS_MAX)
         problem = agent.problem and shortened(agent.problem, AGENT_TEXT_CHARS_MAX)

@@ -22,7 +22,7 @@ from tessera.changes.calls import Call
 from tessera.core.documents import lenient
 from tessera.core.locations.repository_store import TEAM_CONSENT, Repository, repository_of
 from tessera.core.system.disk_writes import write_atomically
-from tessera.core.system.machine_identity import host_name
+from tessera.core.system.identity import host_name
 from tessera.core.task_addresses import reserved_address
 from tessera.wake.presence import Process
 
