@@ -37,8 +37,8 @@ from tessera.core.locations.store_urls import (
 )
 from tessera.core.progress import ProgressCallback, ignore_progress
 from tessera.core.runtime import Runtime, real_runtime
+from tessera.core.system.identity import user_name
 from tessera.core.system.install_hints import HOW_TO_GET_POSTGRES
-from tessera.core.system.user_name import user_name
 from tessera.library import Tessera
 from tessera.queue import long_polling, task_traces
 from tessera.storage.port import HasInbox, LoopCapable
@@ -187,7 +187,7 @@ def new_epoch(url: Where | None = None, *, runtime: Runtime | None = None) -> mo
         )
     if is_database(url):
         _require_psycopg()
-        from tessera.storage.postgres.other_nodes import require_exclusive_use
+        from tessera.storage.postgres.database import require_exclusive_use
 
         require_exclusive_use(url, runtime)
     transport = _transport(url, runtime)

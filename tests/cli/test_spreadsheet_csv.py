@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tessera.plans.records import csv_cells
+from tessera.plans.records import csv_text
 
 FORMULAS = ["=SUM(A1)", "-1+2", "@x", "+49 30", "\t=1+1", " =1+1", "\uff1d1+1", "'=1+1", "- a bullet"]
 HARMLESS = ["-5", "a=b", "'quoted'", "'-5", "a;=1+1", "a\t=1+1", "a\r=1+1", 'a",=1+1']
@@ -68,7 +68,7 @@ def test_other_tables_keep_their_apostrophes(cli, store) -> None:
 @pytest.mark.costly
 @given(st.text("'=-+@ \t1.ea"))
 def test_escaping_is_reversible(cell: str) -> None:
-    assert csv_cells.unescape(csv_cells.escape(cell)) == cell
+    assert csv_text.unescape(csv_text.escape(cell)) == cell
 
 
 def test_a_priority_may_be_written_as_a_float(cli, store) -> None:

@@ -15,7 +15,7 @@ from tessera.core.runtime import real_runtime
 from tessera.storage.postgres import migrate as schema
 from tessera.storage.postgres.connection import connect
 from tessera.storage.postgres.dsn import Dsn
-from tessera.storage.postgres.upgrade import statements_of
+from tessera.storage.postgres.migrate import statements_of
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.empty_database

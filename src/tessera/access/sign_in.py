@@ -33,7 +33,7 @@ from tessera.core.limits import DAY_SECONDS, SECOND_US, SESSION_SECONDS, SIGN_IN
 from tessera.core.names import EFFECT_CLASSES
 from tessera.core.proxies import is_loopback
 from tessera.core.runtime import Runtime
-from tessera.core.system.user_name import user_name
+from tessera.core.system.identity import user_name
 from tessera.storage.port import Transaction
 
 LINK_PREFIX: Final = "link_"  # of a token, and of the values that stand in for hashes in the store

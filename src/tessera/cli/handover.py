@@ -15,7 +15,7 @@ from tessera.cli.common import answers, options, text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.errors import InvalidState
 from tessera.core.states import state_word
-from tessera.core.system.user_name import user_name
+from tessera.core.system.identity import user_name
 from tessera.core.task_addresses import agent_name
 from tessera.core.text.safe_text import visible
 from tessera.core.times.timestamps import moment

@@ -1,4 +1,4 @@
-"""The label of a task that starts only if the tasks that it *needs* have succeeded.
+"""Mark a task that starts only if the tasks that it *needs* have succeeded.
 
 The label's value has the number of dependencies, because an import can leave some out. It is followed by the
 digests of those dependencies that only have to end.
@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Iterable, Mapping
-from typing import Final
+from typing import Any, Final
 
 LABEL: Final = "tessera.needs"
 _VALUE: Final = re.compile(r"succeeded:(\d+)(:[0-9a-f]{8})*")  # a user's own label may have the same key
@@ -44,3 +44,16 @@ def without_mark(labels: Mapping[str, str]) -> dict[str, str]:
 
 def _digest(task_id: str) -> str:
     return hashlib.sha256(task_id.encode()).hexdigest()[:8]
+
+
+def request_fields(task: Any) -> Any:
+    """Return a task with `needs` and `depends_on` as the store means them. Leave invalid values for it."""
+    if not isinstance(task, dict) or not ("depends_on" in task or "after" in task):
+        return task
+    fields = dict(task)
+    if needed := fields.pop("depends_on", None):
+        also = fields.get("needs")
+        fields["needs"] = needed + also if isinstance(needed, list) and isinstance(also, list) else needed
+    if after := fields.pop("after", None):
+        fields["depends_on"] = after
+    return fields

@@ -25,17 +25,17 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final
 from tessera.core import text_tasks
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import PAGE_MAX
+from tessera.core.needs import request_fields
 from tessera.core.paging import all_items
 from tessera.core.progress import ProgressCallback
 from tessera.core.text.text_decoding import TextReader
 from tessera.plans import structured
 from tessera.plans.identity import digest
 from tessera.plans.model import Place, Plan, Remark
-from tessera.plans.records import csv_cells, sheet_rows, workbooks
-from tessera.plans.records.dependency_fields import request_fields
+from tessera.plans.records import csv_text, sheet_rows, workbooks
 from tessera.plans.records.tables import Table
 from tessera.plans.records.task_files import TABLES, FileTask, TaskFile
-from tessera.plans.structured import csv_formats, json_formats, json_records
+from tessera.plans.structured import csv_formats, json_formats
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -162,7 +162,7 @@ class Importer:
         is_new_queue = all(each.name != queue for each in store.queues())
         tasks = () if is_new_queue else all_items(store.tasks, queue, limit=PAGE_MAX)
         sheet = sheet_rows.Import(table, sheet_rows.stored_among(tasks), self.column)
-        if sheet.stored and self.column is None and csv_cells.has_answers(table.names):
+        if sheet.stored and self.column is None and csv_text.has_answers(table.names):
             raise ValueError(
                 "this sheet has the columns of `results --sheet`, so every row would run again. "
                 "Add the new rows to the original file, or use another queue"
@@ -340,7 +340,7 @@ def _has_task_fields(head: str) -> bool:
     """
     if head.startswith(("{", "[")):
         return any(
-            isinstance(first, dict) and first.keys() & _TASK_FIELDS for first in json_records.beginning(head)
+            isinstance(first, dict) and first.keys() & _TASK_FIELDS for first in json_formats.beginning(head)
         )
     return csv_formats.find_header(head, lambda names: not names.isdisjoint(_TASK_FIELDS)) is not None
 

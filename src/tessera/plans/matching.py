@@ -11,6 +11,7 @@ that each item keeps its task.
 from __future__ import annotations
 
 import re
+import string
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -22,12 +23,14 @@ from typing import Any, Final, NamedTuple
 
 from msgspec import structs
 
+from tessera.changes.names import original_id
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
-from tessera.core.paging import all_items
+from tessera.core.paging import all_items, all_pages
 from tessera.core.states import ENDED_STATES
 from tessera.library import Tessera
-from tessera.plans import identity, legacy_ids, tasks
+from tessera.plans import identity, numbering, tasks
+from tessera.plans.identity import ID_PREFIX, number_in, source_in
 from tessera.plans.model import DONE, Item, Plan
 from tessera.queue.models import TaskView
 from tessera.queue.state.removed_tasks import was_removed
@@ -37,6 +40,7 @@ _GENERATED_PREFIX: Final = "t_"
 BriefOf = Callable[[str], Mapping[str, Any] | None]  # returns the brief of the task with this `Source.id`
 _AFTER_BODY: Final = re.compile(r"\n\n(?:Section|Item|It is a part of): ")  # in a plan without a file
 _KEY: Final = re.compile(r"^Item: (.+)", re.MULTILINE)
+_ITEM_KEY: Final = re.compile(r"^Item: #?(\d+)$", re.MULTILINE)  # in a task's instructions
 
 
 class StoredTasks:
@@ -226,11 +230,11 @@ def _legacy(plan: Plan, missing: Sequence[Item], stored: StoredTasks) -> dict[It
     Those releases created a single task for identical items. Unless that task is done, only the first of the
     items is mapped to it.
     """
-    by_line = legacy_ids.legacy_items_by_line(plan.text) if missing else {}
+    by_line = identity.legacy_items_by_line(plan.text) if missing else {}
     items_per_line = Counter(item.place.line for item in plan.items if not item.is_group)
     listed = {old.task_id for old in by_line.values()}
     edited = {
-        legacy_ids.legacy_outline(str(task.brief.get("do"))): task.task_id
+        identity.legacy_outline(str(task.brief.get("do"))): task.task_id
         for task in stored.from_plans
         if identity.SOURCE not in task.brief and task.task_id not in listed
     }
@@ -243,7 +247,7 @@ def _legacy(plan: Plan, missing: Sequence[Item], stored: StoredTasks) -> dict[It
         task_id = (
             old.task_id
             if stored.is_taken(old.task_id)
-            else edited.get(legacy_ids.legacy_outline(old.instructions))
+            else edited.get(identity.legacy_outline(old.instructions))
         )
         task = stored.by_id.get(task_id or "")
         if task_id is None or (task and identity.SOURCE in task.brief):
@@ -302,7 +306,7 @@ class Traits(NamedTuple):
     def _parse(cls, instructions: str, file: str) -> Traits:
         text = "\n" + instructions.partition("\n")[2].partition(f"\n\n{tasks.BACKGROUND}")[0]
         body = text.partition(f"\n\nPlan: {file} (")[0] if file else _AFTER_BODY.split(text)[0]
-        origin, _, parents = text[len(body) :].partition(legacy_ids.PART_OF)
+        origin, _, parents = text[len(body) :].partition(identity.PART_OF)
         lines = (" ".join(line.split()) for line in body.split("\n"))
         return cls("".join(_KEY.findall(origin)), "\n".join(filter(None, lines)), parents)
 
@@ -427,3 +431,64 @@ def _warn_if_doubtful(
                 f"cannot be told apart from line {other.place.line}, and counts as the earlier task. "
                 "Reword it for a new task",
             )
+
+
+def task_ids_by_name(store: Tessera, name: str) -> list[str]:
+    """Return the newest task of each item that `name` may mean. An `id=` takes precedence.
+
+    A number may be written as `#8` or `8`. The latter raises `NotFound` if it could mean something else.
+    """
+    tasks = [
+        task
+        for queue in store.queues()
+        if store.find_tasks(limit=1, queue=queue.name, id_prefix=ID_PREFIX).tasks
+        for task in StoredTasks(store, queue.name).by_id.values()
+    ]
+    items = [(task, source) for task in tasks if (source := source_in(task.brief))]
+    if named := {source.id: task.task_id for task, source in items if source.key == name}:
+        return list(named.values())
+    number = name.removeprefix("#")
+    numbered = {  # moving an item changes its id, but not its title
+        (task.queue, source.title): task.task_id
+        for task, source in items
+        if source.number and str(source.number) == number and original_id(task.task_id) == task.task_id
+    }
+    if not numbered:
+        return []
+    advice = f"For the task that the plan's preview calls #{number}, write '#{number}' with the quotes"
+    if name == number and any(_counts_differently(task, number) for task, _ in items):
+        raise NotFound(f"{number} is ambiguous, because a plan has numbers of its own. {advice}")
+    if name == number and _has_numeric_ids(store):
+        raise NotFound(f"the task does not exist: no task has the id {number}. {advice}")
+    return [
+        *numbered.values(),
+        *(each.task_id for each in tasks if each.task_id.endswith(f"-issue-{number}")),
+    ]
+
+
+def number_names(task: TaskView) -> tuple[str, ...]:
+    """Return the ways to write the number of a plan item's task, if it has one."""
+    number = str(number_in(task.brief))
+    if number == "0":
+        return ()
+    return (f"#{number}",) if _counts_differently(task, number) else (f"#{number}", number)
+
+
+def _has_numeric_ids(store: Tessera) -> bool:
+    """Return True if the id of any task is a number, such as that of an order."""
+    return any(
+        task.task_id.isdecimal()
+        for digit in string.digits
+        for page in all_pages(store.find_tasks, id_prefix=digit, limit=PAGE_MAX)
+        for task in page.tasks
+    )
+
+
+def _counts_differently(task: TaskView, number: str) -> bool:
+    """Return True if an item has two different numbers, one of which is `number`."""
+    text = str(task.brief.get("do"))
+    source = source_in(task.brief)
+    key = source.key if source else ""
+    own = [key, numbering.parts(text.partition("\n")[0]).value, *_ITEM_KEY.findall(text)]
+    numbers = {str(number_in(task.brief)), *(each.lstrip("0") for each in own if each.isdecimal())}
+    return number in numbers and len(numbers) > 1

@@ -13,7 +13,7 @@ from tessera.access import sign_in
 from tessera.api.untrusted import attributed
 from tessera.cli.message.mail import reply
 from tessera.core.errors import InvalidRequest
-from tessera.core.system.user_name import user_name
+from tessera.core.system.identity import user_name
 from tessera.core.task_addresses import recipient_of
 from tessera.messages import Mail
 from tessera.monitoring.triage.agent_list import AgentList

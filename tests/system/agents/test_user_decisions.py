@@ -11,7 +11,7 @@ import pytest
 
 import tessera
 from tessera.core.documents.agent_files import program as tessera_program
-from tessera.core.system.user_name import user_name
+from tessera.core.system.identity import user_name
 from tests.support.reviews import COMMIT, park_for_review
 from tests.system.agents import tool_calls
 from tests.system.agents.homes import Home

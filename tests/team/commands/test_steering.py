@@ -9,7 +9,7 @@ import pytest
 
 from tessera.changes import steering
 from tessera.core.errors import InvalidState
-from tessera.core.system.user_name import user_name
+from tessera.core.system.identity import user_name
 from tessera.repository.config import Agents
 from tessera.team.agents import handler, mailbox
 from tessera.team.agents.committing import results

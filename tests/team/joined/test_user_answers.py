@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 import tessera
 from tessera.changes.reviews.verdicts import review_in
-from tessera.core.system.user_name import user_name
+from tessera.core.system.identity import user_name
 from tessera.mcp.answer_authors import attributed
 from tessera.mcp.declarations import Caller, FormReply
 from tessera.team.joined import joined_session

@@ -148,12 +148,12 @@ def expand_task_id(store: Tessera, prefix: str) -> str:
 
 def _plan_items(store: Tessera, key: str) -> list[FoundTask]:
     """Return the newest task of each plan item that has the setting `id=key`, or the number `key`."""
-    from tessera.plans import lookup
+    from tessera.plans import matching
 
     try:
         return [
             task
-            for each in lookup.task_ids_by_name(store, key)
+            for each in matching.task_ids_by_name(store, key)
             for task in store.find_tasks(limit=1, id_prefix=each).tasks
         ]
     except (Forbidden, InvalidRequest, ScopeDenied):

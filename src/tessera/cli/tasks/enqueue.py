@@ -28,11 +28,10 @@ from tessera.cli.tasks.waiting_hints import (
     hint_at_kind,
     hint_at_recipient,
 )
-from tessera.core import text_tasks
+from tessera.core import needs, text_tasks
 from tessera.core.errors import Forbidden, IdempotencyConflict, InvalidRequest, NotFound
 from tessera.core.names import NAME_PATTERN
 from tessera.core.task_addresses import RECIPIENT
-from tessera.plans.records import dependency_fields
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -238,7 +237,7 @@ def _add(store: Tessera, fields: dict[str, Any], *, creates_queue: bool) -> str:
     if isinstance(words := fields.get("brief"), str):
         meant = command_lines.with_arguments(fields["queue"], words, "--kind", fields["kind"])
         raise InvalidRequest(f"brief: JSON input must be an object.\nFor a task in words: {meant}")
-    request = strict_json(dependency_fields.request_fields(fields))
+    request = strict_json(needs.request_fields(fields))
     try:
         result = store.door.call("enqueue", request)
     except NotFound:

@@ -19,7 +19,7 @@ from tessera.core.credentials.redaction import redact
 from tessera.core.states import state_word
 from tessera.core.task_addresses import agent_name
 from tessera.core.text.safe_text import escape_controls, one_line, strip_escapes
-from tessera.plans.records import csv_cells, workbooks
+from tessera.plans.records import csv_text, workbooks
 from tessera.plans.records.workbooks import Typed
 
 Writer = Callable[[Iterator[TaskResult], StreamWriter], None]
@@ -65,9 +65,9 @@ def csv(results: Iterator[TaskResult], file: StreamWriter, *, raw: bool = False)
     """Write CSV. Cells are escaped for spreadsheets unless `raw` is set."""
     is_terminal = file.isatty()
     for row in _rows(results):
-        cells = row if raw else map(csv_cells.escape, row)
+        cells = row if raw else map(csv_text.escape, row)
         # An output must not inject escape sequences into a terminal.
-        file.write(csv_cells.line(map(escape_controls, cells) if is_terminal else cells))
+        file.write(csv_text.line(map(escape_controls, cells) if is_terminal else cells))
 
 
 def workbook(results: Iterator[TaskResult], file: StreamWriter) -> None:

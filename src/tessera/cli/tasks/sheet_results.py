@@ -24,7 +24,7 @@ from tessera.core.states import ENDED_STATES, state_word
 from tessera.core.text import safe_text
 from tessera.core.text.text_decoding import TextReader
 from tessera.library import Tessera
-from tessera.plans.records import csv_cells, sheet_rows, tables, workbooks
+from tessera.plans.records import csv_text, sheet_rows, tables, workbooks
 from tessera.plans.records.sheet_rows import Import
 from tessera.plans.records.tables import Table
 from tessera.plans.records.workbooks import cut_to_cell
@@ -78,11 +78,11 @@ class AnsweredSheet:
         is_terminal = file.isatty()
         for cells, added in self._answered():
             if not self._raw:
-                cells = [cell if _STAYS.fullmatch(cell) else csv_cells.escape(cell) for cell in cells]
-                added = [*map(csv_cells.escape, added)]
+                cells = [cell if _STAYS.fullmatch(cell) else csv_text.escape(cell) for cell in cells]
+                added = [*map(csv_text.escape, added)]
             row = self._joined(cells, added)
             shown = map(safe_text.escape_controls, row) if is_terminal else row
-            text.write(csv_cells.line(shown, self._table.separator))
+            text.write(csv_text.line(shown, self._table.separator))
 
     def write_workbook(self, file: BinaryIO) -> None:
         """Write the sheet as an .xlsx file."""
@@ -143,7 +143,7 @@ class AnsweredSheet:
             for number, cells in enumerate(self._rows, 1):
                 added = []
                 if number == self._table.header_row:
-                    added = [f"result.{name}" if name in taken else name for name in csv_cells.SHEET_COLUMNS]
+                    added = [f"result.{name}" if name in taken else name for name in csv_text.SHEET_COLUMNS]
                 elif task := self._tasks.get(number):
                     added = self._outcome(task) if isinstance(task, str) else task
                     states[added[2]] += 1

@@ -13,7 +13,7 @@ from tessera.cli.common import options
 from tessera.cli.workers.steering import person
 from tessera.core.errors import InvalidState
 from tessera.core.names import DEFAULT_MAILBOX
-from tessera.core.system.user_name import user_name
+from tessera.core.system.identity import user_name
 from tessera.library import Tessera
 from tessera.monitoring.agent_reasons import unseen_note
 

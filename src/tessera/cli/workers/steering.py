@@ -11,7 +11,7 @@ from tessera.changes import steering
 from tessera.changes.rounds import Round
 from tessera.cli.common import options
 from tessera.core.errors import Forbidden
-from tessera.core.system.user_name import user_name
+from tessera.core.system.identity import user_name
 from tessera.library import Tessera
 
 

@@ -1,4 +1,4 @@
-"""Identify this machine, with a stable name for people and an id for programs.
+"""Identify this machine and its user.
 
 A Mac's host name follows the network, so the name is stored at first use. Each machine has its own file,
 because several may share a home. The id says where agents run: unlike the name, it differs between two homes
@@ -99,3 +99,13 @@ def _system() -> str:
 
 def _digest(value: bytes) -> str:
     return hashlib.sha256(value).hexdigest()[:12]
+
+
+def user_name() -> str:
+    """Return the current user's login name, or "user UID" if the system has none."""
+    import pwd  # imported lazily: Windows lacks it
+
+    try:
+        return pwd.getpwuid(os.getuid()).pw_name
+    except KeyError:
+        return f"user {os.getuid()}"

@@ -10,7 +10,7 @@ import re
 from typing import Final
 
 from tessera.plans import numbering
-from tessera.plans.markdown import dependencies, headings, items, marks, plain_lists, sections, tables
+from tessera.plans.markdown import dependencies, items, marks, plain_lists, sections, tables
 from tessera.plans.markdown.document import Document, Entry, Section, words
 from tessera.plans.model import CRITERION, DONE, PLACEHOLDER, Item, Plan
 
@@ -39,7 +39,7 @@ def read_checklist(document: Document) -> Plan:
     A task waits for the tasks nested under it. Below an item such as "Task 2", they are its steps instead.
     """
     found = items.of_boxes(document, has_steps=lambda entry: entry.mark == "" and _is_one_change(entry.text))
-    items.report_ignored(document, found, has_notes=headings.is_design(document))
+    items.report_ignored(document, found, has_notes=marks.is_design(document))
     tables.report_ignored(document)
     if _has_plain_lines(document):
         line = next(section.prose[0] for section in document.sections if section.prose)
@@ -94,7 +94,7 @@ def _is_ordered(document: Document, found: dict[Entry, Item]) -> bool:
     titles = [entry.text for entry, item in found.items() if not item.is_group and not item.parent]
     if len(titles) > 1 and 2 * sum(map(_implies_order, titles)) > len(titles):
         return True
-    return not headings.is_list(document) and (headings.is_design(document) or headings.has_tracker(document))
+    return not marks.is_list(document) and (marks.is_design(document) or marks.has_tracker(document))
 
 
 def _implies_order(title: str) -> bool:
@@ -109,11 +109,11 @@ def _implies_order(title: str) -> bool:
 
 def _skip_criteria(document: Document, found: dict[Entry, Item]) -> None:
     """Skip checkboxes such as acceptance criteria, unless the file has no others."""
-    roles = headings.criteria_roles(document)
+    roles = marks.criteria_roles(document)
     criteria = [
         item
         for entry, item in found.items()
-        if headings.role_above(entry) in roles and not numbering.split(entry.text)
+        if marks.role_above(entry) in roles and not numbering.split(entry.text)
     ]
     if len(criteria) < len(found) and (unticked := [item for item in criteria if item.is_open]):
         document.warn(
@@ -132,7 +132,7 @@ def _place_summaries(document: Document, found: dict[Entry, Item]) -> dict[Item,
     named = [each for each in document.sections if dependencies.is_phase(each.title) and not each.is_title]
     summaries = sections.tracking_boxes(document, named)
     placed = {}
-    is_tracked = headings.has_tracker(document)
+    is_tracked = marks.has_tracker(document)
     for section in named:
         boxes = [
             box

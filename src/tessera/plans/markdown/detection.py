@@ -15,9 +15,9 @@ from typing import Final
 from tessera.plans.markdown import (
     checklists,
     dependencies,
-    front_matter,
-    headings,
     items,
+    marks,
+    parser,
     plain_lists,
     sections,
     spec_kit,
@@ -85,14 +85,14 @@ def _are_tasks(document: Document, best: sections.Series, listed: str | None) ->
     """Return True if numbered sections are the tasks, and False if the file's checklist or table is."""
     grouping = sum(any(map(sections.is_work, sections.boxes_in(document, unit))) for unit in best.units)
     trackers = sections.tracking_boxes(document, best.sections + best.units)
-    is_list = headings.is_list(document)
+    is_list = marks.is_list(document)
     is_weak = best.is_weak
     if is_weak and grouping:  # some sections contain checkboxes that could be the tasks
         is_common = 2 * grouping >= len(best.units)
-        if is_common or trackers or not headings.is_design(document):
+        if is_common or trackers or not marks.is_design(document):
             return False
     if outside := _boxes_outside(document, best):
-        if all(headings.role_above(box) is headings.Role.PROGRESS for box in outside):
+        if all(marks.role_above(box) is marks.Role.PROGRESS for box in outside):
             return bool(trackers) and all(box.mark for box in outside)
         is_minor = is_list or 3 * best.size < len(document.lines)
         return len(best.units) > 1 and not (is_minor and is_weak)
@@ -119,12 +119,12 @@ def _boxes_outside(document: Document, found: sections.Series) -> list[Entry]:
 
 def _lists_work(document: Document, listed: str) -> bool:
     """Return False if the list that the format `listed` reads only explains or verifies work."""
-    is_design = headings.is_design(document) and not headings.is_list(document)
+    is_design = marks.is_design(document) and not marks.is_list(document)
     if listed == plain_lists.BULLETS:
         return not (is_design or plain_lists.bullets_are_details(document))
     if listed in (plain_lists.LINES, tables.NAME):
         return not is_design or (listed == tables.NAME and bool(tables.states(document)))
-    return not set(map(headings.role_above, document.boxes)) <= headings.criteria_roles(document)
+    return not set(map(marks.role_above, document.boxes)) <= marks.criteria_roles(document)
 
 
 def _heading_of_steps(document: Document) -> str | None:
@@ -132,7 +132,7 @@ def _heading_of_steps(document: Document) -> str | None:
     lists: dict[str, list[Entry]] = defaultdict(list)
     for entry in document.entries:
         name = entry.label or entry.section.title
-        if entry.parent is None and headings.role_of(name) is headings.Role.WORK:
+        if entry.parent is None and marks.role_of(name) is marks.Role.WORK:
             lists[name].append(entry)
     numbered = [name for name, found in lists.items() if all(each.marker[:1].isdigit() for each in found)]
     return numbered[0] if len(numbered) == 1 and len(lists[numbered[0]]) > 1 else None
@@ -157,7 +157,7 @@ def _not_a_list(document: Document, listed: str | None) -> Doubt:
     if checklists.is_checklist(document):
         line = document.boxes[0].line
         cause = "the only checkboxes are criteria for finished work"
-    elif listed == plain_lists.BULLETS and document.entries and not headings.is_design(document):
+    elif listed == plain_lists.BULLETS and document.entries and not marks.is_design(document):
         line = document.entries[0].line
         cause = "the bullets could be tasks, or details of their headings"
     others = (listed or (plain_lists.BULLETS if document.entries else plain_lists.LINES), sections.NAME)
@@ -168,7 +168,7 @@ def _rival_sections(document: Document, listed: str | None) -> Iterator[Doubt]:
     """Doubt numbered sections that could be chapters, or that compete with checkboxes or other sections."""
     best, *rivals = sections.find_series(document)
     boxes = _boxes_outside(document, best)
-    is_log = all(headings.role_above(box) is headings.Role.PROGRESS for box in boxes)
+    is_log = all(marks.role_above(box) is marks.Role.PROGRESS for box in boxes)
     if not is_log and (best.is_weak or not all(box.mark for box in boxes)):
         cause = "either these checkboxes or the numbered sections could be the tasks"
         yield Doubt(document.place(boxes[0].line), cause, (checklists.CHECKLIST,))
@@ -188,15 +188,15 @@ def _rival_sections(document: Document, listed: str | None) -> Iterator[Doubt]:
 
 def _rival_steps(document: Document, plan: Plan) -> Iterator[Doubt]:
     """Doubt a checklist beside a longer list of numbered steps, or phases without checkboxes."""
-    if headings.is_list(document) or headings.has_tracker(document):
+    if marks.is_list(document) or marks.has_tracker(document):
         return
     boxed = {box.section for box in document.boxes}
     numbered = [each for each in document.entries if each.marker[:1].isdigit() and each.section not in boxed]
-    steps = [each for each in numbered if not each.parent and headings.role_above(each) is headings.Role.WORK]
+    steps = [each for each in numbered if not each.parent and marks.role_above(each) is marks.Role.WORK]
     count = sum(sections.is_work(box) for box in document.boxes if not box.mark)
     if 0 < 2 * count < len(steps):
         above = (steps[0].label or "", *reversed(steps[0].section.path))
-        heading = next((title for title in above if headings.role_of(title) is headings.Role.WORK), "")
+        heading = next((title for title in above if marks.role_of(title) is marks.Role.WORK), "")
         cause = "either this numbered list or the checkboxes could be the tasks"
         yield Doubt(document.place(steps[0].line), cause, (f"{plain_lists.BULLETS}:{heading}",))
     for best in sections.find_series(document)[:1] if count else ():
@@ -284,7 +284,7 @@ def _missing_order(document: Document, plan: Plan) -> Iterator[Doubt]:
     causes = {group: "look like the steps of one change" for group in lists if _are_steps(document, group)}
     concurrent = max(Counter(tuple(item.follows) for item in tasks).values())
     prose = len(plain_lists.prose_lines(document)) + len(document.code)
-    if "todos" in front_matter.front_matter_names(document.lines[: document.start]) and concurrent > 1:
+    if "todos" in parser.front_matter_names(document.lines[: document.start]) and concurrent > 1:
         causes[tasks] = "are an agent's plan for one change"
     elif (
         concurrent > _CONCURRENT_TASKS_MAX

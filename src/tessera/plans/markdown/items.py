@@ -15,7 +15,7 @@ from itertools import pairwise
 from typing import Final
 
 from tessera.plans import settings
-from tessera.plans.markdown import dependencies, headings, marks
+from tessera.plans.markdown import dependencies, marks
 from tessera.plans.markdown.document import Document, Entry, Section, words
 from tessera.plans.model import CRITERION, DONE, DROPPED, PLACEHOLDER, Item
 from tessera.plans.vocabulary import DEFERRED
@@ -248,7 +248,7 @@ def _is_introduced(document: Document, entry: Entry, above: Entry) -> bool:
         and entry.marker[-1:] != above.marker[-1:]
         and "\n".join(lines).rstrip() == f"{label}:"
         and label.partition(" ")[2].islower()  # not a name, such as "Backend" or "Phase 2"
-        and not (headings.role_of(label) or marks.is_known(label) or marks.priority(label))
+        and not (marks.role_of(label) or marks.is_known(label) or marks.priority(label))
     )
 
 

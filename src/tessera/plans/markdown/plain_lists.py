@@ -10,7 +10,7 @@ import re
 from collections import Counter
 from typing import Final
 
-from tessera.plans.markdown import dependencies, headings, items, marks
+from tessera.plans.markdown import dependencies, items, marks
 from tessera.plans.markdown.document import Document, Entry, Section, words
 from tessera.plans.model import DONE, Item, Plan
 
@@ -76,9 +76,9 @@ def bullets_are_details(document: Document) -> bool:
     names = Counter(name for _, name in fields)
     holding = {entry.section for entry in top if entry.section.level > 1}
     described = sum(any(not _is_label(document, line) for line in each.prose) for each in holding)
-    is_explained = any(headings.role_above(entry) in headings.EXPLAINING for entry in top)
+    is_explained = any(marks.role_above(entry) in marks.EXPLAINING for entry in top)
     is_illustrated = (
-        len(holding) > 1 and bool(document.code or document.tables) and not headings.is_list(document)
+        len(holding) > 1 and bool(document.code or document.tables) and not marks.is_list(document)
     )
     return (
         is_explained

@@ -17,7 +17,7 @@ from functools import cache
 from typing import Final
 
 from tessera.plans import numbering, settings, vocabulary
-from tessera.plans.markdown import headings, items, marks, tables
+from tessera.plans.markdown import items, marks, tables
 from tessera.plans.markdown.document import Document, Entry, Section, words
 from tessera.plans.model import DONE, DROPPED, Item, Plan
 
@@ -66,7 +66,7 @@ def tracking_boxes(document: Document, sections: Sequence[Section]) -> dict[Sect
     labels = {section: numbering.parts(section.title).label for section in sections}
     found: dict[Section, list[Entry]] = defaultdict(list)
     for box in document.boxes:
-        if not headings.is_criterion(box) and (section := _named(named, box.text)):
+        if not marks.is_criterion(box) and (section := _named(named, box.text)):
             around = {labels[each] for each in box.section.lineage if each in labels}
             # A release or a milestone may list its phases. In other sections, the checkboxes are steps.
             is_phase = numbering.parts(section.title).kind is numbering.Kind.PHASE
@@ -99,8 +99,8 @@ def _commonest_level(document: Document) -> list[Section]:
     """Return the sections of the level that has the most, without those that explain or verify."""
     levels: dict[int, list[Section]] = defaultdict(list)
     for section in document.sections[1:]:
-        roles = {headings.role_of(each.title) for each in section.lineage if not each.is_title}
-        if not section.is_title and roles <= {None, headings.Role.WORK}:
+        roles = {marks.role_of(each.title) for each in section.lineage if not each.is_title}
+        if not section.is_title and roles <= {None, marks.Role.WORK}:
             levels[section.level].append(section)
     return max(levels.values(), key=len, default=[])
 
@@ -108,7 +108,7 @@ def _commonest_level(document: Document) -> list[Section]:
 def _deciding_boxes(boxes: list[Entry]) -> list[Entry]:
     """Return the checkboxes that show whether a section is finished: its steps, or else its criteria."""
     automatic = [box for box in boxes if "manual" not in words(f"{box.section.title} {box.label}")]
-    return [box for box in boxes if not headings.is_criterion(box)] or automatic or boxes
+    return [box for box in boxes if not marks.is_criterion(box)] or automatic or boxes
 
 
 def _done_if_all_ticked(boxes: list[Entry]) -> str | None:
@@ -145,7 +145,7 @@ def _report_neighbours(document: Document, units: Sequence[Section]) -> None:
     holding = {section for unit in units for section in unit.lineage}
     for parent, first in {unit.parent: unit for unit in reversed(units)}.items():
         for section in parent.children if parent else ():
-            if section not in holding and section.line > first.line and not headings.role_of(section.title):
+            if section not in holding and section.line > first.line and not marks.role_of(section.title):
                 is_nested = section.level > 2 and not (parent and parent.is_title)
                 document.remark(
                     section.line,
@@ -224,7 +224,7 @@ def boxes_in(document: Document, section: Section) -> list[Entry]:
 
 def is_work(box: Entry) -> bool:
     """Return True if a checkbox could be a task: it is neither a criterion nor a part of another checkbox."""
-    return not (box.parent and box.parent.mark is not None) and not headings.is_criterion(box)
+    return not (box.parent and box.parent.mark is not None) and not marks.is_criterion(box)
 
 
 class _Finder:
@@ -261,7 +261,7 @@ class _Finder:
                 inner = []
         return [unit for each in inner for unit in self.units(each)] or [section]
 
-    def _rank_children(self, parent: Section, role: headings.Role | None) -> None:
+    def _rank_children(self, parent: Section, role: marks.Role | None) -> None:
         runs: dict[str, list[Section]] = defaultdict(list)
         for child in parent.children:
             number = numbering.parts(child.title)
@@ -270,38 +270,34 @@ class _Finder:
         for run in runs.values():
             self.ranks |= dict.fromkeys(run, self._rank(run, role))
         for child in parent.children:
-            own = None if child.is_title else headings.role_of(child.title)
-            self._rank_children(
-                child, headings.Role.WORK if self.ranks[child] > Rank.POSSIBLE else own or role
-            )
+            own = None if child.is_title else marks.role_of(child.title)
+            self._rank_children(child, marks.Role.WORK if self.ranks[child] > Rank.POSSIBLE else own or role)
 
-    def _rank(self, run: list[Section], above: headings.Role | None) -> Rank:
+    def _rank(self, run: list[Section], above: marks.Role | None) -> Rank:
         number = numbering.parts(run[0].title)
         if (
             number.kind is numbering.Kind.OTHER
-            or above in (headings.Role.CRITERIA, headings.Role.CHECKS)
+            or above in (marks.Role.CRITERIA, marks.Role.CHECKS)
             or run[0].is_title
         ):
             return Rank.NONE
         if number.kind:
             return Rank.TASK if number.kind in (numbering.Kind.TASK, numbering.Kind.STEP) else Rank.PHASE
-        roles = [headings.role_of(section.title) for section in run]
-        explaining = sum(role in headings.EXPLAINING for role in roles)
-        if above is headings.Role.WORK:
+        roles = [marks.role_of(section.title) for section in run]
+        explaining = sum(role in marks.EXPLAINING for role in roles)
+        if above is marks.Role.WORK:
             is_series = len(run) > 1 or "." in number.value or not number.label
             return Rank.LIKELY if is_series and 2 * explaining < len(run) else Rank.NONE
         has_work_chapter = any(
             numbering.parts(child.title).kind for section in run for child in section.children
         )
-        if above is headings.Role.BACKGROUND or explaining or has_work_chapter or len(run) < 2:
+        if above is marks.Role.BACKGROUND or explaining or has_work_chapter or len(run) < 2:
             return Rank.NONE
         # An outline would number its last chapter, such as "Verification", too.
         siblings = run[0].parent.children if run[0].parent else run
-        is_verified = (
-            siblings[-1] is not run[-1] and headings.role_of(siblings[-1].title) is headings.Role.CHECKS
-        )
+        is_verified = siblings[-1] is not run[-1] and marks.role_of(siblings[-1].title) is marks.Role.CHECKS
         changes = sum(map(self._describes_a_change, run))
-        is_likely = is_verified or 3 * changes >= 2 * len(run) or headings.is_list(self._document)
+        is_likely = is_verified or 3 * changes >= 2 * len(run) or marks.is_list(self._document)
         return Rank.LIKELY if (number.is_first if number.label else is_likely) else Rank.POSSIBLE
 
     def _describes_a_change(self, section: Section) -> bool:

@@ -17,7 +17,7 @@ from typing import Any, Final
 from tessera.core.errors import InvalidRequest
 from tessera.plans import numbering, settings
 from tessera.plans.graph import hold_dependents, parents_first
-from tessera.plans.markdown import dependencies, front_matter, items, marks
+from tessera.plans.markdown import dependencies, items, marks, parser
 from tessera.plans.markdown.document import Document, Entry, split_lines
 from tessera.plans.model import DONE, DROPPED, Item, Place, Plan, Remark
 
@@ -63,7 +63,7 @@ def read_backlog_directory(files: list[tuple[str, str]]) -> Plan:
     remarks = []
     for name, text in sorted(files, key=lambda file: _natural_order(file[0])):
         lines = split_lines(text)
-        header = lines[: front_matter.front_matter_length(lines)]
+        header = lines[: parser.front_matter_length(lines)]
         if _is_backlog_task(header) and PurePath(name).parent.name not in _NON_TASK_DIRECTORIES:
             tasks.append((name, lines))
         else:
@@ -79,13 +79,13 @@ def _is_backlog_task(lines: list[str]) -> bool:
     is_numbered = any(
         _BACKLOG_ID.match(line) for line in lines
     )  # the pages of documentation sites have ids too
-    return is_numbered and front_matter.front_matter_names(lines) >= {"title", "status"}
+    return is_numbered and parser.front_matter_names(lines) >= {"title", "status"}
 
 
 def _backlog_plan(files: list[tuple[str, list[str]]]) -> Plan:
     plan = Plan(BACKLOG, is_excerpt=True)
     found = [_backlog_task(name, lines, plan.remarks) for name, lines in files]
-    found.sort(key=lambda task: numbering.position(front_matter.front_matter_text(task[1], "ordinal")))
+    found.sort(key=lambda task: numbering.position(parser.front_matter_text(task[1], "ordinal")))
     # Ids are compared by number, because files keep referring to "task-7" after the prefix changes.
     by_id = {
         _id_number(item.key or ""): item for item, _ in sorted(found, key=lambda task: not task[0].skipped)
@@ -94,10 +94,9 @@ def _backlog_plan(files: list[tuple[str, list[str]]]) -> Plan:
         if by_id[_id_number(item.key or "")] is not item and item.skipped:
             item.key = None  # the id of an archived task is reused
         item.after += (
-            by_id.get(_id_number(name), name)
-            for name in front_matter.front_matter_texts(fields, "dependencies")
+            by_id.get(_id_number(name), name) for name in parser.front_matter_texts(fields, "dependencies")
         )
-        for name in front_matter.front_matter_texts(fields, "parent_task_id"):
+        for name in parser.front_matter_texts(fields, "parent_task_id"):
             parent = by_id.get(_id_number(name))
             if parent and _id_number(item.key or "").startswith(f"{_id_number(name)}."):
                 item.parent = parent
@@ -108,10 +107,10 @@ def _backlog_plan(files: list[tuple[str, list[str]]]) -> Plan:
 
 
 def _backlog_task(name: str, lines: list[str], remarks: list[Remark]) -> tuple[Item, dict[str, Any]]:
-    start = front_matter.front_matter_length(lines)
-    fields = front_matter.front_matter_fields(lines[:start], name)
+    start = parser.front_matter_length(lines)
+    fields = parser.front_matter_fields(lines[:start], name)
     key, title, status, priority = (
-        front_matter.front_matter_text(fields, field) for field in ("id", "title", "status", "priority")
+        parser.front_matter_text(fields, field) for field in ("id", "title", "status", "priority")
     )
     if not title:
         raise InvalidRequest(f"{name}:1: this Backlog.md task has no title. Add one to its front matter.")
@@ -148,15 +147,15 @@ def read_todos(document: Document) -> Plan:
         lines = [document.lines[at] for at in span]
         lines[0] = lines[0].replace("-", " ", 1)
         lines = [_TODO_CONTENT.sub(lambda found: found[1] + _quoted(found[2]), line, 1) for line in lines]
-        fields = front_matter.front_matter_fields(["---", *lines, "---"], document.file, span.start - 1)
+        fields = parser.front_matter_fields(["---", *lines, "---"], document.file, span.start - 1)
         key, content, status = (
-            front_matter.front_matter_text(fields, name) for name in ("id", "content", "status")
+            parser.front_matter_text(fields, name) for name in ("id", "content", "status")
         )
         if not content.strip():
             raise InvalidRequest(f"{document.place(span.start)}: this todo has no content. Add or remove it")
         title, _, body = content.strip().partition("\n")
         item = Item(document.place(span.start), title, key or None, body, skipped=marks.of_status(status))
-        item.after += front_matter.front_matter_texts(fields, "dependencies")
+        item.after += parser.front_matter_texts(fields, "dependencies")
         document.remarks += settings.take(item)
         plan.items.append(item)
     return plan

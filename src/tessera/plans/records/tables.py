@@ -24,7 +24,7 @@ from tessera.core.documents.exact_json import document
 from tessera.core.limits import BRIEF_BYTES_MAX
 from tessera.core.text.safe_text import shortened
 from tessera.core.times.time_parsing import seconds
-from tessera.plans.records import csv_cells, workbooks
+from tessera.plans.records import csv_text, workbooks
 from tessera.plans.records.csv_text import SEPARATORS, TITLE_ROWS_MAX, field_name, first_row, read_rows
 from tessera.plans.vocabulary import priority_of
 
@@ -102,9 +102,9 @@ class Table:
             raise ValueError("the file is empty")
         self.separator, self.header_row, names = _header(beginning, defaults.keys(), separators)
         self.rows = read_rows(chain(beginning, lines), self.separator)
-        if not raw and (csv_cells.RESULTS_COLUMN in names or csv_cells.has_answers(names)):
-            names = [csv_cells.unescape(name) for name in names]
-            self.rows = ((number, [*map(csv_cells.unescape, cells)]) for number, cells in self.rows)
+        if not raw and (csv_text.RESULTS_COLUMN in names or csv_text.has_answers(names)):
+            names = [csv_text.unescape(name) for name in names]
+            self.rows = ((number, [*map(csv_text.unescape, cells)]) for number, cells in self.rows)
         self.names = names
         self.columns = _columns(names, self.header_row)
         self._unnamed = [index for index, name in enumerate(names) if not name]

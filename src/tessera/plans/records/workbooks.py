@@ -11,7 +11,7 @@ from typing import Any, BinaryIO, Final, NamedTuple
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.progress import ProgressCallback
-from tessera.plans.records import csv_cells
+from tessera.plans.records import csv_text
 
 SUFFIXES: Final = (".xlsx", ".xlsm")
 NO_VALUE: Final = "#UNCALCULATED!"  # stands for a formula that was saved without its result
@@ -59,7 +59,7 @@ class Worksheet(NamedTuple):
 
     def lines(self) -> Iterator[str]:
         """Yield the rows as comma-separated lines."""
-        return map(csv_cells.line, self.rows)
+        return map(csv_text.line, self.rows)
 
 
 def is_workbook(name: str, worksheet: str | None = None) -> bool:

@@ -6,7 +6,7 @@ from typing import Final
 
 from tessera.core.errors import InvalidRequest
 from tessera.plans.model import Plan
-from tessera.plans.structured import csv_formats, json_formats, json_records, unknown
+from tessera.plans.structured import csv_formats, json_formats, unknown
 
 _JSON: Final = {  # how to recognize each format by its first object, and how to read it
     json_formats.TASKMASTER: (json_formats.is_taskmaster, json_formats.read_taskmaster),
@@ -31,7 +31,7 @@ def read(text: str, file: str, format: str | None = None) -> Plan | None:
     """
     if (
         format not in _CSV
-        and (documents := json_records.parse_records(text, file, is_required=bool(format))) is not None
+        and (documents := json_formats.parse_records(text, file, is_required=bool(format))) is not None
     ):
         format = format or _json_format(documents)
         if not format:
@@ -53,7 +53,7 @@ def read(text: str, file: str, format: str | None = None) -> Plan | None:
 
 def recognize(head: str) -> str | None:
     """Return the format of a file from its beginning, or None if it is not one of `FORMATS`."""
-    if head.lstrip().startswith(("{", "[")) and (documents := json_records.beginning(head)):
+    if head.lstrip().startswith(("{", "[")) and (documents := json_formats.beginning(head)):
         return _json_format(documents)
     return _csv_format(head)
 

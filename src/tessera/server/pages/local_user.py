@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from tessera.access import sign_in
-from tessera.core.system.user_name import user_name
+from tessera.core.system.identity import user_name
 from tessera.server.pages.page_request import PageRequest
 
 MailReader = Callable[[], Sequence[Any]]  # returns the unread messages, oldest first

@@ -29,6 +29,12 @@ from tessera.storage.remote_engine import Clock
 LEASED_TASK_QUERY: Final = "task_named"  # the statement whose results are cached
 LEASING_WRITES: Final = ("insert_lease", "extend_lease")  # the writes whose rows are the tasks' new versions
 DELIVERY_WAIT_SECONDS_MAX: Final = 5
+_GONE_SECONDS = 2  # time allowed for the server to close an exited process's connections
+_POLL_SECONDS = 0.05
+IN_USE = (
+    "the database is in use, but this command needs exclusive access: first stop every node "
+    "(Tessera service or worker) that is connected to it"
+)
 
 
 @cache
@@ -161,3 +167,18 @@ class Inbox:
             end(closed)
         if must_wait:
             raise Undelivered(ended)
+
+
+def require_exclusive_use(url: str, runtime: Runtime) -> None:
+    """Raise `Unavailable` if another process is using the store."""
+    with connect(Dsn(url))[0] as connection:
+        require_eventually(lambda: not connection.run("others_here", but=None), runtime, IN_USE)
+
+
+def require_eventually(condition: Callable[[], bool], runtime: Runtime, message: str) -> None:
+    """Raise `Unavailable` unless `condition` holds once the sessions of exited processes have ended."""
+    for _ in range(round(_GONE_SECONDS / _POLL_SECONDS)):
+        if condition():
+            return
+        runtime.sleep(_POLL_SECONDS)
+    raise Unavailable(message, definite=True)

@@ -20,12 +20,11 @@ from tessera.core.runtime import Runtime
 from tessera.storage.jobs import Job, answer, name_of
 from tessera.storage.port import CommitSummary, IdleWorker, LoopWrites, StoreStarting, Verb
 from tessera.storage.postgres.connection import Connection, Unreachable, may_be_starting, translate_error
-from tessera.storage.postgres.database import Database, Undelivered
+from tessera.storage.postgres.database import Database, Undelivered, require_eventually
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.listener import Listener
 from tessera.storage.postgres.migrate import is_partial_copy, set_up, version_of
 from tessera.storage.postgres.notifications import encoded_idle
-from tessera.storage.postgres.other_nodes import require_eventually
 from tessera.storage.postgres.pool import STALL_SECONDS, Pool, Use
 from tessera.storage.postgres.readers import PostgresSnapshot, Readers
 from tessera.storage.postgres.rows import InboxAddress

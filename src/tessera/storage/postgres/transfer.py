@@ -16,10 +16,9 @@ from tessera.core.runtime import Runtime
 from tessera.storage import catalogue, dialects
 from tessera.storage.port import Verb
 from tessera.storage.postgres.connection import connect, translate_error
-from tessera.storage.postgres.database import Database
+from tessera.storage.postgres.database import IN_USE, Database, require_eventually
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.migrate import set_up
-from tessera.storage.postgres.other_nodes import IN_USE, require_eventually
 from tessera.storage.postgres.pool import Pool
 from tessera.storage.postgres.readers import Readers
 from tessera.storage.transfer_tables import (

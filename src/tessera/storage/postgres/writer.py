@@ -10,7 +10,12 @@ another transaction, and causes a rollback.
 Task counts, events and a row that records the commit are sent with the commit, so that no shared row stays
 locked for a round trip.
 
+The operation is the ordinary one. What it assumed is sent along with its writes, and the server aborts the
+transaction if an assumption is wrong. The writer then runs the operation again, with locks and real reads.
+
 Why: docs/decisions/postgres.md#operations-lock-the-rows-that-they-read
+
+Why: docs/decisions/postgres.md#enqueues-and-steps-take-one-round-trip
 """
 
 from __future__ import annotations
@@ -29,24 +34,25 @@ from tessera.core.limits import (
     CLOSING_DISK_SECONDS_MAX,
     DATABASE_WAIT_SECONDS_MAX,
     IDLE_WRITE_SECONDS_MAX,
+    NEVER_US,
     OPTIMISTIC_PAUSE_TRANSACTIONS,
     OVERDUE_ROUNDS_MAX,
     SECOND_US,
 )
 from tessera.core.loggers import get_logger
 from tessera.core.states import READY, STATES
-from tessera.storage.hints import Locks, Read
-from tessera.storage.jobs import AGAIN, Backlog, Job, run_grouped
+from tessera.storage.hints import Kind, Lock, Locks, Read
+from tessera.storage.jobs import AGAIN, Backlog, Job, name_of, run_grouped
 from tessera.storage.port import LostRace, Overdue
+from tessera.storage.postgres import database
 from tessera.storage.postgres.connection import Lost, UnknownOutcome, conflict_of, give_up_after, is_lost
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.locks.held import LockBusy, MissingLocks
 from tessera.storage.postgres.notifications import EVERYTHING, encoded
-from tessera.storage.postgres.optimistic import OptimisticTransaction
-from tessera.storage.postgres.pipeline import Pipeline
+from tessera.storage.postgres.pipeline import PendingResult, Pipeline
 from tessera.storage.postgres.rows import Opening
 from tessera.storage.postgres.transaction import Batching, PostgresTransaction
-from tessera.storage.transactions import Pending
+from tessera.storage.transactions import Pending, RemoteTransaction
 
 RELOCKS_MAX: Final = 8  # reruns of an operation that read rows it had not locked
 log = get_logger("tessera.storage")
@@ -449,3 +455,120 @@ def was_committed(database: Database, writer: str, number: int) -> bool:
             )
             raise UnknownOutcome(detail, definite=False)
         database.closing.wait(_PAUSE_SECONDS)
+
+
+class NeedsDatabase(Exception):
+    """The operation cannot run on cached rows alone."""
+
+
+class OptimisticTransaction(RemoteTransaction):
+    """A transaction that collects its assumptions and writes without waiting for the server.
+
+    Attributes:
+        now: A lower bound of the transaction's timestamp, which the server chooses.
+        deadline: When the first lease or API key that was read expires.
+        tasks: The tasks that must be unchanged, by serial.
+        writes: Functions that queue the writes, and the checks of queries that must be empty.
+        opening: The timestamp that the server chooses. None until the transaction has begun.
+    """
+
+    __slots__ = ("_assumed", "_hints", "_locks", "_writer", "deadline", "now", "opening", "tasks", "writes")
+
+    now: int
+
+    def __init__(self, writer: Batching, pending: Pending, assumed: Opening) -> None:
+        super().__init__(pending)
+        self._writer = writer
+        self._hints = writer.database.hints
+        self.now = writer.database.clock.last
+        self.deadline = NEVER_US
+        self.tasks: dict[int, Any] = {}
+        self.writes: list[Callable[[], None]] = []
+        self.opening: PendingResult | None = None
+        self._assumed = assumed
+        self._locks: set[Lock] = set()
+
+    def run(self, jobs: list[Job]) -> bool:
+        """Run the jobs and queue their writes.
+
+        Return False if one needs the database, as every rejection does. The caller must then roll back.
+        """
+        runtime = self._writer.database.runtime
+        first = jobs[0]
+        self._locks = self._hints.locks_of_requests(jobs)
+        try:
+            if len(jobs) == 1 and (in_parts := self._hints.in_parts.get(name_of(first.verb))):
+                first.outcome = in_parts(partial(self._run_part, first), first.args[-1])
+            else:
+                run_grouped(jobs, lambda _, verb, args: verb(self, runtime, *args))
+                if any(isinstance(job.outcome, Exception) for job in jobs):
+                    return False
+                self._queue_writes()
+            self._writer.take_wanted_locks()
+        except (NeedsDatabase, LockBusy, Overdue, TesseraError):
+            return False
+        return self.opening is not None
+
+    def _run_part(self, job: Job, part: object) -> Any:
+        """Run the job on a part of its request, which the server writes while the next one is validated."""
+        result = job.verb(self, self._writer.database.runtime, *job.args[:-1], part)
+        self._queue_writes()
+        return result
+
+    def _queue_writes(self) -> None:
+        for write in self.writes:
+            self.opening = self.opening or self._begin()
+            write()
+        self.writes.clear()
+
+    def _begin(self) -> PendingResult:
+        """Queue the start of the transaction, and the checks of its assumptions."""
+        writer = self._writer
+        writer.enqueue_named("begin")
+        writer.wanted = {lock for lock in self._locks if lock.kind < Kind.TASKS}
+        writer.take_wanted_locks()
+        if self.tasks:
+            check = writer.prepared("check_leases")
+            writer.enqueue_rows(check, list(map(check.values_of, self.tasks.values())))
+            writer.locks.note(Kind.TASKS)
+        writer.wanted = self._locks - writer.locks.requested
+        return writer.enqueue_named(
+            "check_opening",
+            scripted=writer.database.clock.scripted(),
+            not_before=writer.database.clock.last,
+            deadline=self.deadline,
+            unseen=self._assumed.unseen,
+        )
+
+    def one(self, name: str, /, **params: object) -> Any:
+        row = self._writer.recall(name, **params)
+        if row is None:
+            raise NeedsDatabase
+        if name == database.LEASED_TASK_QUERY:
+            self.tasks[row.serial] = row
+        self.deadline = min(self.deadline, getattr(row, "expires_at", None) or NEVER_US)
+        return row
+
+    def all(self, name: str, /, **params: object) -> list[Any]:
+        if name in self._hints.checked_empty and name not in self._writer.doubts:
+            self.writes.append(partial(self._check_empty, name, params))
+        elif name not in self._hints.assumed_empty:
+            raise NeedsDatabase
+        return []
+
+    def _check_empty(self, name: str, params: dict[str, object]) -> None:
+        statement = self._writer.prepared(name)
+        self._writer.enqueue(statement.checked_empty, statement.bind(params))
+        self._writer.wrote = True  # only the commit of a write checks that the caches are current
+
+    def write(self, name: str, /, **params: object) -> None:
+        raise NeedsDatabase
+
+    def save_all(self, name: str, rows: Sequence[Any], *, must_change: bool = True) -> None:
+        if name not in self._hints.optimistic_writes:
+            raise NeedsDatabase
+        self._locks |= self._hints.locks_of_rows(name, rows)
+        self.writes.append(partial(self._writer.save_all, name, rows, must_change=must_change))
+
+    def save_any(self, name: str, rows: Sequence[Any]) -> None:
+        self.save_all(name, rows, must_change=False)

@@ -19,7 +19,7 @@ from tessera.changes.lookups import chain_of, checkpoint_of, facts_of, output_of
 from tessera.changes.state import state_of
 from tessera.core.errors import InvalidRequest, InvalidState, NotFound
 from tessera.core.names import DELEGATED_PREFIX
-from tessera.core.system.user_name import user_name
+from tessera.core.system.identity import user_name
 from tessera.core.text.safe_text import shortened
 from tessera.library import Tessera
 from tessera.queue.models import TaskView

@@ -16,7 +16,7 @@ from tessera.landing.dependencies import task_status
 from tessera.landing.dependencies.task_status import UserTask
 from tessera.landing.lifecycle.work import stored_output
 from tessera.library import Tessera
-from tessera.plans import lookup, matching
+from tessera.plans import matching
 from tessera.plans.model import DONE, Item, Plan
 from tessera.team.supervisor.target_check import Target
 
@@ -76,7 +76,7 @@ def undone_items(store: Tessera, plan: Plan, queue: str, target: Target | None) 
         elif latest is None or (task and latest.state == "done"):
             found[item] = _follow(store, task_id)
         if latest and item in found:
-            found[item] = replace(found[item], numbers=lookup.number_names(latest))
+            found[item] = replace(found[item], numbers=matching.number_names(latest))
     if target is not None:
         found |= _missing(found, target)
     return {

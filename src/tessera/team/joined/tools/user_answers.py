@@ -23,7 +23,7 @@ from tessera.core.canonical_json import json_text, strict_json
 from tessera.core.credentials import redaction
 from tessera.core.documents import agent_files
 from tessera.core.errors import InvalidRequest, InvalidState, TesseraError
-from tessera.core.system.user_name import user_name
+from tessera.core.system.identity import user_name
 from tessera.core.text.safe_text import shortened
 from tessera.library import Tessera
 from tessera.mcp.answer_authors import described
