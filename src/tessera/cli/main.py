@@ -31,7 +31,7 @@ COMMANDS: Final[Headings] = {
         "tasks": ("tasks.commands", "List, show, edit and cancel tasks."),
         "search": ("tasks.search:find", "Search tasks, results, records and files."),
         "tell": ("tasks.tell", "Correct or add to a task that is under way."),
-        "answer": ("tasks.answer", "Answer a task's question, approval or review."),
+        "answer": ("tasks.replies", "Answer a task's question, approval or review."),
         "retry": ("tasks.bulk:requeue_many", "Run failed or finished tasks again."),
         "requeue": ("tasks.commands", "Lower-level `retry`: one task, and prints the new id."),
         "rerun": ("tasks.steps", "Run any task again as a new task, optionally from a step."),

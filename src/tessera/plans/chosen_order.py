@@ -15,7 +15,7 @@ from tessera.plans.storing import STOPPED, History
 from tessera.queue.models import TaskView
 
 
-def choose(store: Tessera, plan: Plan, queue: str, history: History) -> None:
+def _choose_order(store: Tessera, plan: Plan, queue: str, history: History) -> None:
     """Make each of a plan's tasks wait for the last one before it that can run."""
     if not plan.is_sequential:
         plan.out_of_order = _stalled(replace(plan, remarks=[]), matching.StoredTasks(store, queue), history)
@@ -24,7 +24,7 @@ def choose(store: Tessera, plan: Plan, queue: str, history: History) -> None:
     plan.remarks = [remark for remark in plan.remarks if remark.text != tasks.UNORDERED]
 
 
-def was_chosen(store: Tessera, plan: Plan, queue: str) -> bool:
+def _was_order_chosen(store: Tessera, plan: Plan, queue: str) -> bool:
     """Return True if an unfinished task of the plan has this choice, and the file does not overrule it."""
     if plan.is_declared_parallel:
         return False

@@ -145,7 +145,7 @@ def requeue_many(
 
     def preview(task_ids: Sequence[str], asks: bool) -> None:
         if not from_scratch:
-            handled_failures.announce(
+            handled_failures.announce_handled_failures(
                 store, task_ids, downstream=downstream, from_failure=from_failure, asks=asks
             )
 

@@ -367,7 +367,7 @@ def requeue(
       tessera requeue t_0198c2 --downstream
     """
     if not from_scratch:
-        handled_failures.announce(
+        handled_failures.announce_handled_failures(
             store, [task_id], downstream=downstream, from_failure=from_failure, asks=False
         )
     new_id = store.requeue(

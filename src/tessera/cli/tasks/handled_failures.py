@@ -24,7 +24,7 @@ _CHOICE: Final = (
 )
 
 
-def announce(
+def announce_handled_failures(
     store: Tessera, task_ids: Sequence[str], *, downstream: bool, from_failure: bool, asks: bool
 ) -> None:
     """List the steps that a retry discards or replays. With `asks`, a terminal must confirm discarding."""

@@ -61,7 +61,7 @@ def _outcome(result: TaskResult) -> str:
     return "\n".join(parts) or "(no output)"
 
 
-def csv(results: Iterator[TaskResult], file: StreamWriter, *, raw: bool = False) -> None:
+def csv_table(results: Iterator[TaskResult], file: StreamWriter, *, raw: bool = False) -> None:
     """Write CSV. Cells are escaped for spreadsheets unless `raw` is set."""
     is_terminal = file.isatty()
     for row in _rows(results):
@@ -71,7 +71,7 @@ def csv(results: Iterator[TaskResult], file: StreamWriter, *, raw: bool = False)
 
 
 def workbook(results: Iterator[TaskResult], file: StreamWriter) -> None:
-    """Write an .xlsx file with the columns of `csv`."""
+    """Write an .xlsx file with the columns of `csv_table`."""
     workbooks.write(cast(BinaryIO, file.stream), "results", _rows(results))
 
 
@@ -139,8 +139,8 @@ def cell_of(value: Any) -> str:
 
 
 WRITERS: Final[dict[str, Writer]] = {
-    "csv": csv,
-    "raw csv": partial(csv, raw=True),
+    "csv": csv_table,
+    "raw csv": partial(csv_table, raw=True),
     "xlsx": workbook,
     "json": lines,
     "text": text,

@@ -51,7 +51,7 @@ def count(answer: models.TaskCount) -> Renderable:
 
 
 @view
-def failures(answer: models.FailureGroups) -> Renderable:
+def failure_groups(answer: models.FailureGroups) -> Renderable:
     """Render a table of failures. Tasks with similar errors share one row."""
     rows = (
         (

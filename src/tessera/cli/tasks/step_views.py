@@ -75,7 +75,7 @@ class StreamPrinter:
         self._open_step = None
 
 
-def read(store: Tessera, task_id: str, after: int = 0, *, inputs: bool = False) -> Steps:
+def read_steps(store: Tessera, task_id: str, after: int = 0, *, inputs: bool = False) -> Steps:
     """Return a task's recorded steps that come after the cursor `after`, with all pages combined."""
     steps: list[Step] = []
     more = True
@@ -87,10 +87,10 @@ def read(store: Tessera, task_id: str, after: int = 0, *, inputs: bool = False) 
     return Steps(steps, after, more=False)
 
 
-def report(store: Tessera, task_id: str, *, with_internal: bool) -> StepReport:
+def step_report(store: Tessera, task_id: str, *, with_internal: bool) -> StepReport:
     """Return all of a task's steps with their inputs, and its workflow's total."""
     cost = store.workflow_cost(task_id)
-    found = read(store, task_id, inputs=True)
+    found = read_steps(store, task_id, inputs=True)
     shown = [step for step in found.steps if with_internal or step.kind != "internal"]
     return StepReport(shown, found.cursor, more=False, workflow=cost, doubts=doubts_among(found.steps))
 
@@ -107,7 +107,7 @@ def show_doubts(store: Tessera, emit: Any, task_id: str) -> None:
         emit(found)
 
 
-def summary(step: Step) -> str:
+def step_summary(step: Step) -> str:
     """Describe a step in one line, such as `extract (1.2 s, a-model, 1,500 tokens, 0.0040 USD)`."""
     tokens = None if step.input_tokens is None and step.output_tokens is None else f"{_tokens(step):,} tokens"
     cost = None if step.cost_usd is None else f"{_usd(step.cost_usd)} USD"
@@ -157,7 +157,7 @@ def _step(step: Step) -> Renderable:
         "error": _error(step) and redact(step.error or ""),
     }
     return text_layout.Facts(
-        visible(summary(step)),
+        visible(step_summary(step)),
         facts,
         "cancelled" if _interruption(step) else "dead" if step.error else "done",
     )

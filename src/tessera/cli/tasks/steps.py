@@ -38,7 +38,7 @@ def steps(store: Tessera, emit: Any, task_id: str, with_internal: bool, step: st
     from tessera.api.durable_tasks import step_key
     from tessera.cli.tasks import step_views
 
-    report = step_views.report(store, task_id, with_internal=with_internal)
+    report = step_views.step_report(store, task_id, with_internal=with_internal)
     if step is None:
         emit(report)
         step_views.show_messages(store, emit, task_id)

@@ -306,7 +306,7 @@ class TimelineReader:
         incomplete = history.incomplete
         for task_id in (task_id for task_id in task_ids if task_id not in self._complete):
             try:
-                page = step_views.read(self._store, task_id, self._step_cursors[task_id])
+                page = step_views.read_steps(self._store, task_id, self._step_cursors[task_id])
             except (NotFound, Forbidden):  # the service is older than steps, or hides them from this key
                 continue
             except Unavailable as error:
@@ -319,7 +319,7 @@ class TimelineReader:
                     entries.append(Entry(doubt.recorded_at, task_id, "doubt", None, doubt.text))
             for step in (step for step in page.steps if not step.inherited and step.kind != "internal"):
                 label = f"{step.kind} failed" if step.error else step.kind
-                entries.append(Entry(step.recorded_at, task_id, label, None, step_views.summary(step)))
+                entries.append(Entry(step.recorded_at, task_id, label, None, step_views.step_summary(step)))
         return structs.replace(history, entries=sorted(entries, key=lambda e: e.at), incomplete=incomplete)
 
     def _waiting(self, landing: TaskView) -> Iterator[Entry]:

@@ -198,7 +198,7 @@ class PlanFile:
         return warnings
 
     def _put_in_order(self, store: Tessera, history: storing.History) -> None:
-        chosen_order.choose(store, self._plan, self._queue, history)
+        chosen_order._choose_order(store, self._plan, self._queue, history)
         self.tasks = tasks.of(self._plan, self._queue)
 
     def _recall(self, store: Tessera, target: Target | None, advice: Advice) -> Reruns:
@@ -207,7 +207,7 @@ class PlanFile:
             is_at_root = target is None or target.checkout.root == Path.cwd()
             arguments = [str(self._path if is_at_root else self._path.absolute()), *self._flags]
             self._reruns = Reruns(store, self._plan, self._queue, target, advice, arguments, self._rerun)
-            if chosen_order.was_chosen(store, self._plan, self._queue):
+            if chosen_order._was_order_chosen(store, self._plan, self._queue):
                 self._put_in_order(store, self._reruns.history)
             elif self._reruns.history.ticked:
                 self.tasks = tasks.of(self._plan, self._queue)
