@@ -85,7 +85,7 @@ def test_steps_after_a_failure_are_listed_first(cli, store, tmp_path, way):
 def test_only_discarding_needs_a_confirmation(cli, store, tmp_path, monkeypatch, command):
     handle = Invoices(store, tmp_path).fail()
     terminal = SimpleNamespace(stdin=SimpleNamespace(isatty=lambda: True))
-    monkeypatch.setattr("tessera.cli.tasks.handled_failures.sys", terminal)
+    monkeypatch.setattr("tessera.cli.tasks.retries.sys", terminal)
 
     cli("retry", handle.task_id, "--from-failure", input="n\n", code=1)
     assert handle.state() == "dead"

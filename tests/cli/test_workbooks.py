@@ -240,7 +240,7 @@ def test_another_format_under_that_name_is_refused(cli, content):
 
 
 def test_csv_does_not_load_the_library():
-    modules = "tessera.cli.tasks.file_import, tessera.cli.tasks.sheet_results"
+    modules = "tessera.cli.tasks.file_import, tessera.cli.tasks.result_formats"
     subprocess.run(
         [sys.executable, "-c", f"import sys, {modules}; sys.exit('openpyxl' in sys.modules)"], check=True
     )

@@ -5,7 +5,7 @@ import threading
 
 import pytest
 
-from tessera.cli.tasks import step_views
+from tessera.cli.tasks import steps as step_views
 from tessera.durable import current_context, emit, record_cost
 from tessera.errors import InvalidRequest, NotFound, StepStopped
 

@@ -30,7 +30,7 @@ COMMANDS: Final[Headings] = {
         "enqueue-batch": ("tasks.batches", "Like `enqueue --file`, for files that name their queues."),
         "tasks": ("tasks.commands", "List, show, edit and cancel tasks."),
         "search": ("tasks.search:find", "Search tasks, results, records and files."),
-        "tell": ("tasks.tell", "Correct or add to a task that is under way."),
+        "tell": ("tasks.replies", "Correct or add to a task that is under way."),
         "answer": ("tasks.replies", "Answer a task's question, approval or review."),
         "retry": ("tasks.bulk:requeue_many", "Run failed or finished tasks again."),
         "requeue": ("tasks.commands", "Lower-level `retry`: one task, and prints the new id."),

@@ -12,7 +12,7 @@ import click
 from tessera.cli.common import options
 from tessera.cli.common.command_lines import command
 from tessera.cli.common.unknown_names import expand_task_id, is_unknown_task, queue_hint
-from tessera.cli.tasks import handled_failures, next_steps, retries
+from tessera.cli.tasks import next_steps, retries
 from tessera.cli.tasks.next_steps import hint_at_children
 from tessera.cli.tasks.search import filter_options, worker_named
 from tessera.core import text_tasks
@@ -145,7 +145,7 @@ def requeue_many(
 
     def preview(task_ids: Sequence[str], asks: bool) -> None:
         if not from_scratch:
-            handled_failures.announce_handled_failures(
+            retries.announce_handled_failures(
                 store, task_ids, downstream=downstream, from_failure=from_failure, asks=asks
             )
 

@@ -1,18 +1,21 @@
-"""Commands that inspect, wait for, cancel and requeue individual tasks."""
+"""Commands that inspect, wait for, cancel, requeue and erase individual tasks."""
 
 from __future__ import annotations
 
 import math
 import re
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from tessera import models
 from tessera.cli.common import answers, options
 from tessera.cli.common.command_lines import command
-from tessera.cli.tasks import attention, bulk, erase, handled_failures, logs, next_steps, retries, search
+from tessera.cli.common.unknown_names import expand_task_id
+from tessera.cli.data import erasing
+from tessera.cli.tasks import attention, bulk, logs, next_steps, retries, search
 from tessera.cli.tasks.coding_queues import coding_queues
 from tessera.cli.tasks.waiting_hints import (
     BLOCKAGE_SECONDS,
@@ -29,6 +32,7 @@ if TYPE_CHECKING:
     from tessera.library import Tessera
 
 _follow = click.option("--follow", is_flag=True, help="If the task was retried, use only its latest retry.")
+_LISTED: Final = 5
 
 
 @click.group()
@@ -140,7 +144,7 @@ def show_(store: Tessera, emit: Any, task_id: str, follow: bool) -> None:
       tessera tasks show t_0198c2
     """
     from tessera.cli.monitoring.job_rows import hint_at_change, show_job
-    from tessera.cli.tasks.step_views import show_doubts, show_messages
+    from tessera.cli.tasks.steps import show_doubts, show_messages
 
     named = store.task(task_id, follow=follow)
     task = retries.current(store, named)
@@ -367,7 +371,7 @@ def requeue(
       tessera requeue t_0198c2 --downstream
     """
     if not from_scratch:
-        handled_failures.announce_handled_failures(
+        retries.announce_handled_failures(
             store, [task_id], downstream=downstream, from_failure=from_failure, asks=False
         )
     new_id = store.requeue(
@@ -391,6 +395,56 @@ for _command in (
     bulk.dismiss,
     bulk.edit,
     bulk.undo,
-    erase.erase,
+    erase,
 ):
     tasks.add_command(_command)
+
+
+@click.command()
+@click.argument("task_ids", metavar="[TASK]...", nargs=-1)
+@options.label_filter
+@erasing.flags
+@options.prints
+@options.takes_store
+def erase(
+    store: Tessera, emit: Any, task_ids: Sequence[str], labels: dict[str, str] | None, **flags: bool
+) -> None:
+    """Permanently erase finished tasks, by id or by label.
+
+    Their children, retries, reruns and clean-up tasks are erased too. Only ids, receipts and costs remain.
+    Nothing is erased if unfinished work needs one of the tasks. If the command is interrupted, run it again.
+
+    With --yes, ids must be complete.
+
+    \b
+    Example:
+      tessera tasks erase --label tenant=acme --dry-run
+      tessera tasks erase t_0198c2
+    """
+    if bool(task_ids) == bool(labels):
+        raise click.UsageError("Specify either task ids or --label.")
+    if not flags["yes"]:
+        task_ids = [expand_task_id(store, task_id) for task_id in task_ids]
+    erasing.run(emit, partial(store.erase_tasks, task_ids or None, labels=labels or None), _describe, **flags)
+
+
+def _describe(response: models.ErasedTasks) -> str:
+    count = response.erased or response.total
+    if count:
+        lines = [f"{count:,} task{'' if count == 1 else 's'}:", *_listed(response.sample, count)]
+    else:
+        lines = ["nothing: no task matches, or all that did are already erased."]
+    if response.schedules:
+        lines.append("These schedules have the label and stay. Remove them, and then erase again:")
+        lines += _listed(response.schedules, len(response.schedules))
+    if response.related:
+        lines.append("These parents and dependents stay, and may hold copies of inputs or results:")
+        lines += _listed(response.related, response.related_total)
+    return "\n".join(lines)
+
+
+def _listed(names: Sequence[str], total: int) -> list[str]:
+    lines = [f"  {name}" for name in names[:_LISTED]]
+    if total > len(lines):
+        lines.append(f"  and {total - len(lines):,} more")
+    return lines

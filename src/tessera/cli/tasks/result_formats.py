@@ -1,32 +1,54 @@
-"""Streaming writers for a queue's results: text, CSV, .xlsx and JSON Lines."""
+"""Write a queue's results as text, CSV, .xlsx or JSON Lines, or into a copy of their sheet."""
 
 from __future__ import annotations
 
+import codecs
+import csv
+import re
 import tempfile
 from codecs import StreamWriter
-from collections.abc import Callable, Iterator
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from functools import partial
 from itertools import islice
-from typing import Any, BinaryIO, Final, cast
+from typing import IO, Any, BinaryIO, Final, cast
 
 import click
 import msgspec
 
+from tessera.api import results
 from tessera.api.results import TaskResult
-from tessera.cli.common import answer_text, json_output, text_layout
+from tessera.cli.common import answer_text, json_output, options, text_layout
+from tessera.cli.common.byte_streams import progress
+from tessera.cli.tasks import retries
+from tessera.cli.tasks.file_options import Reading
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
-from tessera.core.states import state_word
+from tessera.core.limits import PAGE_MAX
+from tessera.core.paging import all_pages
+from tessera.core.states import ENDED_STATES, state_word
 from tessera.core.task_addresses import agent_name
+from tessera.core.text import safe_text
 from tessera.core.text.safe_text import escape_controls, one_line, strip_escapes
-from tessera.plans.records import csv_text, workbooks
-from tessera.plans.records.workbooks import Typed
+from tessera.core.text.text_decoding import TextReader
+from tessera.library import Tessera
+from tessera.plans.records import csv_text, sheet_rows, tables, workbooks
+from tessera.plans.records.sheet_rows import Import
+from tessera.plans.records.tables import Table
+from tessera.plans.records.workbooks import Typed, cut_to_cell
+from tessera.queue.models import TaskView
 
 Writer = Callable[[Iterator[TaskResult], StreamWriter], None]
 COLUMNS: Final = ("task_id", "title", "kind", "state", "requeued_as", "worker", "error", "output", "brief")
 # The maximum number of columns for output fields, and for brief fields, since some documents are large maps.
 FIELDS_MAX: Final = 500
 _DIGITS_MAX: Final = 15  # a spreadsheet rounds longer numbers, so they stay text
+_STAYS: Final = re.compile(r"'.*|[-+][\d\s.,%]*", re.DOTALL)  # already escaped, or a number in any locale
+_NO_TEXT: Final = ["", "", "no text", ""]
+_NO_TASK: Final = ["", "the row was not added as it is now, or its task was removed or moved", "no task", ""]
+_NEEDS_COLUMN: Final = ["", "to find the task of an edited row, pass its --column", "no task", ""]
+_ANY_TASK: Final = dict.fromkeys(tables.REQUIRED)
 
 
 def lines(results: Iterator[TaskResult], file: StreamWriter) -> None:
@@ -145,3 +167,136 @@ WRITERS: Final[dict[str, Writer]] = {
     "json": lines,
     "text": text,
 }
+
+
+class AnsweredSheet:
+    """A sheet, and the task of each of its rows."""
+
+    def __init__(
+        self, store: Tessera, queue: str, source: BinaryIO, name: str, reading: Reading, spool: IO[bytes]
+    ) -> None:
+        """Read the file `name`. Raise `ValueError` if it is invalid, or is not from exactly one import.
+
+        `spool` is a temporary file, which keeps the answers out of memory.
+        """
+        self._store = store
+        self._words = reading.words
+        self._raw = reading.raw
+        self._spool = spool
+        self._offsets: dict[str, int] = {}  # of each task's result in the spool
+        self._stored = sheet_rows.stored_among(self._read_queue(queue))
+        self._rows: Iterable[list[str]]
+        if workbooks.is_workbook(name, reading.worksheet):
+            with progress() as report:
+                worksheet = workbooks.read(source, reading.worksheet, self._has_tasks, report)
+            self._title = worksheet.name
+            self._table = Table.of_worksheet(worksheet, _ANY_TASK)
+            self._rows = worksheet.rows
+        else:
+            lines = list(TextReader(source, reading.encoding).lines())
+            self._title = "answers"
+            self._table = Table(iter(lines), _ANY_TASK)
+            self._rows = csv.reader(lines, delimiter=self._table.separator)  # a table strips its cells
+        self._tasks = self._match(self._table)
+        if not any(isinstance(task, str) for task in self._tasks.values()):
+            raise ValueError(
+                "the queue has no task for any row. Pass the file that you added with `enqueue --file` and "
+                "either --column or --format sheet. If you have edited it since, pass that --column here too"
+            )
+
+    def write_csv(self, file: BinaryIO) -> None:
+        """Write the sheet with its own separator, and with the byte order mark that Excel needs for UTF-8."""
+        text = codecs.getwriter("utf-8" if self._raw else "utf-8-sig")(file)
+        is_terminal = file.isatty()
+        for cells, added in self._answered():
+            if not self._raw:
+                cells = [cell if _STAYS.fullmatch(cell) else csv_text.escape(cell) for cell in cells]
+                added = [*map(csv_text.escape, added)]
+            row = self._joined(cells, added)
+            shown = map(safe_text.escape_controls, row) if is_terminal else row
+            text.write(csv_text.line(shown, self._table.separator))
+
+    def write_workbook(self, file: BinaryIO) -> None:
+        """Write the sheet as an .xlsx file."""
+        workbooks.write(file, self._title, (self._joined(*row) for row in self._answered()))
+
+    def _read_queue(self, queue: str) -> Iterator[TaskView]:
+        """Yield a queue's tasks, and spool the results of those that no retry can have replaced."""
+        for page in all_pages(self._store.tasks, queue, limit=PAGE_MAX, results=True):
+            for result in results.results_of(page):
+                if result.state not in retries.RETRYABLE:
+                    self._offsets[result.task_id] = self._spool.tell()
+                    self._spool.write(msgspec.json.encode(result) + b"\n")
+            yield from page.tasks
+
+    def _result(self, task_id: str) -> TaskResult:
+        """Return the result of a task, or of its retry."""
+        if task_id in self._offsets:
+            self._spool.seek(self._offsets[task_id])
+            return msgspec.json.decode(self._spool.readline(), type=TaskResult)
+        task = retries.current(self._store, self._store.task(task_id))
+        return results.result_of(task, None, self._store.results(task.task_id))
+
+    def _has_tasks(self, worksheet: workbooks.Worksheet) -> bool:
+        with suppress(ValueError):
+            tasks = self._match(Table.of_worksheet(worksheet, _ANY_TASK))
+            return any(isinstance(task, str) for task in tasks.values())
+        return False
+
+    def _match(self, table: Table) -> dict[int, str | list[str]]:
+        """Return each filled row's task id, or else the cells that say why it has none, by its number."""
+        if self._words is None:
+            imports = sheet_rows.imports_of(table, self._stored)
+        else:
+            imports = [Import(table, self._stored, self._words or None)]
+        rows = list(sheet_rows.rows_of(table))
+        matches = [(each, found) for each in imports if (found := each.match(rows))]
+        tasks: dict[int, str | list[str]] = {}
+        for row in rows:
+            task_ids = [found[row.number].task_id for _, found in matches if row.number in found]
+            if len(task_ids) > 1:
+                raise ValueError(
+                    f"one row has the tasks {' and '.join(task_ids)}, from imports with different --column. "
+                    "Pass the --column of the import that you want, or --column '' for one that had none"
+                )
+            if task_ids:
+                tasks[row.number] = task_ids[0]
+            elif all(each.lacks_text(row) for each, _ in matches):
+                tasks[row.number] = _NO_TEXT
+            else:
+                tasks[row.number] = _NO_TASK if all(each.used for each, _ in matches) else _NEEDS_COLUMN
+        return tasks
+
+    def _answered(self) -> Iterator[tuple[list[str], list[str]]]:
+        """Yield each row of the file with the cells to add, and then print the number of each state."""
+        taken = {name.lower() for name in self._table.names}
+        states: Counter[str] = Counter()
+        with progress() as report:
+            for number, cells in enumerate(self._rows, 1):
+                added = []
+                if number == self._table.header_row:
+                    added = [f"result.{name}" if name in taken else name for name in csv_text.SHEET_COLUMNS]
+                elif task := self._tasks.get(number):
+                    added = self._outcome(task) if isinstance(task, str) else task
+                    states[added[2]] += 1
+                    report("rows", states.total(), len(self._tasks))
+                yield cells, added
+        options.hint(f"Rows: {', '.join(f'{count:,} {state}' for state, count in states.items())}.")
+
+    def _outcome(self, task_id: str) -> list[str]:
+        """Return the cells of `SHEET_COLUMNS` for one task."""
+        task = self._result(task_id)
+        state = state_word(task.state)
+        if task.state not in ENDED_STATES:
+            return ["", "", state, task.task_id]
+        answer = cell_of(task.output) if task.state == "done" else ""
+        error = task.error or ""
+        if self._raw or (cut_to_cell(answer) == answer and cut_to_cell(error) == error):
+            return [answer, error, state, task.task_id]
+        error = f"shortened to fit a cell. For the whole text: tessera results {task.task_id}\n{error}"
+        return [cut_to_cell(answer), cut_to_cell(error.rstrip()), f"{state} but shortened", task.task_id]
+
+    def _joined(self, cells: list[str], added: list[str]) -> list[str]:
+        """Return a row with the `added` cells after the header's last column."""
+        width = len(self._table.names)
+        return [*cells[:width], *[""] * (width - len(cells)), *added, *cells[width:]] if added else cells

@@ -148,7 +148,7 @@ def _write_sheet(
 ) -> None:
     import tempfile
 
-    from tessera.cli.tasks import file_import, sheet_results
+    from tessera.cli.tasks import file_import, result_formats
 
     if target != byte_streams.STANDARD and Path(target).resolve() == Path(sheet).resolve():
         raise click.UsageError(
@@ -160,7 +160,7 @@ def _write_sheet(
         byte_streams.opened(target) as file,
         tempfile.TemporaryFile() as spool,
     ):
-        answered = sheet_results.AnsweredSheet(store, queue, cast(BinaryIO, source), sheet, reading, spool)
+        answered = result_formats.AnsweredSheet(store, queue, cast(BinaryIO, source), sheet, reading, spool)
         if form == "xlsx":
             answered.write_workbook(file)
         else:

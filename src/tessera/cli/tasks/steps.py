@@ -2,16 +2,33 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 import click
+import msgspec
 
-from tessera.cli.common import options
+from tessera.api.durable_tasks import visible_doubts
+from tessera.cli.common import options, text_layout
+from tessera.cli.common.text_layout import Group, Renderable, Text, view
+from tessera.core.credentials.redaction import MARGIN_CHARS, redact
+from tessera.core.errors import Forbidden, NotFound
+from tessera.core.limits import MESSAGES_PER_PAGE_MAX, PAGE_MAX
+from tessera.core.names import DOUBT_PREFIX, STOP_MAILBOX
+from tessera.core.states import step_interruption
+from tessera.core.text.money import total_text
+from tessera.core.text.safe_text import reveal_controls, shortened, visible
+from tessera.core.times.timestamps import moment
+from tessera.models import Doubt, Doubts, MessageSent, Step, Steps, WorkflowCost
+from tessera.queue.waits.models import TaskMessages
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
+    from tessera.queue.transcripts.models import StreamEvent
 
 POLL_SECONDS: Final = 0.1
+VALUE_CHARS: Final = 60  # of an input or output in a table
 
 
 @click.command()
@@ -36,12 +53,11 @@ def steps(store: Tessera, emit: Any, task_id: str, with_internal: bool, step: st
       tessera steps t_0198c2 --json
     """
     from tessera.api.durable_tasks import step_key
-    from tessera.cli.tasks import step_views
 
-    report = step_views.step_report(store, task_id, with_internal=with_internal)
+    report = step_report(store, task_id, with_internal=with_internal)
     if step is None:
         emit(report)
-        step_views.show_messages(store, emit, task_id)
+        show_messages(store, emit, task_id)
     else:
         key = step_key(store, task_id, step)
         emit(next(each for each in reversed(report.steps) if each.key == key))
@@ -72,7 +88,6 @@ def stream(store: Tessera, emit: Any, task_id: str, after: str | None, **choices
       tessera stream t_0198c2
       tessera stream t_0198c2 --children --json
     """
-    from tessera.cli.tasks.step_views import StreamPrinter
     from tessera.core.runtime import real_runtime
 
     printer = StreamPrinter(task_id)
@@ -119,3 +134,259 @@ def run_copy(store: Tessera, emit: Any, task_id: str, from_step: str | None) -> 
 
     key = None if from_step is None else step_key(store, task_id, from_step)
     emit(Enqueued(store.rerun(task_id, key)))
+
+
+class StepReport(Steps, frozen=True):
+    """A task's steps, the doubts about them, and the total cost of its workflow."""
+
+    workflow: WorkflowCost | None
+    doubts: list[Doubt]
+
+
+class StreamPrinter:
+    """Prints a stream's events as text. Each step's text starts on a new line."""
+
+    def __init__(self, task_id: str) -> None:
+        self._task_id = task_id  # of the last event
+        self._open_step: str | None = None  # the step whose line is unfinished
+
+    def print(self, event: StreamEvent) -> None:
+        """Print the next event."""
+        data: Any = event.data
+        is_text = event.type == "chunk" and isinstance(data, str)
+        if not is_text or event.step != self._open_step:
+            self.end_line()
+        if event.task_id and event.task_id != self._task_id:
+            self._task_id = event.task_id
+            self.end_line()
+            click.secho(f"[task {event.task_id}]", dim=True)
+        if is_text:
+            click.echo(reveal_controls(data), nl=False)
+            if data:
+                self._open_step = None if data.endswith("\n") else event.step
+        elif event.type == "chunk":
+            click.echo(reveal_controls(msgspec.json.encode(data).decode()))
+        elif event.type == "reset":
+            subject = f"step {visible(event.name or '')}" if event.step else "the task"
+            click.secho(f"[reset: {subject} starts again; disregard its earlier output]", fg="yellow")
+        elif event.type == "step_end":
+            click.secho(f"[step {visible(event.name or '')}: {data}]", dim=True)
+        else:
+            click.secho("[gap: some chunks exceeded the size limit or have expired]", fg="yellow")
+
+    def end_line(self) -> None:
+        """End the current line, if it has text."""
+        if self._open_step is not None:
+            click.echo()
+        self._open_step = None
+
+
+def read_steps(store: Tessera, task_id: str, after: int = 0, *, inputs: bool = False) -> Steps:
+    """Return a task's recorded steps that come after the cursor `after`, with all pages combined."""
+    steps: list[Step] = []
+    more = True
+    while more:
+        page = store.steps(task_id, after, PAGE_MAX, inputs=inputs)
+        steps += page.steps
+        after = page.cursor
+        more = page.more
+    return Steps(steps, after, more=False)
+
+
+def step_report(store: Tessera, task_id: str, *, with_internal: bool) -> StepReport:
+    """Return all of a task's steps with their inputs, and its workflow's total."""
+    cost = store.workflow_cost(task_id)
+    found = read_steps(store, task_id, inputs=True)
+    shown = [step for step in found.steps if with_internal or step.kind != "internal"]
+    return StepReport(shown, found.cursor, more=False, workflow=cost, doubts=doubts_among(found.steps))
+
+
+def doubts_among(steps: list[Step]) -> list[Doubt]:
+    """Return the doubts that some of a task's internal steps record."""
+    found = (step for step in steps if step.kind == "internal" and step.key.startswith(DOUBT_PREFIX))
+    return [Doubt(step.name, str(step.output), step.recorded_at) for step in found]
+
+
+def show_doubts(store: Tessera, emit: Any, task_id: str) -> None:
+    """Print a task's doubts, unless it has none or the command was given `--json`."""
+    if not options.wants_json() and (found := visible_doubts(store, task_id)).doubts:
+        emit(found)
+
+
+def step_summary(step: Step) -> str:
+    """Describe a step in one line, such as `extract (1.2 s, a-model, 1,500 tokens, 0.0040 USD)`."""
+    tokens = None if step.input_tokens is None and step.output_tokens is None else f"{_tokens(step):,} tokens"
+    cost = None if step.cost_usd is None else f"{_usd(step.cost_usd)} USD"
+    facts = ", ".join(
+        filter(None, (_duration(step.duration_seconds), step.model, tokens, cost, _interruption(step)))
+    )
+    return step.name + (f" ({facts})" if facts else "") + (f": {_error(step)}" if _error(step) else "")
+
+
+@view
+def _report(answer: StepReport) -> Renderable:
+    rows = [
+        (
+            step.name,
+            step.key,
+            shortened(redact(step.input or ""), VALUE_CHARS),
+            shortened(_output(step), VALUE_CHARS),
+        )
+        for step in answer.steps
+        if step.kind == "step"
+    ]
+    values = [text_layout.table("step, key, input?, output?", rows, none=""), Text()] if rows else []
+    if any(cell.endswith("…") for row in rows for cell in row):
+        values.insert(1, Text("To see a step's whole input and output, add --step and its name.", "dim"))
+    totals = _totals(answer.workflow, answer.steps) if answer.workflow else ()
+    doubts = [_doubts(Doubts(answer.doubts, more=False))] if answer.doubts else []
+    return Group(*values, _steps(answer), *(Text(visible(line)) for line in totals), *doubts)
+
+
+@view
+def _doubts(answer: Doubts) -> Renderable:
+    lines = [Text(f"Doubt: {visible(each.text)}.", "yellow") for each in answer.doubts]
+    more = [Text("`tessera steps` lists further doubts.")] if answer.more else []
+    return Group(Text(), *lines, *more)
+
+
+@view
+def _step(step: Step) -> Renderable:
+    given = step.input or "not recorded"
+    with suppress(msgspec.DecodeError):  # an input may be any text
+        given = msgspec.json.format(given)
+    output = _output(step) if step.error or step.blobs else text_layout.pretty(step.output)
+    facts: dict[str, str | None] = {
+        "key": step.key,
+        "input": redact(given),
+        "output": redact(output),
+        "error": _error(step) and redact(step.error or ""),
+    }
+    return text_layout.Facts(
+        visible(step_summary(step)),
+        facts,
+        "cancelled" if _interruption(step) else "dead" if step.error else "done",
+    )
+
+
+def _output(step: Step) -> str:
+    if step.blobs:
+        return f"(stored in {text_layout.counted(blob=len(step.blobs))})"
+    beginning = msgspec.json.encode(step.output).decode()[: text_layout.LONG_TEXT + MARGIN_CHARS]
+    return "" if step.error else shortened(redact(beginning), text_layout.LONG_TEXT)
+
+
+def _totals(cost: WorkflowCost, steps: list[Step]) -> Iterator[str]:
+    """Describe a workflow's total, if it adds to what the steps show, and its budget."""
+    total = f"{cost.tokens:,} tokens, {_usd(cost.usd)} USD"
+    if total != f"{sum(map(_tokens, steps)):,} tokens, {_usd(sum(step.cost_usd or 0 for step in steps))} USD":
+        yield f"Workflow total, with retries and children: {total}."
+    if cost.unpriced_models:
+        yield f"The dollars leave out models without a price: {', '.join(cost.unpriced_models)}."
+    budget = cost.budget
+    if budget is None:
+        return
+    if budget.usd is not None:
+        yield f"Budget: {_usd(budget.spent_usd)} of {_usd(budget.usd)} USD spent."
+    if budget.tokens is not None:
+        yield f"Budget: {budget.spent_tokens:,} of {budget.tokens:,} tokens used."
+    if budget.question_id:
+        yield f"To allow more: tessera answer {budget.question_id} allow"
+
+
+@view
+def _steps(answer: Steps) -> Renderable:
+    steps = answer.steps
+    if not steps:
+        return Text("The task has not recorded any steps.")
+    rows = (
+        (
+            step.name,
+            f"{step.attempt} (inherited)" if step.inherited else step.attempt,
+            _duration(step.duration_seconds),
+            step.model,
+            None if step.input_tokens is None else f"{step.input_tokens:,}",
+            None if step.output_tokens is None else f"{step.output_tokens:,}",
+            None if step.cost_usd is None else _usd(step.cost_usd),
+            _interruption(step) or None,
+            _error(step) or None,
+        )
+        for step in steps
+    )
+    columns = "step, attempt, duration?, model?, tokens in?, tokens out?, USD?, ended?, error?"
+    totals = [text_layout.counted(step=len(steps))]
+    if tokens := sum(map(_tokens, steps)):
+        totals.append(f"{tokens:,} tokens")
+    if cost := sum(step.cost_usd or 0 for step in steps):
+        unpriced = sum(
+            step.cost_usd is None and (step.input_tokens, step.output_tokens) != (None, None)
+            for step in steps
+        )
+        totals.append(total_text(f"{_usd(cost)} USD", unpriced))
+    return Group(text_layout.table(columns, rows, none=""), Text(), Text(f"{', '.join(totals)}."))
+
+
+def _tokens(step: Step) -> int:
+    return (step.input_tokens or 0) + (step.output_tokens or 0)
+
+
+def _usd(cost: float) -> str:
+    return f"{cost:.4f}"  # a single model call often costs less than a cent
+
+
+def _duration(seconds: float | None) -> str | None:
+    if seconds is None:
+        return None
+    if seconds < 1:
+        return f"{seconds * 1_000:.0f} ms"
+    return f"{seconds:.1f} s" if seconds < 60 else text_layout.duration(seconds)
+
+
+def _interruption(step: Step) -> str:
+    return step_interruption(msgspec.json.encode(step.detail).decode())
+
+
+def _error(step: Step) -> str:
+    """Summarize a step's error in one line. A cancellation is not an error.
+
+    Use the last line of a Python traceback, and the first line of any other error.
+    """
+    if not step.error or _interruption(step):
+        return ""
+    lines = redact(step.error).strip().split("\n")
+    return shortened(lines[-1 if lines[0].startswith("Traceback") else 0], text_layout.LONG_TEXT)
+
+
+@view
+def _message_sent(answer: MessageSent) -> Renderable:
+    return Text(f"Sent message {answer.number}.")
+
+
+def show_messages(store: Tessera, emit: Any, task_id: str) -> None:
+    """Print a task's newest messages, unless it has none or the command was given `--json`."""
+    with suppress(NotFound, Forbidden):  # a successor that this key cannot read
+        if not options.wants_json() and (last := store.task_messages(task_id, limit=0).last):
+            emit(store.task_messages(task_id, after=max(0, last - MESSAGES_PER_PAGE_MAX)))
+
+
+@view
+def _messages(answer: TaskMessages) -> Renderable:
+    rows = (
+        (each.number, moment(each.sent_at), None, "stop requested", None)
+        if each.mailbox == STOP_MAILBOX
+        else (
+            each.number,
+            moment(each.sent_at),
+            each.mailbox,
+            "received" if each.is_received else "unread",
+            text_layout.compact(each.value),
+        )
+        for each in answer.messages
+    )
+    table = text_layout.table("message, sent, mailbox, status, value*", rows, none="")
+    unread = (
+        [Text(f"The task has not read {text_layout.counted(message=answer.unread)}.")]
+        if answer.unread
+        else []
+    )
+    return Group(Text(), table, *unread)

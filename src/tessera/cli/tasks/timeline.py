@@ -21,7 +21,7 @@ from tessera.changes.lookups import REQUEUES_MAX
 from tessera.cli.common import answer_text, text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.cli.handover import progress_text
-from tessera.cli.tasks import step_views
+from tessera.cli.tasks import steps
 from tessera.cli.tasks.views import shown_state
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
@@ -306,20 +306,20 @@ class TimelineReader:
         incomplete = history.incomplete
         for task_id in (task_id for task_id in task_ids if task_id not in self._complete):
             try:
-                page = step_views.read_steps(self._store, task_id, self._step_cursors[task_id])
+                page = steps.read_steps(self._store, task_id, self._step_cursors[task_id])
             except (NotFound, Forbidden):  # the service is older than steps, or hides them from this key
                 continue
             except Unavailable as error:
                 incomplete = incomplete or error.detail
                 continue
             self._step_cursors[task_id] = page.cursor
-            for doubt in step_views.doubts_among(page.steps):
+            for doubt in steps.doubts_among(page.steps):
                 if doubt not in self._doubts:  # a retry inherits it
                     self._doubts.add(doubt)
                     entries.append(Entry(doubt.recorded_at, task_id, "doubt", None, doubt.text))
             for step in (step for step in page.steps if not step.inherited and step.kind != "internal"):
                 label = f"{step.kind} failed" if step.error else step.kind
-                entries.append(Entry(step.recorded_at, task_id, label, None, step_views.step_summary(step)))
+                entries.append(Entry(step.recorded_at, task_id, label, None, steps.step_summary(step)))
         return structs.replace(history, entries=sorted(entries, key=lambda e: e.at), incomplete=incomplete)
 
     def _waiting(self, landing: TaskView) -> Iterator[Entry]:

@@ -12,7 +12,7 @@ from tessera.changes.git_history.landed import COMMIT_CHARS
 from tessera.changes.names import helper_queues
 from tessera.changes.state import Stage
 from tessera.cli.common import text_layout
-from tessera.cli.tasks.search_views import cost_tables
+from tessera.cli.tasks.search import cost_tables
 from tessera.core.text.money import amount_text, measured_text
 from tessera.core.text.safe_text import one_line
 from tessera.landing.dependencies.task_status import UserTask
