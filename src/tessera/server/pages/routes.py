@@ -35,9 +35,9 @@ from tessera.server.pages.drawing.chart_data import Palette
 from tessera.server.pages.live import LiveUpdates
 from tessera.server.pages.local_user import MailReader
 from tessera.server.pages.managing.admin import Admin
-from tessera.server.pages.managing.limits import LimitPages
 from tessera.server.pages.managing.retention import RetentionPage
 from tessera.server.pages.managing.schedules import SchedulePages
+from tessera.server.pages.managing.settings import LimitPages
 from tessera.server.pages.managing.store import StorePages
 from tessera.server.pages.monitoring.alerts import AlertPages
 from tessera.server.pages.monitoring.attention import AttentionCache, StallReader
