@@ -35,17 +35,14 @@ from tessera.server.pages.drawing.chart_data import Palette
 from tessera.server.pages.live import LiveUpdates
 from tessera.server.pages.local_user import MailReader
 from tessera.server.pages.managing.admin import Admin
-from tessera.server.pages.managing.retention import RetentionPage
-from tessera.server.pages.managing.schedules import SchedulePages
-from tessera.server.pages.managing.settings import LimitPages
+from tessera.server.pages.managing.settings import LimitPages, RetentionPage, SchedulePages
 from tessera.server.pages.managing.store import StorePages
 from tessera.server.pages.monitoring.alerts import AlertPages
 from tessera.server.pages.monitoring.attention import AttentionCache, StallReader
 from tessera.server.pages.monitoring.board import Board
 from tessera.server.pages.monitoring.charts import ChartsPage, CostsPage
 from tessera.server.pages.monitoring.doubts import Doubts
-from tessera.server.pages.monitoring.overview import Overview
-from tessera.server.pages.monitoring.queues import QueuePage, QueuesPage
+from tessera.server.pages.monitoring.queues import Overview, QueuePage, QueuesPage
 from tessera.server.pages.monitoring.workers import WorkersPage
 from tessera.server.pages.page_request import PageActions, PageRequest, redirect, render
 from tessera.server.pages.questions.inbox import Work

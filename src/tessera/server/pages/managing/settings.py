@@ -1,19 +1,26 @@
-"""The page for a queue's concurrency and rate limits, at `/admin/queues/{queue}/limits`."""
+"""The pages that edit a store's settings: limits, schedules and retention periods."""
 
 from __future__ import annotations
 
 from typing import Any, Final
 
+import msgspec
+from msgspec import Raw
+
 from tessera import models
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import InvalidRequest
+from tessera.core.models import Nothing
 from tessera.core.times.time_parsing import seconds
+from tessera.queue.schedules.slots import described
 from tessera.server.http.responses import Response
 from tessera.server.pages.handlers import Handlers
 from tessera.server.pages.page_request import PageRequest, check_query, redirect
 from tessera.server.pages.rendering import path_of
 
 _SCOPE_FIELDS: Final = ("kind", "resource")
+SCHEDULES_SHOWN_MAX: Final = 100  # per page of /admin
+SORTS = ("tasks", "outputs", "transcripts", "events", "items", "records", "objects")
 
 
 class LimitPages(Handlers):
@@ -97,3 +104,101 @@ def _number(request: PageRequest, name: str) -> int:
     if not value.isascii() or not value.isdigit() or len(value) > 9:
         raise InvalidRequest(f"{name}: must be a whole number")
     return int(value)
+
+
+class SchedulePages(Handlers):
+    """Handlers for listing and changing schedules."""
+
+    async def show(self, request: PageRequest) -> Response:
+        """Show a page of schedules and the form for adding one."""
+        check_query(request.fields, "after")
+        params = {"limit": str(SCHEDULES_SHOWN_MAX), "after": request.fields.get("after") or ""}
+        found: models.Schedules = await self._actions.read(
+            request, "schedules", models.convert(params, models.ListNames)
+        )
+        rows = [
+            (schedule, described(schedule), msgspec.json.decode(schedule.task))
+            for schedule in found.schedules
+        ]
+        next_page = None if found.next is None else path_of("admin", "schedules", after=found.next)
+        return await self._attention.page(
+            request,
+            "schedules.html",
+            rows=rows,
+            next_page=next_page,
+        )
+
+    async def define(self, request: PageRequest) -> Response:
+        """Create or update a schedule from the form."""
+        try:
+            brief = Raw(strict_json(msgspec.json.decode(request.form_value("brief") or "{}")))
+        except msgspec.MsgspecError as error:
+            raise InvalidRequest("brief: the task's input must be a JSON object") from error
+        task = {"queue": request.form_value("queue"), "kind": request.form_value("kind"), "brief": brief}
+        fields = {
+            "name": request.form_value("name"),
+            "task": task,
+            "cron": request.form_value("cron"),
+            "timezone": request.form_value("timezone") or "UTC",
+        }
+        params = models.decode(msgspec.json.encode(fields), models.DefineSchedule)
+        await self._actions.write(request, "define_schedule", params)
+        return redirect("/admin/schedules")
+
+    async def run(self, request: PageRequest) -> Response:
+        """Enqueue a schedule's task now, and redirect to the new task's page."""
+        enqueued: models.Enqueued = await self._actions.write(request, "run_schedule", _schedule_ref(request))
+        return redirect(path_of("admin", "tasks", enqueued.task_id))
+
+    async def remove(self, request: PageRequest) -> Response:
+        """Remove a schedule."""
+        await self._actions.write(request, "remove_schedule", _schedule_ref(request))
+        return redirect("/admin/schedules")
+
+    async def set_paused(self, request: PageRequest, *, paused: bool) -> Response:
+        """Pause a schedule, or resume it from the next time that it is due."""
+        params = models.DefineSchedule(name=_schedule_ref(request).name, paused=paused)
+        await self._actions.write(request, "define_schedule", params)
+        return redirect("/admin/schedules")
+
+
+def _schedule_ref(request: PageRequest) -> models.ScheduleRef:
+    return models.convert(request.path_params, models.ScheduleRef)
+
+
+class RetentionPage(Handlers):
+    """Handlers for viewing and changing retention periods."""
+
+    async def show(self, request: PageRequest) -> Response:
+        """List the retention periods. If the query string proposes a period, preview what it would delete."""
+        check_query(request.fields, "what", "name", "days", "did")
+        retention: models.Retention = await self._actions.read(request, "retention", Nothing())
+        proposed = {
+            name: request.fields[name] for name in ("what", "name", "days") if request.fields.get(name)
+        }
+        preview: models.Expired | None = None
+        if proposed:
+            preview = await self._actions.read(
+                request, "expired", models.convert(proposed, models.AskExpired)
+            )
+        return await self._attention.page(
+            request,
+            "retention.html",
+            retention=retention,
+            preview=preview,
+            sorts=SORTS,
+            given=proposed,
+            did=request.fields.get("did"),
+        )
+
+    async def set(self, request: PageRequest) -> Response:
+        """Set the retention period that was previewed."""
+        fields = {name: request.form_value(name) for name in ("what", "name", "days")}
+        await self._actions.write(request, "set_retention", models.convert(fields, models.SetRetention))
+        return redirect(path_of("admin", "retention", did="set"))
+
+    async def drop(self, request: PageRequest) -> Response:
+        """Remove a retention period, so that the data is kept indefinitely."""
+        fields = {name: request.form_value(name) for name in ("what", "name")}
+        await self._actions.write(request, "set_retention", models.convert(fields, models.SetRetention))
+        return redirect(path_of("admin", "retention", did="dropped"))
