@@ -21,16 +21,16 @@ _VIEW_MODULES: Final = {
     "handover": "handover",
     "limits": "queues.limits",
     "maintenance": "maintenance.commands",
-    "queue": "tasks.views queues.commands monitoring.views tasks.batch_views queues.limits handover",
+    "queue": "tasks.views queues.commands monitoring.views tasks.batches queues.limits handover",
     "recall": "data.search",
     "records": "data.records data.feeds",
     "retention": "maintenance.retention",
     "schedules": "queues.schedules",
     "search": "data.search",
     "statistics": "monitoring.statistics",
-    "steps": "tasks.step_views",
-    "triage": "tasks.search_views",
-    "waits": "tasks.step_views",
+    "steps": "tasks.steps",
+    "triage": "tasks.search",
+    "waits": "tasks.steps",
 }
 # Models that are paginated with `--after`, and those that are read in chunks with `--first`.
 _PAGES: Final = frozenset(
