@@ -17,7 +17,7 @@ from collections import Counter
 from collections.abc import Collection
 from pathlib import Path
 
-from tessera.core.credentials.redaction import Redactor
+from tessera.core.redaction import Redactor
 from tessera.landing.gates.experiments import Experiments
 from tessera.landing.gates.findings import Finding, describe
 from tessera.landing.gates.inspection import Inspection

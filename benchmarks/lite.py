@@ -20,7 +20,7 @@ from tessera.claims.models import TopicMessage
 from tessera.claims.rules import winners
 from tessera.claims.running_hash import GENESIS, entity, running_hash, timestamp
 from tessera.claims.topic_check import Chain
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 
 TOPIC = "0.0.4711"
 PAYER = "0.0.1002"

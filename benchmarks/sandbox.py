@@ -17,7 +17,7 @@ from pathlib import Path
 from statistics import median
 from tempfile import TemporaryDirectory
 
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.repository import config
 from tessera.repository.sandbox.sandbox import Sandbox, SandboxUnavailable
 from tests.support.team.project import Project

@@ -20,8 +20,7 @@ from tessera.access.api_keys import caller_for, digest
 from tessera.access.grants import OWNER, Caller
 from tessera.api.operations import SURFACE
 from tessera.claims.configured_log import lazy_log, open_local_log
-from tessera.core import trace_context
-from tessera.core.credentials import key_files
+from tessera.core import key_files, trace_context
 from tessera.core.errors import InvalidRequest, ScopeDenied, Unauthorized, Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.core.locations.git_layout import is_agents_process

@@ -12,7 +12,7 @@ from tessera.access.grants import OWNER
 from tessera.claims.claim_message import Commitments, LiteClaim, claim_message, decode
 from tessera.claims.models import TopicMessage
 from tessera.claims.running_hash import GENESIS, entity, nanoseconds, running_hash, timestamp
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.storage.operations import Answer, Operation, run_steps
 from tessera.storage.sqlite.thread_engine import DirectEngine
 

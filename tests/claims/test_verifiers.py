@@ -18,7 +18,7 @@ from tessera.claims.claim_message import decode
 from tessera.claims.models import ChunkInfo, TopicMessage
 from tessera.claims.rules import winners
 from tessera.claims.topic_check import Chain
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tests.claims.log_helpers import IDS, NOON_US, PAYER, SECRET, TOPIC, changed, message, rows
 
 pytestmark = pytest.mark.slow

@@ -11,7 +11,7 @@ from tessera.claims.claim_message import Commitments
 from tessera.claims.models import ChunkInfo, TopicMessage
 from tessera.claims.rules import CLAIM_MESSAGE_SECONDS_MAX, winner, winners
 from tessera.claims.running_hash import nanoseconds, timestamp
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tests.claims.log_helpers import IDS, NOON_US, PAYER, SECRET, changed, message, rows
 
 TASK = Commitments(SECRET).of("task", "t_1")

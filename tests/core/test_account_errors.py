@@ -7,7 +7,7 @@ from datetime import UTC
 import pytest
 
 from tessera.core.account_errors import Signal, diagnose, diagnose_output, reset_of
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 
 NOW_US = instant_us("2026-12-24T18:30:00Z")
 LIMIT = "You've hit your usage limit. Try again in 3 hours."

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 import tessera
+from tessera.core.cron_syntax import explained, reject_oversized_steps
 from tessera.core.errors import InvalidRequest
-from tessera.core.times.cron_syntax import explained, reject_oversized_steps
 from tessera.queue.schedules.slots import described
 from tessera.testing import World
 

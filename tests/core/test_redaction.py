@@ -9,10 +9,10 @@ import pytest
 
 import tessera
 from tessera.core.canonical_json import json_text
-from tessera.core.credentials.redaction import MARK, Redactor, for_process, redact
-from tessera.core.credentials.secret_names import holds_secret
 from tessera.core.error_causes import error_summary
 from tessera.core.loggers import get_logger
+from tessera.core.redaction import MARK, Redactor, for_process, redact
+from tessera.core.secret_names import holds_secret
 
 VALUE = "q7Zr81mWx04Lp2"
 CREDENTIALS = [

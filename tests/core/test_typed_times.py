@@ -9,7 +9,7 @@ import pytest
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.settings import from_environ
-from tessera.core.times.time_parsing import milliseconds_since_1970, seconds
+from tessera.core.time_parsing import milliseconds_since_1970, seconds
 
 NOW = 1_798_100_000_000
 

@@ -19,7 +19,7 @@ from pydantic import BaseModel
 
 import tessera
 from tessera import App, SyncTaskContext, TaskContext, TaskFailed
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.durable import InvalidValue
 from tessera.errors import InvalidRequest
 from tessera.testing import World

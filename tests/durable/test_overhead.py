@@ -10,7 +10,7 @@ from unittest.mock import patch
 import pytest
 
 import tessera
-from tessera.core.credentials import named_secrets, redaction
+from tessera.core import named_secrets, redaction
 from tessera.durable.costs import responses
 from tessera.durable.deploying import signatures
 from tessera.durable.history.replay import Replay

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tessera.changes.stored import Excerpt
-from tessera.core.credentials.redaction import Redactor
+from tessera.core.redaction import Redactor
 from tessera.landing.gates import excerpts
 from tessera.landing.gates.findings import Verdict
 from tessera.landing.gates.inspection import Inspection

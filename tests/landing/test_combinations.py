@@ -10,7 +10,7 @@ import pytest
 
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import real_runtime
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.landing.lifecycle import team_tasks
 from tessera.landing.lifecycle.work import Returned
 from tessera.repository import blockers

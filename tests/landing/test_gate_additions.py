@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tessera.core.credentials.redaction import Redactor
+from tessera.core.redaction import Redactor
 from tessera.landing.gates.experiments import RUNS_MAX, Experiments
 from tessera.landing.gates.findings import Rule
 from tessera.landing.gates.inspection import Inspection

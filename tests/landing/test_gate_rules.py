@@ -8,7 +8,7 @@ from functools import partial
 
 import pytest
 
-from tessera.core.credentials.redaction import Redactor
+from tessera.core.redaction import Redactor
 from tessera.landing.gates import check_definition, edits, inspection, removed_tests
 from tessera.landing.gates.findings import Change, Finding, Rule, describe
 from tests.landing.gate_edits import GO, JAVA, JS, KEY, PY, RUBY, RUST, TOKEN, edit, relevant, sides

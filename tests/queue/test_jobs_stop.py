@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from tessera.core.errors import StaleLease
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.library import Tessera
 from tessera.queue.models import Event
 from tessera.testing import World

@@ -10,8 +10,8 @@ from unittest import mock
 
 import pytest
 
-from tessera.core.credentials.redaction import MARK, Redactor
 from tessera.core.errors import NotFound, Unavailable
+from tessera.core.redaction import MARK, Redactor
 from tessera.core.runtime import real_runtime
 from tessera.repository.config import Forge, Workspace
 from tessera.repository.processes import known_secrets

@@ -12,7 +12,7 @@ import pytest
 
 import tessera
 from tessera.core.limits import SECOND_US
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.server.throttling import CONCURRENT_CLAIMS
 from tests.server.running import FOREVER_SECONDS, BackgroundCall, RunningService, serving, with_limits
 from tests.support.waiting import until

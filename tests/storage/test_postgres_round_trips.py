@@ -15,7 +15,7 @@ from tessera.access.grants import OWNER
 from tessera.core.errors import InvalidRequest, NotFound, StaleLease, Unauthorized, Unavailable
 from tessera.core.limits import OPTIMISTIC_PAUSE_TRANSACTIONS
 from tessera.core.runtime import real_runtime
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.opening import decode_operation
 from tessera.storage.jobs import Job
 from tessera.storage.postgres.database import Database

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import tessera
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.library import Tessera
 from tessera.queue.models import Event, Lease, QueueCounts, TaskView
 from tessera.testing import World

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
+from tessera.core.awake_time import without_pauses
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import real_runtime
-from tessera.core.times.awake_time import without_pauses
 
 
 @contextmanager

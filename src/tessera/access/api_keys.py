@@ -18,7 +18,7 @@ from tessera.core.models import ListNames
 from tessera.core.names import ALL, DELEGATE, EFFECT_CLASSES, RUNTIME, SCOPES, VIEW
 from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
-from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
+from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.storage.port import Transaction
 
 APPROVAL_SECONDS: Final = 3_600

@@ -22,7 +22,7 @@ from tessera.access.models import ApprovalBody
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, ScopeDenied, Unauthorized
 from tessera.core.names import ADMIN_EFFECTS, ALL, DELEGATE, EFFECT_CLASSES, EFFECT_RANK, SCOPES, VIEW
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 
 if TYPE_CHECKING:
     from tessera.storage.port import Transaction

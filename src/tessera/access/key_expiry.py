@@ -16,7 +16,7 @@ from tessera.access.rows import KeyLifetime, KeyUsage
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import DAY_SECONDS, SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.core.times.timestamps import format_duration, rfc3339
+from tessera.core.timestamps import format_duration, rfc3339
 from tessera.storage.port import Transaction
 
 _DAY_US: Final = DAY_SECONDS * SECOND_US

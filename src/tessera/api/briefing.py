@@ -19,11 +19,11 @@ from tessera.api.tessera import Tessera
 from tessera.api.untrusted import LABEL_CHARS_MAX, Entry, excerpt
 from tessera.core.account_errors import is_outage
 from tessera.core.canonical_json import json_text
-from tessera.core.credentials.redaction import redact
 from tessera.core.error_causes import error_summary
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import QUERY_CHARS_MAX
 from tessera.core.names import LAPSED, REFLEXES, TOMBSTONES
+from tessera.core.redaction import redact
 from tessera.core.text_tasks import own_words
 from tessera.data.recall.models import DeadEnd, ReflexMatch
 from tessera.data.recall.similarity import repeats

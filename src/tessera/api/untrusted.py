@@ -12,7 +12,7 @@ import json
 from collections.abc import Iterable
 from typing import Any, Final
 
-from tessera.core.credentials.redaction import redact
+from tessera.core.redaction import redact
 
 VALUE_CHARS_MAX: Final = 600  # after escaping
 LABEL_CHARS_MAX: Final = 200  # of a trigger or title

@@ -17,8 +17,8 @@ from typing import Final, Generic, Protocol, TypeVar
 
 from tessera.changes.names import JOIN_KIND, derived_id, next_round_id, round_of
 from tessera.changes.stored import Accepted, Landed, Outcome, Refused, SentBack
-from tessera.core.credentials.redaction import redact
 from tessera.core.names import CALL_KIND
+from tessera.core.redaction import redact
 
 
 class Status(StrEnum):

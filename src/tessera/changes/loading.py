@@ -24,8 +24,8 @@ from tessera.changes.names import (
 )
 from tessera.changes.state import FINAL_STAGES, Facts, Stage, State, state_of
 from tessera.core.canonical_json import json_text
-from tessera.core.credentials.redaction import redact
 from tessera.core.documents import lenient
+from tessera.core.redaction import redact
 from tessera.core.states import (
     CANCELLED,
     CHILDREN,
@@ -39,7 +39,7 @@ from tessera.core.states import (
     WAIT_REASONS,
     WAITING,
 )
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.queue.lifecycle import handover
 from tessera.queue.models import Question
 from tessera.queue.rows import ProgressRow, TaskRow

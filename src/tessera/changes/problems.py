@@ -11,7 +11,7 @@ from typing import Final
 
 from tessera.core.limits import SECOND_US
 from tessera.core.purposes import MISSING_WORK
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.queue.models import Question
 
 ENDING: Final = "\nTessera keeps trying, and continues as soon as this is fixed."

@@ -48,7 +48,7 @@ from tessera.core.limits import (
 from tessera.core.names import EFFECT_RANK, LITE, RUNTIME
 from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED, READY
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.queue.claiming.candidates import retry_after_in_queue
 from tessera.queue.lifecycle import overdue
 from tessera.queue.rows import QueueRow, RequirementRow, TaskRow

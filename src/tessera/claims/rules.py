@@ -21,7 +21,7 @@ from msgspec import Struct
 from tessera.claims.claim_message import LiteClaim, decode
 from tessera.claims.models import TopicMessage
 from tessera.claims.running_hash import SECOND_NS, nanoseconds
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 
 RESERVED, CLAIMED, MISSED, VOID = range(4)
 CLAIM_STATES: Final = ("reserved", "claimed", "missed", "void")

@@ -20,7 +20,7 @@ from tessera.core.errors import Unauthorized
 from tessera.core.limits import CLAIM_REPLAY_SECONDS, SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.states import READY
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.queue.lifecycle import leases, overdue
 from tessera.queue.rows import QueueRow, TaskRow
 from tessera.queue.state import briefs, tasks, transitions

@@ -16,7 +16,7 @@ from tessera.claims.models import TopicMessage
 from tessera.claims.rows import PlacedClaim
 from tessera.claims.rules import CLAIMED, MISSED, Winners, claim_of
 from tessera.claims.running_hash import GENESIS, VERSION, entity, nanoseconds, running_hash
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 
 
 class TopicCheck:

@@ -47,7 +47,7 @@ from tessera.core.names import EFFECT_RANK, LITE
 from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED
-from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
+from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.queue import split
 from tessera.queue.models import Details, Enqueued, EnqueuedBefore
 from tessera.queue.rows import NamedTask, QueueRow

@@ -15,7 +15,7 @@ from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SIGN_IN_LINK_SECONDS
 from tessera.core.names import ALL
-from tessera.core.times.timestamps import moment
+from tessera.core.timestamps import moment
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

@@ -18,7 +18,7 @@ from tessera.core.states import state_word
 from tessera.core.system.identity import user_name
 from tessera.core.task_addresses import agent_name
 from tessera.core.text.safe_text import visible
-from tessera.core.times.timestamps import moment
+from tessera.core.timestamps import moment
 from tessera.monitoring.attention import answer_command
 from tessera.queue.parking.input_schema import is_absent
 

@@ -58,7 +58,7 @@ def examples(command: click.Command) -> list[str]:
 
 def with_examples(error: click.UsageError) -> click.UsageError:
     """Return a usage error without secrets, which ends with examples unless it has advice of its own."""
-    from tessera.core.credentials.redaction import redact
+    from tessera.core.redaction import redact
 
     message = error.format_message()
     if isinstance(error, click.exceptions.NoArgsIsHelpError) or getattr(error, "param_hint", "") == "'FILE'":

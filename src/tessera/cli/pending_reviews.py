@@ -31,7 +31,7 @@ from tessera.cli.common.text_layout import Renderable, Text, view
 from tessera.cli.common.user_decisions import require_right_to_answer
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
 from tessera.core.purposes import Purpose
-from tessera.core.times.timestamps import moment
+from tessera.core.timestamps import moment
 from tessera.landing.lifecycle import team_tasks
 from tessera.library import Tessera
 from tessera.queue.models import Question

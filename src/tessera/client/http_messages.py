@@ -25,8 +25,7 @@ from msgspec.structs import astuple
 from tessera import models
 from tessera.api.operations import SURFACE, Row
 from tessera.client.retries import foreign_error, repeatable, service_error, unexpected_response
-from tessera.core import retries, trace_context
-from tessera.core.credentials import key_files
+from tessera.core import key_files, retries, trace_context
 from tessera.core.errors import InvalidRequest, TesseraError, Unauthorized, Unavailable
 from tessera.core.limits import BLOB_BYTES_MAX, SECOND_US
 from tessera.core.models import NULL, Model

@@ -17,8 +17,8 @@ from http import HTTPStatus
 from itertools import takewhile
 from typing import Final
 
-from tessera.core.credentials.redaction import redact
 from tessera.core.limits import ERROR_BYTES_MAX
+from tessera.core.redaction import redact
 from tessera.core.text.safe_text import strip_escapes
 
 ERROR_SHOWN_CHARS_MAX: Final = 500  # an error shown in a list

@@ -9,7 +9,7 @@ import msgspec
 
 from tessera.core.loggers import redact_record
 from tessera.core.runtime import Runtime
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 
 _TASK_FIELDS: Final = ("task_id", "queue", "kind", "attempt", "outcome")  # in a worker's records
 

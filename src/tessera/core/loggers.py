@@ -36,7 +36,7 @@ def redact_record(record: LogRecord) -> bool:
     """Remove the secrets from a record's message and traceback. As a filter, this accepts every record."""
     import logging
 
-    from tessera.core.credentials import redaction
+    from tessera.core import redaction
 
     try:
         text = logging.Formatter().format(record)

@@ -14,7 +14,7 @@ from tessera.core.limits import CONTESTS_PER_CLAIM, LABEL_CHARS_MAX
 from tessera.core.locations.store_urls import is_d1
 from tessera.core.names import ENTITY_PATTERN, HOST_PATTERN, ORIGIN_PATTERN
 from tessera.core.text.text_decoding import setting
-from tessera.core.times.time_parsing import seconds
+from tessera.core.time_parsing import seconds
 
 _PREFIX = "TESSERA_"
 _REAP_SECONDS_D1 = 30.0  # the default on D1, where every run costs billed requests and row writes

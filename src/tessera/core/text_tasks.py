@@ -11,8 +11,8 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from tessera.core import needs
-from tessera.core.credentials.secret_names import holds_secret
 from tessera.core.errors import InvalidRequest
+from tessera.core.secret_names import holds_secret
 
 DEFAULT_KIND: Final = "task"
 LABEL: Final = "tessera.format"

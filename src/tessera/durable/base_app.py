@@ -16,7 +16,7 @@ from tessera.api.typed_arguments import QueueSettings
 from tessera.core.limits import SECOND_US
 from tessera.core.locations.store_urls import Where
 from tessera.core.loggers import get_logger
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.durable.costs.rate_limits import Limit
 from tessera.durable.declaration import Declaration
 from tessera.durable.deploying.connection import Connection

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, Protocol, Self
 from msgspec.structs import replace
 
 from tessera import models
-from tessera.core.credentials import redaction
+from tessera.core import redaction
 from tessera.core.documents.plain_json import InvalidValue
 from tessera.core.errors import Forbidden, IdempotencyConflict, NotFound, ScopeDenied
 from tessera.core.limits import TITLE_CHARS_MAX

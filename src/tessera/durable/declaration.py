@@ -133,7 +133,7 @@ class Declaration:
         return {"task": {**template, "brief": {}}, **times}
 
     def _check_times(self, times: dict[str, Any]) -> None:
-        from tessera.core.times.cron_syntax import reject_oversized_steps
+        from tessera.core.cron_syntax import reject_oversized_steps
         from tessera.queue.schedules.slots import Times, checked  # imported lazily: only schedules need it
 
         try:

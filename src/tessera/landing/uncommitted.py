@@ -20,7 +20,7 @@ from typing import Final
 
 from tessera.changes.calls import Call, Snapshot
 from tessera.changes.problems import Kind
-from tessera.core.credentials.redaction import Redactor
+from tessera.core.redaction import Redactor
 from tessera.landing.gates import inspection
 from tessera.landing.gates.findings import Change
 from tessera.landing.gates.inspection import Inspection

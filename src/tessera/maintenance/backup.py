@@ -35,7 +35,7 @@ from tessera.core.rows import Numbers
 from tessera.core.runtime import Runtime
 from tessera.core.settings import log_from_environ
 from tessera.core.states import LEASED
-from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
+from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.maintenance import verify as budget_audit
 from tessera.maintenance.models import BackedUp, Epoch, Restored, Verified
 from tessera.maintenance.rows import RestoreSizes

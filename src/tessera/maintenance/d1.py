@@ -12,7 +12,7 @@ from tessera.core.errors import InvalidRequest, NotFound, TesseraError
 from tessera.core.progress import ProgressCallback
 from tessera.core.rows import Numbers
 from tessera.core.runtime import Runtime
-from tessera.core.times.timestamps import rfc3339_or_none
+from tessera.core.timestamps import rfc3339_or_none
 from tessera.maintenance import health, migrate_store
 from tessera.maintenance.backup import BaseKeeper, store_restored
 from tessera.maintenance.doctor import content_advice, diagnosis, overdue_advice, schema_advice

@@ -23,7 +23,7 @@ from tessera.core.names import TOMBSTONES
 from tessera.core.runtime import Runtime
 from tessera.core.states import STATES
 from tessera.core.text import label_text
-from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
+from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.data.files import blobs
 from tessera.maintenance import export_tasks
 from tessera.maintenance.entries import (

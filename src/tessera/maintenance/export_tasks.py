@@ -16,7 +16,7 @@ from tessera.core.models import NULL, raw
 from tessera.core.names import EFFECT_CLASSES, TOMBSTONES
 from tessera.core.states import DEAD, ENDED, INPUT, STATES, WAIT_REASONS, WAITING
 from tessera.core.text import label_text
-from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
+from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.maintenance.entries import (
     EditEntry,
     Entry,

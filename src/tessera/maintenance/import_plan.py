@@ -16,7 +16,7 @@ from msgspec.structs import asdict
 
 from tessera.access.grants import Caller, require_queue_access, sees_queue
 from tessera.core.errors import NotFound
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.monitoring.statistics.rows import UncountedChange
 from tessera.queue.rows import QueueRow
 from tessera.queue.state import label_index, removed_tasks, tasks

@@ -28,7 +28,7 @@ from tessera.core.progress import ProgressCallback
 from tessera.core.runtime import Runtime
 from tessera.core.states import DEAD, STATES
 from tessera.core.text import label_text
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.data.files.blobs import intact
 from tessera.data.files.rows import BlobRow
 from tessera.data.recall import index

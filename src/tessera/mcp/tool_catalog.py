@@ -15,7 +15,6 @@ from msgspec import Raw, structs
 
 from tessera.api.operations import SURFACE, Row
 from tessera.core.canonical_json import request_json
-from tessera.core.credentials.redaction import redact
 from tessera.core.errors import (
     Forbidden,
     InvalidRequest,
@@ -27,6 +26,7 @@ from tessera.core.errors import (
 )
 from tessera.core.limits import TOOL_WAIT_SECONDS_MAX
 from tessera.core.purposes import RESERVED_FIELDS
+from tessera.core.redaction import redact
 from tessera.mcp import tool_texts
 from tessera.mcp.declarations import Declaration, Result, hints
 from tessera.mcp.tool_schemas import input_schema, output_schema, tagged_output_schema

@@ -34,7 +34,7 @@ from tessera.core.task_addresses import (
     sender_of,
 )
 from tessera.core.text.safe_text import shortened
-from tessera.core.times.timestamps import format_duration, instant_us, moment, rfc3339
+from tessera.core.timestamps import format_duration, instant_us, moment, rfc3339
 from tessera.monitoring import queue_advice
 from tessera.monitoring.agent_reasons import AgentReasons, Reason
 from tessera.monitoring.triage.agent_list import AgentList

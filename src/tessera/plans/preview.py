@@ -8,8 +8,8 @@ from collections.abc import Collection, Iterator, Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple
 
-from tessera.core.credentials.redaction import redact
 from tessera.core.grouping import group_by
+from tessera.core.redaction import redact
 from tessera.core.text.safe_text import shortened, visible
 from tessera.plans import identity
 from tessera.plans.model import Item, Plan, Remark

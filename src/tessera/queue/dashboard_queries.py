@@ -19,7 +19,7 @@ from tessera.core.models import Nothing
 from tessera.core.names import ADMIN_EFFECTS, EFFECT_RANK
 from tessera.core.runtime import Runtime
 from tessera.core.text import label_text
-from tessera.core.times.timestamps import rfc3339_or_none
+from tessera.core.timestamps import rfc3339_or_none
 from tessera.queue import queries
 from tessera.queue.define_queue import to_models
 from tessera.queue.lifecycle import handover

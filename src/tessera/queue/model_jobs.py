@@ -24,7 +24,7 @@ from tessera.core.models import optional_document, raw
 from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.states import CANCEL_REQUESTED, JOB_ENDED, LEASED
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.queue.lifecycle import endings, failures, leases, overdue
 from tessera.queue.limits import budgets
 from tessera.queue.models import Job, Jobs, KnownJob, ListJobs, RegisterJob, UpdateJob

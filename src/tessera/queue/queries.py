@@ -18,7 +18,7 @@ from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.states import STATE_NUMBER, STATES
 from tessera.core.text import label_text
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.queue.define_queue import to_models
 from tessera.queue.lifecycle import leases
 from tessera.queue.limits import resources, waiting

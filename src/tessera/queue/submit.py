@@ -17,7 +17,7 @@ from tessera.core.limits import ERROR_BYTES_MAX, OUTPUT_BYTES_MAX
 from tessera.core.runtime import Runtime
 from tessera.core.states import STATES
 from tessera.core.text import text_sizes
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.queue.lifecycle import endings, failures, leases
 from tessera.queue.limits import held_locks
 from tessera.queue.models import Receipt, Submit, SubmitBatch, Submitted

@@ -16,7 +16,7 @@ from tessera.changes.problems import ENDING, Kind, description_in, kind_of
 from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.paging import all_items
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.library import Tessera
 from tessera.queue.models import Question
 from tessera.repository import transcript

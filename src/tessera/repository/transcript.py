@@ -24,10 +24,10 @@ from weakref import WeakKeyDictionary
 from msgspec import structs
 
 from tessera.core import limits
-from tessera.core.credentials.redaction import Redactor, excerpt, unfinished_key
 from tessera.core.errors import InvalidRequest, RateLimited, StaleLease, Unavailable
 from tessera.core.limits import TRANSCRIPT_LABEL_CHARS_MAX
 from tessera.core.loggers import logger
+from tessera.core.redaction import Redactor, excerpt, unfinished_key
 from tessera.core.text import text_sizes
 from tessera.core.text.safe_text import shortened, strip_escapes
 from tessera.queue.transcripts.models import EntryKind, NewTranscriptEntry

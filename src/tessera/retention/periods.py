@@ -11,7 +11,7 @@ from tessera.core.limits import DAY_SECONDS, INTEGER_MAX, RETENTION_DAYS_MAX, SE
 from tessera.core.models import Nothing
 from tessera.core.names import ALL
 from tessera.core.runtime import Runtime
-from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
+from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.data.files.objects import require_bucket
 from tessera.queue.rows import QueueRow
 from tessera.queue.state.tasks import get_queue

@@ -21,7 +21,7 @@ from tessera.core.limits import VERIFY_ROWS_PAGE
 from tessera.core.rows import Text
 from tessera.core.runtime import Runtime
 from tessera.core.states import STATES
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.queue.rows import LeafRow
 from tessera.queue.state import removed_tasks
 from tessera.retention import merkle

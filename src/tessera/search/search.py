@@ -18,12 +18,12 @@ from msgspec import Struct
 from tessera.access.grants import Caller, sees_queue
 from tessera.access.guard import Guarded
 from tessera.core.canonical_json import json_text
-from tessera.core.credentials.redaction import redact
 from tessera.core.documents import lenient
 from tessera.core.error_causes import NO_ERROR, cause_of, error_excerpt, failed_subtasks, readable_error
 from tessera.core.errors import TesseraError
 from tessera.core.limits import QUERY_CHARS_MAX
 from tessera.core.names import REFLEXES, TOMBSTONES, is_own_store
+from tessera.core.redaction import redact
 from tessera.core.runtime import Runtime
 from tessera.core.states import DONE
 from tessera.data.recall import excerpts, relevance, terms

@@ -18,7 +18,7 @@ from tessera.core.errors import InvalidRequest, TaskFailed, TesseraError
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.paging import all_items
 from tessera.core.states import ENDED_STATES
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.durable.running.interception import interceptor
 from tessera.durable.running.waits import REJECTED
 from tessera.library import Tessera

@@ -16,7 +16,7 @@ from tessera.core.limits import SECOND_US, WORKER_PAUSE_SECONDS_MAX
 from tessera.core.names import WORKER_RESOURCE_PREFIX
 from tessera.core.paging import all_pages
 from tessera.core.runtime import Runtime
-from tessera.core.times.timestamps import moment, rfc3339
+from tessera.core.timestamps import moment, rfc3339
 from tessera.library import Tessera
 from tessera.worker.context import Context
 from tessera.worker.outcomes import Release

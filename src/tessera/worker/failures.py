@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from tessera.client import AsyncTessera
-from tessera.core.credentials import redaction
+from tessera.core import redaction
 from tessera.core.error_causes import ANALYZED_BYTES_MAX, cause_of, codes, truncate_error
 from tessera.core.errors import TaskFailed, TesseraError
 from tessera.core.limits import ERROR_BYTES_MAX, TRANSCRIPT_ENTRY_BYTES_MAX

@@ -15,7 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera.core.limits import RECLAIM_SECONDS_MAX, SECOND_US
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.queue.models import Lease
 
 HEARTBEAT_SECONDS_MIN: Final = 0.2

@@ -17,7 +17,7 @@ from msgspec import Struct, field
 from tessera.client import AsyncTessera
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.queue.models import Lease
 from tessera.worker.batches import Batcher
 

@@ -25,7 +25,7 @@ from tessera.core.system.disk_writes import atomic_write
 from tessera.core.system.temporary_directories import TemporaryDirectory
 from tessera.core.text.safe_text import shortened
 from tessera.core.text.text_decoding import NotText, decoded, decoded_with_replacements
-from tessera.core.times.timestamps import format_duration, instant_us
+from tessera.core.timestamps import format_duration, instant_us
 from tessera.worker.agent_runs import AgentRun, parse_run
 from tessera.worker.held_lease import QUERY_SECONDS, HeldLease
 from tessera.worker.outcomes import Failed, Release

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tessera.core.errors import InvalidRequest
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.monitoring.alerts.detection import due_by_channel
 from tessera.monitoring.alerts.rows import AlertMessageRow, AlertRow
 from tessera.monitoring.alerts.rules_file import daily_hours, read_rules, time_zone

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.library import Tessera
 from tessera.monitoring.statistics.models import Series
 from tessera.testing import World

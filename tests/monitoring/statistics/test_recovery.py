@@ -13,7 +13,7 @@ import pytest
 
 import tessera
 from tessera.core.limits import DAY_SECONDS, SECOND_US
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.testing import World
 from tests.maintenance.migration_helpers import SimulatedCrash
 from tests.monitoring.statistics.recounting import catch_up, small_pages  # noqa: F401

@@ -15,9 +15,9 @@ from tessera.monitoring.workflows import details, members
 from tessera.monitoring.workflows.details import AskHistory
 from tessera.monitoring.workflows.folding import fold, levels
 from tessera.monitoring.workflows.members import Member
-from tessera.server.pages.drawing import timeline
-from tessera.server.pages.drawing.time_axis import TimeAxis
-from tessera.server.pages.drawing.workflow_graph import draw
+from tessera.server.pages.task_pages import timeline
+from tessera.server.pages.task_pages.workflow_graph import draw
+from tessera.server.pages.time_axis import TimeAxis
 from tessera.testing import World
 from tests.monitoring.workflows.workflow_queries import read, workflow
 from tests.support.harness import StoreHarness

@@ -7,8 +7,8 @@ from typing import Any
 from tessera.core.limits import SAMPLES_MAX
 from tessera.monitoring.triage.rows import DoneInMinute
 from tessera.monitoring.triage.ui_queries import RecentThroughput
-from tessera.server.pages.drawing.sparklines import CHART_HEIGHT, CHART_WIDTH, MINUTE_US, Activity, bars
 from tessera.server.pages.rendering import duration
+from tessera.server.pages.sparklines import CHART_HEIGHT, CHART_WIDTH, MINUTE_US, Activity, bars
 from tessera.server.pages.user_text import document, text
 
 

@@ -12,7 +12,7 @@ import pytest
 
 import tessera
 from tessera.core.runtime import real_runtime
-from tessera.server.pages.drawing.chart_data import Palette
+from tessera.server.pages.monitoring.chart_data import Palette
 from tessera.server.pages.rendering import HERE, figure
 from tessera.server.pages.statistics import DAY, HOUR, MINUTE, period_between, requested_period, stamp
 from tests.server.pages.page_parts import table

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 
 import tessera
-from tessera.server.pages.drawing.time_axis import span
 from tessera.server.pages.rendering import plural
+from tessera.server.pages.time_axis import span
 from tests.server.pages.ended_tasks import fail
 from tests.server.pages.ui_client import Page, UiClientFactory, parked
 from tests.server.running import RunningService

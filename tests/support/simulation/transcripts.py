@@ -3,7 +3,7 @@
 import json
 
 from tessera.core.limits import SECOND_US
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.team.joined.programs.agent import ClaudeTurns, CodexTurns
 
 

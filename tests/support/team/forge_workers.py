@@ -14,7 +14,7 @@ import msgspec
 
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime, real_runtime
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.landing import poller
 from tessera.landing.lifecycle import resolution
 from tessera.landing.lifecycle.pull_request_state import link_of

@@ -20,7 +20,7 @@ import pytest
 import trustme
 
 import tessera
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.team.agents.agent_limits import account_pauses
 from tessera.worker.agent_runs import parse_run
 from tessera.worker.program import judge

@@ -9,7 +9,7 @@ from collections.abc import Callable
 import pytest
 
 import tessera
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.repository.git.checkout import Checkout
 from tests.system.agents.homes import Home
 from tests.system.agents.model import Model

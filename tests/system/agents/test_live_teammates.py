@@ -12,7 +12,7 @@ from contextlib import closing
 import pytest
 
 import tessera
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tests.system.agents import tool_calls
 from tests.system.agents.leads import WAKE, Team
 from tests.system.agents.scripts import Call, Refuse, Say, Script, Steps, say

@@ -21,7 +21,7 @@ import pytest
 
 import tessera
 from tessera.core.errors import StaleLease
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.library import Tessera
 from tessera.testing import Service, serving
 from tessera.worker import Worker

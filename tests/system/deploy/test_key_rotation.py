@@ -12,7 +12,7 @@ import msgspec
 import pytest
 
 import tessera
-from tessera.core.credentials import key_files
+from tessera.core import key_files
 from tessera.core.runtime import real_runtime
 from tessera.mcp import tool_catalog
 from tessera.mcp.tool_catalog import internal

@@ -7,7 +7,7 @@ import pytest
 
 import tessera
 from tessera.core.limits import SECOND_US
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tests.support.waiting import until
 from tests.support.workers import named_line, running
 

@@ -13,7 +13,7 @@ import pytest
 import tessera
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import real_runtime
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.landing.merging import turns
 from tessera.landing.poller import Mirror
 from tessera.repository import config

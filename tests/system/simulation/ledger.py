@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from tessera import models
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.worker import Report
 from tests.support.simulation.cluster import Cluster
 from tests.system.simulation.history import History

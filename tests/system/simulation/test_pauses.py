@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 import tessera
+from tessera.core import awake_time
 from tessera.core.limits import SECOND_US
-from tessera.core.times import awake_time
 from tessera.team.supervisor.supervisor import CRASHES_MAX, LEASE_SECONDS, define_queues
 from tessera.testing import World
 from tessera.worker.worker import run_unattended, survive_pauses

@@ -7,7 +7,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 from tessera.core.errors import StaleLease, Unavailable
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tests.support.simulation.cluster import Cluster
 from tests.support.simulation.scheduler import current_process
 from tests.support.simulation.wakes import Agent, WakeHost

@@ -15,7 +15,7 @@ from tessera.changes.state import Stage
 from tessera.core.limits import DAY_SECONDS, SECOND_US
 from tessera.core.names import CALL_KIND
 from tessera.core.runtime import real_runtime
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.durable.costs import model_calls
 from tessera.errors import InvalidState
 from tessera.landing.lifecycle import call_branches

@@ -14,7 +14,7 @@ import pytest
 import tessera
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import real_runtime
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.repository.config import Agents
 from tessera.team.agents import attempts
 from tessera.team.supervisor.supervisor import define_queues

@@ -8,7 +8,7 @@ from unittest import mock
 
 import pytest
 
-from tessera.core.credentials.redaction import Redactor
+from tessera.core.redaction import Redactor
 from tessera.core.runtime import real_runtime
 from tessera.landing import uncommitted
 from tessera.repository.config import Landing

@@ -20,7 +20,7 @@ _DATABASE_URL: Final = r"\bpostgres(ql)?(\+\w+)?://.*"
 
 def shown(*words: str) -> str:
     """Return a `tessera` command for the shell, with the user's top-level `--store`, but without secrets."""
-    from tessera.core.credentials.redaction import redact
+    from tessera.core.redaction import redact
     from tessera.core.text.safe_text import visible
     from tessera.storage.postgres import redacted
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final, cast
 import click
 
 from tessera.cli.common import new_stores
-from tessera.core.credentials import key_files
+from tessera.core import key_files
 from tessera.core.errors import NotFound
 from tessera.core.limits import (
     DOCUMENT_FILE_BYTES_MAX,
@@ -403,7 +403,7 @@ class Seconds(Amount):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
         """Return the duration in seconds, checked against the range."""
         if isinstance(value, str):
-            from tessera.core.times.time_parsing import seconds
+            from tessera.core.time_parsing import seconds
 
             try:
                 value = seconds(value)
@@ -434,7 +434,7 @@ class Instant(click.ParamType[int]):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
         """Parse a date, a time, a Unix time, or a duration such as `2h` (two hours ago)."""
         from tessera.core.runtime import real_runtime
-        from tessera.core.times.time_parsing import milliseconds_since_1970
+        from tessera.core.time_parsing import milliseconds_since_1970
 
         now_ms = real_runtime().now_us() // 1_000
         try:
@@ -450,7 +450,7 @@ class Timestamp(click.ParamType[str]):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
         """Convert a date, a time, a Unix time or an age such as `2h` to an RFC 3339 timestamp."""
-        from tessera.core.times.timestamps import rfc3339
+        from tessera.core.timestamps import rfc3339
 
         return rfc3339(Instant().convert(value, param, ctx) * 1_000)
 
@@ -670,7 +670,7 @@ def given(**fields: Any) -> dict[str, Any]:
 
 def awake_runtime() -> Runtime:
     """Return a runtime for the current command, whose time limits do not count pauses of the process."""
+    from tessera.core.awake_time import without_pauses
     from tessera.core.runtime import real_runtime
-    from tessera.core.times.awake_time import without_pauses
 
     return click.get_current_context().with_resource(without_pauses(real_runtime()))

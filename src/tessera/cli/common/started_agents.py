@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from tessera.core.credentials import key_files
+from tessera.core import key_files
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.locations import checkout_update, repository_store, store_paths
 from tessera.core.locations.repository_store import Repository

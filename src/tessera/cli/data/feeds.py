@@ -10,7 +10,7 @@ from tessera import models
 from tessera.cli.common import options, text_layout
 from tessera.cli.common.text_layout import Renderable, Text, view
 from tessera.core.limits import FEED_PAGE_MAX, WAIT_SECONDS_MAX
-from tessera.core.times.timestamps import moment
+from tessera.core.timestamps import moment
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

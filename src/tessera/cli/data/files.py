@@ -12,7 +12,7 @@ from tessera import models
 from tessera.cli.common import byte_streams, options, text_layout
 from tessera.cli.common.text_layout import Renderable, Text, view
 from tessera.cli.data import erasing
-from tessera.core.times.timestamps import moment
+from tessera.core.timestamps import moment
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

@@ -14,7 +14,7 @@ from tessera.cli.common.text_layout import Renderable, Text, view
 from tessera.cli.data import erasing
 from tessera.core.canonical_json import strict_json
 from tessera.core.limits import WRITES_PER_BATCH_MAX
-from tessera.core.times.timestamps import moment
+from tessera.core.timestamps import moment
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

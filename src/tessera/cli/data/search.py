@@ -15,7 +15,7 @@ from tessera.cli.common.text_layout import Group, Renderable, Text, flowed, view
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.names import REFLEXES, TOMBSTONES
 from tessera.core.text.safe_text import one_line, visible
-from tessera.core.times.timestamps import moment
+from tessera.core.timestamps import moment
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

@@ -18,7 +18,7 @@ from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.limits import PAGE_MAX
 from tessera.core.paging import all_items
 from tessera.core.text.safe_text import visible
-from tessera.core.times.timestamps import moment
+from tessera.core.timestamps import moment
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

@@ -13,7 +13,7 @@ import click
 from tessera import models
 from tessera.cli.common import options, text_layout
 from tessera.cli.common.text_layout import Group, Renderable, view
-from tessera.core.times.timestamps import moment
+from tessera.core.timestamps import moment
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

@@ -9,7 +9,7 @@ import textwrap
 from collections.abc import Sequence
 from typing import Any
 
-from tessera.core.times.timestamps import moment, rfc3339
+from tessera.core.timestamps import moment, rfc3339
 from tessera.messages import address_book, json_rows, message_text, naming, read_ledger, threads
 from tessera.messages.sending import AbandonedMessage
 

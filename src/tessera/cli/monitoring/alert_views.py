@@ -10,7 +10,7 @@ from tessera import models
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.limits import SECOND_US
-from tessera.core.times.timestamps import format_duration, moment
+from tessera.core.timestamps import format_duration, moment
 
 if TYPE_CHECKING:  # importing these at run time would slow down every other command
     from tessera.monitoring.alerts.channels import Trial

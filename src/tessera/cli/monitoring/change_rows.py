@@ -15,7 +15,7 @@ from tessera.changes.names import LIMITS_QUEUE, with_landings
 from tessera.changes.stored import waiting_text
 from tessera.cli.common.text_layout import Text
 from tessera.cli.monitoring.rows import PULL_REQUESTS, ROWS_MAX, Row, Section, TeamState
-from tessera.core.times.timestamps import moment, rfc3339
+from tessera.core.timestamps import moment, rfc3339
 from tessera.landing.dependencies import task_status
 from tessera.landing.dependencies.blocked import Blockage, Monitor, summarize
 from tessera.landing.dependencies.task_status import UserTask

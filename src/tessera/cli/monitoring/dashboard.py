@@ -27,16 +27,16 @@ from tessera.cli.common.unknown_names import ADD_A_TASK
 from tessera.cli.monitoring import job_rows
 from tessera.cli.monitoring.agents import Agents
 from tessera.cli.monitoring.rows import PULL_REQUESTS, ROWS_MAX, OwnNames, Row, Section, TeamState
-from tessera.core.credentials.redaction import redact
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.locations.default_catalog import default_catalog
 from tessera.core.paging import all_items
+from tessera.core.redaction import redact
 from tessera.core.states import STATES, state_word
 from tessera.core.system.identity import host_name
 from tessera.core.task_addresses import agent_name
 from tessera.core.text.money import amount_text, total_text
 from tessera.core.text.safe_text import visible
-from tessera.core.times.timestamps import instant_us, rfc3339
+from tessera.core.timestamps import instant_us, rfc3339
 from tessera.library import Tessera
 from tessera.monitoring import attention
 from tessera.monitoring.agent_reasons import AgentReasons

@@ -13,8 +13,8 @@ from tessera.cli.common import options, text_layout
 from tessera.cli.monitoring.rows import Row, Section
 from tessera.cli.tasks import retries
 from tessera.cli.tasks.coding_queues import coding_queues
-from tessera.core.credentials.redaction import redact
 from tessera.core.errors import TesseraError
+from tessera.core.redaction import redact
 from tessera.core.text.money import amount_text, measured_text
 from tessera.core.text.safe_text import one_line, shortened
 

@@ -12,7 +12,7 @@ from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.cli.tasks.search import worker_named
 from tessera.core.errors import Forbidden, InvalidRequest, ScopeDenied
 from tessera.core.text.money import amount_text, measured_text
-from tessera.core.times.timestamps import UNITS, moment
+from tessera.core.timestamps import UNITS, moment
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -69,7 +69,7 @@ def stats(store: Tessera, emit: Any, by: str, since: str | None, order: str | No
 
 def _day_before(time: str) -> str:
     from tessera.core.limits import DAY_SECONDS, SECOND_US
-    from tessera.core.times.timestamps import instant_us, rfc3339
+    from tessera.core.timestamps import instant_us, rfc3339
 
     return rfc3339(instant_us(time) - DAY_SECONDS * SECOND_US)
 

@@ -12,7 +12,7 @@ from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.states import STATE_WORDS
 from tessera.core.task_addresses import agent_name
 from tessera.core.text.safe_text import visible
-from tessera.core.times.timestamps import moment
+from tessera.core.timestamps import moment
 
 STATES: Final = ", ".join(STATE_WORDS)
 

@@ -12,7 +12,7 @@ from tessera.cli.common.model_options import SCHEDULE_HELP, TASK_HELP
 from tessera.cli.common.text_layout import Renderable, view
 from tessera.core import text_tasks
 from tessera.core.limits import REAP_SECONDS_MAX, SECOND_US
-from tessera.core.times.timestamps import moment
+from tessera.core.timestamps import moment
 from tessera.queue.schedules.slots import described
 
 if TYPE_CHECKING:
@@ -122,7 +122,7 @@ def _completed(store: Tessera, name: str, task: dict[str, Any], words: str | Non
 
 def _is_reaped(store: Tessera) -> bool:
     """Return True if the background job that enqueues scheduled tasks (the reaper) ran recently."""
-    from tessera.core.times.timestamps import instant_us
+    from tessera.core.timestamps import instant_us
 
     health = store.health()
     last = health.reaper_last_run

@@ -13,8 +13,8 @@ from tessera.cli.common import answer_text, options, text_layout
 from tessera.cli.common.command_lines import command
 from tessera.cli.tasks.waiting_hints import blocking_question, describe_blockage, why_unfinished
 from tessera.core.canonical_json import json_text
-from tessera.core.credentials.redaction import redact
 from tessera.core.limits import SECOND_US
+from tessera.core.redaction import redact
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
 from tessera.core.text.safe_text import visible

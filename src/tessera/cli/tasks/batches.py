@@ -16,7 +16,7 @@ from tessera.core.batch_outcomes import with_problems
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import HEARTBEATS_PER_BATCH_MAX
 from tessera.core.states import state_word
-from tessera.core.times.timestamps import moment
+from tessera.core.timestamps import moment
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

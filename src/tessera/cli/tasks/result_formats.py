@@ -24,9 +24,9 @@ from tessera.cli.common.byte_streams import progress
 from tessera.cli.tasks import retries
 from tessera.cli.tasks.file_options import Reading
 from tessera.core.canonical_json import json_text
-from tessera.core.credentials.redaction import redact
 from tessera.core.limits import PAGE_MAX
 from tessera.core.paging import all_pages
+from tessera.core.redaction import redact
 from tessera.core.states import ENDED_STATES, state_word
 from tessera.core.task_addresses import agent_name
 from tessera.core.text import safe_text

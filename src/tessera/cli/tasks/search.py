@@ -26,7 +26,7 @@ from tessera.core.names import LAPSED
 from tessera.core.task_addresses import agent_name
 from tessera.core.text.money import NOT_MEASURED, amount_text, total_text
 from tessera.core.text.safe_text import one_line, visible
-from tessera.core.times.timestamps import moment
+from tessera.core.timestamps import moment
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

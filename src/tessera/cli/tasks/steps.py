@@ -12,14 +12,14 @@ import msgspec
 from tessera.api.durable_tasks import visible_doubts
 from tessera.cli.common import options, text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
-from tessera.core.credentials.redaction import MARGIN_CHARS, redact
 from tessera.core.errors import Forbidden, NotFound
 from tessera.core.limits import MESSAGES_PER_PAGE_MAX, PAGE_MAX
 from tessera.core.names import DOUBT_PREFIX, STOP_MAILBOX
+from tessera.core.redaction import MARGIN_CHARS, redact
 from tessera.core.states import step_interruption
 from tessera.core.text.money import total_text
 from tessera.core.text.safe_text import reveal_controls, shortened, visible
-from tessera.core.times.timestamps import moment
+from tessera.core.timestamps import moment
 from tessera.models import Doubt, Doubts, MessageSent, Step, Steps, WorkflowCost
 from tessera.queue.waits.models import TaskMessages
 

@@ -24,13 +24,13 @@ from tessera.cli.handover import progress_text
 from tessera.cli.tasks import steps
 from tessera.cli.tasks.views import shown_state
 from tessera.core.canonical_json import json_text
-from tessera.core.credentials.redaction import redact
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied, Unavailable
 from tessera.core.limits import EVENTS_PAGE_MAX, PAGE_MAX
+from tessera.core.redaction import redact
 from tessera.core.states import ENDED_STATES, state_word
 from tessera.core.task_addresses import addresses_of, agent_name
 from tessera.core.text.safe_text import visible
-from tessera.core.times.timestamps import moment
+from tessera.core.timestamps import moment
 from tessera.library import Tessera
 from tessera.models import Doubt, TaskView
 from tessera.queue.transcripts import display

@@ -11,14 +11,14 @@ from tessera.cli.common import answer_text, text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core import task_addresses, text_tasks
 from tessera.core.canonical_json import json_text
-from tessera.core.credentials.redaction import redact
 from tessera.core.names import LITE
+from tessera.core.redaction import redact
 from tessera.core.runtime import real_runtime
 from tessera.core.states import state_word
 from tessera.core.task_addresses import agent_name
 from tessera.core.text import label_text
 from tessera.core.text.safe_text import one_line, visible
-from tessera.core.times.timestamps import instant_us, moment
+from tessera.core.timestamps import instant_us, moment
 
 IDS_SHOWN: Final = 10  # of a task's children or dependencies
 BRIEF_LINES: Final = 40

@@ -137,7 +137,7 @@ class WaitReporter:
 def why_unfinished(store: Tessera, task: TaskView) -> str:
     """Return what an unfinished task is waiting for, to follow "because"."""
     from tessera.core.canonical_json import json_text
-    from tessera.core.credentials.redaction import redact
+    from tessera.core.redaction import redact
 
     if task.state == "leased":
         return f"{agent_name(task.worker, task.task_id, task.queue)} is working on it"

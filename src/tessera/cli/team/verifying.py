@@ -14,9 +14,9 @@ import click
 from msgspec.structs import replace
 
 from tessera.cli.workers import plan_prompt
-from tessera.core.credentials.redaction import redact
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
+from tessera.core.redaction import redact
 from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import visible
 from tessera.repository.checks import results

@@ -74,7 +74,7 @@ def table(columns: str, rows: Iterable[Iterable[object]], empty: str) -> str:
 
 def moment(at_ms: int | None) -> str | None:
     """Format a Unix time in milliseconds as UTC, to the second."""
-    from tessera.core.times.timestamps import rfc3339
+    from tessera.core.timestamps import rfc3339
 
     return None if at_ms is None else f"{rfc3339(at_ms * 1_000)[:19]}Z".replace("T", " ")
 

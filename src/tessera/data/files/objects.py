@@ -17,7 +17,7 @@ from tessera.core.models import ListNames
 from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.text.text_sizes import check_text_size
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.data.files import blobs
 from tessera.data.files.models import (
     BucketConfig,

@@ -14,9 +14,9 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from tessera.core.credentials.redaction import MARK, is_suspect, redact
 from tessera.core.documents import lenient
 from tessera.core.limits import NOUN_TEXT_BYTES_MAX
+from tessera.core.redaction import MARK, is_suspect, redact
 from tessera.core.text.text_decoding import decoded_with_replacements
 from tessera.data.recall import index, plain_text, terms
 from tessera.data.recall.plain_text import ExtractedText

@@ -11,9 +11,9 @@ from msgspec import Raw
 
 from tessera.access.grants import Caller, require_store_scope
 from tessera.core.canonical_json import json_text
-from tessera.core.credentials.redaction import redact
 from tessera.core.documents import lenient
 from tessera.core.names import REFLEXES, TOMBSTONES
+from tessera.core.redaction import redact
 from tessera.core.runtime import Runtime
 from tessera.data.files.rows import ChunkRow
 from tessera.data.recall import index, relevance, similarity

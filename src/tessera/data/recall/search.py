@@ -16,7 +16,7 @@ from tessera.core.limits import RECORD_BYTES_MAX, SLICE_BYTES_DEFAULT
 from tessera.core.names import is_own_store
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.data.files import blobs, objects
 from tessera.data.files.rows import BucketRow, ChunkRow, ObjectRow
 from tessera.data.recall import excerpts, index, relevance, summaries

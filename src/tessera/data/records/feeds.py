@@ -15,7 +15,7 @@ from tessera.core.models import ListNames, raw
 from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.data.records.models import FeedHead, FeedItem, FeedPage, Feeds, PollFeed, Published, PublishFeed
 from tessera.data.records.rows import FeedItemRow, FeedRow
 from tessera.storage.port import Transaction

@@ -18,7 +18,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, VersionConflict
 from tessera.core.models import raw
 from tessera.core.names import REFLEXES, RESERVED_STORE_PREFIX, TOMBSTONES
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.data.recall import index
 from tessera.data.records.models import RecordVersion
 from tessera.data.records.rows import ErasedVersion, RecordHeadRow, RecordRow

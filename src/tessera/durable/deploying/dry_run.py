@@ -18,11 +18,11 @@ from msgspec import Struct, structs
 from tessera import models
 from tessera.api.durable_tasks import visible_doubts
 from tessera.api.operations import SURFACE
-from tessera.core.credentials.redaction import MARK
 from tessera.core.documents.plain_json import InvalidValue
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
 from tessera.core.paging import all_items
+from tessera.core.redaction import MARK
 from tessera.durable.app import App
 from tessera.durable.declaration import Declaration
 from tessera.durable.errors import CodeChanged, Suspended

@@ -18,7 +18,7 @@ from tessera import models
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.durable.deploying.connection import Connection
 from tessera.queue.parking.input_schema import template
 from tessera.worker.reports import PARKED, Log, Report, announce

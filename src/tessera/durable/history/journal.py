@@ -25,7 +25,7 @@ from tessera.core import limits
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, TesseraError
 from tessera.core.sized_cache import SizedCache
 from tessera.core.text.text_sizes import fitting
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.durable.history import entries as events
 from tessera.durable.history.calls import group_key
 from tessera.durable.history.entries import (

@@ -18,9 +18,9 @@ from uuid import UUID
 
 import msgspec
 
-from tessera.core.credentials.redaction import MARGIN_CHARS, MARK, Redactor, excerpt, for_process
-from tessera.core.credentials.secret_names import holds_secret
 from tessera.core.limits import STEP_INPUT_CHARS_MAX
+from tessera.core.redaction import MARGIN_CHARS, MARK, Redactor, excerpt, for_process
+from tessera.core.secret_names import holds_secret
 
 # The characters of each text and the items of each container to keep. Each is tried until the whole fits.
 _SIZES: Final = ((STEP_INPUT_CHARS_MAX, 200), (4_000, 40), (1_000, 12), (200, 6), (40, 2))

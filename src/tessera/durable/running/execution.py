@@ -13,7 +13,7 @@ from typing import Any, Final, NoReturn, Protocol, TypeVar
 
 from tessera.core.errors import StaleLease
 from tessera.core.limits import SECOND_US
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.durable.costs.rate_limits import leaves
 from tessera.durable.costs.responses import ChargedResponses
 from tessera.durable.costs.usage import running_step

@@ -13,7 +13,7 @@ from tessera.core import errors, limits
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.names import CALL_KIND, STOP_MARK
 from tessera.core.states import ENDED_STATES
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.durable import options
 from tessera.durable.errors import CodeChanged
 from tessera.durable.history import entries

@@ -12,7 +12,7 @@ from typing import Any, Final
 from tessera import models
 from tessera.core.documents.plain_json import InvalidValue
 from tessera.core.limits import SECOND_US
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.durable.history import entries
 from tessera.durable.history.calls import Call
 from tessera.durable.history.log import History, Record

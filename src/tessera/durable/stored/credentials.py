@@ -18,9 +18,9 @@ from typing import Any, Final
 
 import msgspec
 
-from tessera.core.credentials import secret_names
-from tessera.core.credentials.secret_names import UNRECORDED
+from tessera.core import secret_names
 from tessera.core.documents.plain_json import InvalidValue
+from tessera.core.secret_names import UNRECORDED
 from tessera.durable.inputs.snapshot import encode, is_simple, with_text_replaced
 
 _KEY: Final = re.compile(rf"({UNRECORDED})$|^(x-.*|_+)(key|token|auth)$", re.IGNORECASE)

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from tessera.changes.stored import Excerpt
-from tessera.core.credentials.redaction import Redactor
+from tessera.core.redaction import Redactor
 from tessera.core.text.safe_text import visible
 from tessera.landing.gates import removed_tests
 from tessera.landing.gates.edits import Edit, words

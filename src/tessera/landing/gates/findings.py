@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from tessera.core.credentials.redaction import Redactor
+from tessera.core.redaction import Redactor
 from tessera.core.text.safe_text import visible
 from tessera.worker import Context
 

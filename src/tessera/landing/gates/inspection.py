@@ -15,7 +15,7 @@ from functools import cache, partial
 from pathlib import Path
 from typing import Final
 
-from tessera.core.credentials.redaction import Redactor
+from tessera.core.redaction import Redactor
 from tessera.landing.gates import check_definition, removed_tests
 from tessera.landing.gates.edits import Edit, applied, split
 from tessera.landing.gates.findings import Change, Finding, Rule

@@ -11,7 +11,7 @@ from functools import cached_property
 from typing import Final
 
 from tessera.changes.stored import BRANCH_PREFIX
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.landing.issues import issue_tasks as text
 from tessera.landing.issues import relay, status_comment
 from tessera.landing.issues.issue_tasks import IssueTasks

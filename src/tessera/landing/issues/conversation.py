@@ -20,11 +20,11 @@ import msgspec
 
 from tessera.changes import steering
 from tessera.changes.problems import Kind, kind_of
-from tessera.core.credentials.redaction import redact
 from tessera.core.errors import NotFound, RateLimited, TesseraError, Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.core.needs import RUN
-from tessera.core.times.timestamps import instant_us
+from tessera.core.redaction import redact
+from tessera.core.timestamps import instant_us
 from tessera.landing.lifecycle import team_tasks
 from tessera.landing.lifecycle.origin import issue_of
 from tessera.landing.lifecycle.pull_request_state import link_of

@@ -18,7 +18,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.needs import RUN
 from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import shortened
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.landing.dependencies import blocked
 from tessera.landing.dependencies.task_status import UserTask
 from tessera.landing.issues import conversation, relay, status_comment

@@ -13,7 +13,7 @@ from tessera.core.errors import NotFound
 from tessera.core.limits import DAY_SECONDS, SECOND_US
 from tessera.core.states import ENDED_STATES
 from tessera.core.system.disk_writes import write_atomically
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.library import Tessera
 from tessera.queue.state.removed_tasks import was_removed
 from tessera.repository.git.repository import Repository

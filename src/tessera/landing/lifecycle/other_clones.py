@@ -23,7 +23,7 @@ from tessera.core.names import CALL_KIND
 from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.identity import host_name
 from tessera.core.task_addresses import STARTED_WORKER
-from tessera.core.times.timestamps import instant_us, rfc3339
+from tessera.core.timestamps import instant_us, rfc3339
 from tessera.landing.lifecycle import call_branches, resolution, team_tasks
 from tessera.library import Tessera
 from tessera.repository import blockers

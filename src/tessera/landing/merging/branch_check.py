@@ -16,12 +16,12 @@ from typing import Any, Final
 from tessera.changes.names import Cause
 from tessera.changes.problems import Kind, kind_of
 from tessera.core.canonical_json import json_text
-from tessera.core.credentials.redaction import redact
 from tessera.core.error_causes import cause_of, error_summary
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
+from tessera.core.redaction import redact
 from tessera.core.text.safe_text import shortened, strip_escapes
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.landing.dependencies.earlier_work import missing, starting_point
 from tessera.landing.lifecycle.outcomes import NeedsChanges
 from tessera.landing.lifecycle.prompt_text import NOT_YOUR_FAILURE

@@ -24,7 +24,7 @@ from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import shortened
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.landing.lifecycle import checkpoint, team_tasks
 from tessera.landing.lifecycle.outcomes import Postponed
 from tessera.landing.merging import rival_attempts

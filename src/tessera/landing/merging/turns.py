@@ -17,7 +17,7 @@ from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.task_addresses import recipient_of
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.landing.lifecycle import team_tasks
 from tessera.library import Tessera
 from tessera.repository.blockers import BACKOFF_SECONDS_MAX

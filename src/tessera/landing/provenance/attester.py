@@ -22,7 +22,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.file_lock import locked
-from tessera.core.times.timestamps import rfc3339_uncached
+from tessera.core.timestamps import rfc3339_uncached
 from tessera.landing.lifecycle import commit_message, team_tasks
 from tessera.landing.lifecycle.commit_message import trailers_of
 from tessera.landing.lifecycle.work import Work, returned_in, stored_output, work_in

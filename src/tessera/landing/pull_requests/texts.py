@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from tessera.api.untrusted import quote
-from tessera.core.credentials.redaction import MARK
+from tessera.core.redaction import MARK
 from tessera.repository import transcript
 from tessera.repository.forges.model import Comment, Forge, ForgeError, ForgeUnavailable
 

@@ -20,7 +20,7 @@ from tessera.changes.stored import BRANCH_PREFIX, Awaited, Checked, Record
 from tessera.core.errors import NotFound
 from tessera.core.limits import SECOND_US
 from tessera.core.text.safe_text import shortened
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.landing.lifecycle import pull_request_state, team_tasks
 from tessera.landing.lifecycle.outcomes import NeedsChanges, Postponed
 from tessera.landing.lifecycle.pull_request_state import State

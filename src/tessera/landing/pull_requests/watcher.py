@@ -28,7 +28,7 @@ from tessera.changes.stored import BRANCH_PREFIX, Awaited, Record
 from tessera.core.errors import NotFound
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.landing.dependencies import task_status
 from tessera.landing.dependencies.task_status import UserTask
 from tessera.landing.lifecycle import origin, pull_request_state, team_tasks

@@ -15,10 +15,10 @@ from msgspec.structs import replace
 
 from tessera.changes.reviews import questions as review_questions
 from tessera.core.canonical_json import json_text
-from tessera.core.credentials.redaction import Redactor, excerpt, redact
 from tessera.core.error_causes import headline
 from tessera.core.limits import ALERT_CHARS_MAX, ALERT_TASKS_NAMED
 from tessera.core.purposes import meaning_of
+from tessera.core.redaction import Redactor, excerpt, redact
 from tessera.monitoring.alerts.rows import AlertRow, TaskDied, UnalertedQuestion
 from tessera.monitoring.alerts.rules_file import KEY
 from tessera.queue.lifecycle import handover

@@ -12,13 +12,13 @@ from msgspec.structs import replace
 
 from tessera.access import key_expiry
 from tessera.core.canonical_json import json_text
-from tessera.core.credentials.redaction import MARGIN_CHARS
 from tessera.core.grouping import group_by
 from tessera.core.limits import ALERT_CHARS_MAX, SECOND_US
 from tessera.core.names import EVENT_NUMBER
+from tessera.core.redaction import MARGIN_CHARS
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED, STATE_WORDS
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.monitoring.alerts import details
 from tessera.monitoring.alerts.details import (
     Dead,

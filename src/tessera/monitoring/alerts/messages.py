@@ -12,10 +12,10 @@ from msgspec.structs import replace
 from tessera.access import key_expiry
 from tessera.changes.reviews import questions as review_questions
 from tessera.core.canonical_json import json_text
-from tessera.core.credentials.redaction import redact
 from tessera.core.limits import SECOND_US
+from tessera.core.redaction import redact
 from tessera.core.text.safe_text import reveal_controls
-from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
+from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.monitoring.alerts.details import Dead, Details, KeyExpiry, Question, Stalled, details_of
 from tessera.monitoring.alerts.rows import AlertRow
 

@@ -14,7 +14,7 @@ from tessera.core.errors import NotFound
 from tessera.core.grouping import group_by
 from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
-from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
+from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.monitoring.alerts import details
 from tessera.monitoring.alerts.details import details_of
 from tessera.monitoring.alerts.messages import task_count, text_of, title_of

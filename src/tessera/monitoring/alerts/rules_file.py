@@ -22,7 +22,7 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.system.install_hints import how_to_install
 from tessera.core.text.text_decoding import NotText, read
-from tessera.core.times.time_parsing import DURATIONS, seconds
+from tessera.core.time_parsing import DURATIONS, seconds
 
 ALERT_RULES_BYTES_MAX: Final = 64 << 10  # the alert rules file
 ALERT_SECONDS_MAX: Final = 366 * 86_400  # the longest delay before an alert, and between its reminders

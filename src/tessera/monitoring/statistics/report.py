@@ -29,7 +29,7 @@ from tessera.core.limits import (
 )
 from tessera.core.names import REMOVED_QUEUE_PREFIX
 from tessera.core.runtime import Runtime
-from tessera.core.times.timestamps import parse_time, rfc3339
+from tessera.core.timestamps import parse_time, rfc3339
 from tessera.monitoring.statistics.models import AskStatistics, Series, Statistics, Totals
 from tessera.monitoring.statistics.rollup import EVENT_MASK, Counting, kept_from
 from tessera.monitoring.statistics.rows import BucketTotals, RollupCursor, UnfinishedTasks

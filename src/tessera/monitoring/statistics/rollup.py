@@ -30,7 +30,7 @@ from tessera.core.limits import (
 from tessera.core.models import Nothing
 from tessera.core.names import EVENT_NUMBER
 from tessera.core.runtime import Runtime
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.monitoring.statistics.models import StatisticsUpdated
 from tessera.monitoring.statistics.rows import (
     BucketTotals,

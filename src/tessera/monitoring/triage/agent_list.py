@@ -7,8 +7,8 @@ from collections.abc import Iterable, Sequence
 from functools import cached_property
 from typing import Final
 
-from tessera.core.credentials.redaction import redact
 from tessera.core.errors import InvalidRequest
+from tessera.core.redaction import redact
 from tessera.core.task_addresses import WORKTREE_PREFIX, agent_name, is_reserved
 from tessera.monitoring.triage.models import AgentView, RunningWorker
 

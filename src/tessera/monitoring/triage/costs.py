@@ -12,7 +12,7 @@ from tessera.core.grouping import group_by
 from tessera.core.limits import INTEGER_MAX, JOBS_SCANNED_MAX
 from tessera.core.runtime import Runtime
 from tessera.core.text import label_text
-from tessera.core.times.timestamps import parse_time
+from tessera.core.timestamps import parse_time
 from tessera.monitoring.triage.models import AskCosts, Cost, Costs, WorkflowCost, WorkflowRef
 from tessera.monitoring.triage.rows import DailyCost, JobCost, ModelUsage, RunCost
 from tessera.monitoring.triage.search import titles

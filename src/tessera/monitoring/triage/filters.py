@@ -25,7 +25,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import CANCELLED, DEAD, FAILED, READY, STATE_NUMBER, STATES, WAITING
 from tessera.core.task_addresses import agent_name
 from tessera.core.text import label_text
-from tessera.core.times.timestamps import parse_time
+from tessera.core.timestamps import parse_time
 from tessera.monitoring.triage.models import FailureGroup, TaskFilter
 from tessera.monitoring.triage.rows import FailedInput, HandledTasks
 from tessera.queue.lifecycle import handover

@@ -18,7 +18,7 @@ from tessera.core.names import EFFECT_CLASSES
 from tessera.core.runtime import Runtime
 from tessera.core.states import DONE, LEASED, STATES
 from tessera.core.text import label_text
-from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
+from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.monitoring.triage.filters import TaskScan, causes_of, worker_names
 from tessera.monitoring.triage.models import (
     AskFailures,

@@ -10,9 +10,9 @@ from msgspec import Struct
 
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
-from tessera.core.credentials.redaction import redact
 from tessera.core.limits import EVENTS_SEARCHED_MAX, SECOND_US
 from tessera.core.names import EVENT_NUMBER
+from tessera.core.redaction import redact
 from tessera.core.runtime import Runtime
 from tessera.core.states import FAILED
 from tessera.monitoring.triage.rows import DoneInMinute, RunCost, TaskExtras

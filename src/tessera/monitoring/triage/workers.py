@@ -35,7 +35,7 @@ from tessera.core.models import Nothing
 from tessera.core.names import EVENT_NUMBER
 from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.monitoring.triage.agent_list import GONE
 from tessera.monitoring.triage.models import (
     AgentView,

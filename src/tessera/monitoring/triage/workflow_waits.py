@@ -11,7 +11,7 @@ from tessera.core.limits import DELAY_SECONDS_MAX, SECOND_US
 from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.states import DEPENDENCIES, LEASED, READY
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.monitoring.triage.models import ListWorkflowWaits, WorkflowWait, WorkflowWaits
 from tessera.monitoring.triage.rows import WorkflowMember
 from tessera.queue.lifecycle import handover

@@ -25,9 +25,9 @@ from tessera.changes.reviews.verdicts import Verdict
 from tessera.changes.state import Stage
 from tessera.core import text_tasks
 from tessera.core.canonical_json import json_text
-from tessera.core.credentials.redaction import redact
 from tessera.core.documents import lenient
 from tessera.core.purposes import PERSON_LABEL
+from tessera.core.redaction import redact
 from tessera.core.runtime import Runtime
 from tessera.core.task_addresses import (
     RECIPIENT,
@@ -38,7 +38,7 @@ from tessera.core.task_addresses import (
     without_warning,
 )
 from tessera.core.text.label_text import value_of
-from tessera.core.times.timestamps import instant_us, rfc3339
+from tessera.core.timestamps import instant_us, rfc3339
 from tessera.monitoring.workflows.members import Member, Workflow
 from tessera.monitoring.workflows.models import TeamJob, TeamTask
 from tessera.queue.lifecycle import handover

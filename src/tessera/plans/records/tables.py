@@ -23,7 +23,7 @@ from msgspec import Struct
 from tessera.core.documents.exact_json import document
 from tessera.core.limits import BRIEF_BYTES_MAX
 from tessera.core.text.safe_text import shortened
-from tessera.core.times.time_parsing import seconds
+from tessera.core.time_parsing import seconds
 from tessera.plans.records import csv_text, workbooks
 from tessera.plans.records.csv_text import SEPARATORS, TITLE_ROWS_MAX, field_name, first_row, read_rows
 from tessera.plans.vocabulary import priority_of

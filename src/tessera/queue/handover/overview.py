@@ -14,13 +14,13 @@ from msgspec.structs import replace
 
 from tessera.access.grants import Caller, require_queue_access, require_task_access
 from tessera.core.canonical_json import json_text
-from tessera.core.credentials.redaction import redact
 from tessera.core.paging import page_of
+from tessera.core.redaction import redact
 from tessera.core.runtime import Runtime
 from tessera.core.states import CANCELLED, DONE, ENDED, LEASED, READY, STATES
 from tessera.core.task_addresses import SENDER
 from tessera.core.text import label_text
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.data.recall.plain_text import line
 from tessera.queue import queries
 from tessera.queue.handover.models import (

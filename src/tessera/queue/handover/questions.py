@@ -14,7 +14,7 @@ from tessera.core.purposes import INTERRUPTED_AT, WITHDRAWER
 from tessera.core.runtime import Runtime
 from tessera.core.states import INPUT, WAITING
 from tessera.core.text import text_sizes
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.queue.handover.models import AnswerQuestion, AskQuestion, ListQuestions, QuestionRef, Questions
 from tessera.queue.lifecycle import handover, leases
 from tessera.queue.limits import budgets

@@ -14,11 +14,11 @@ from __future__ import annotations
 from msgspec import Struct
 
 from tessera.core.canonical_json import json_text
-from tessera.core.credentials.redaction import redact
 from tessera.core.names import TOMBSTONES
+from tessera.core.redaction import redact
 from tessera.core.runtime import Runtime
 from tessera.core.states import DEAD
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.data.records.rows import RecordRow
 from tessera.queue.rows import QueueRow, TaskRow
 from tessera.queue.state import tasks, transitions

@@ -15,7 +15,7 @@ from tessera.core.limits import QUESTIONS_WITH_LEASE_MAX
 from tessera.core.models import NULL, raw
 from tessera.core.purposes import PERSON_LABEL, meaning_of
 from tessera.core.task_addresses import is_from_agent
-from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
+from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.queue.models import Handover, Instructions, Note, Progress, Question
 from tessera.queue.rows import (
     TIMED_OUT,

@@ -19,7 +19,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED, STATES
 from tessera.core.task_addresses import without_delegation
 from tessera.core.text import label_text, text_sizes
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.queue.lifecycle import handover, overdue
 from tessera.queue.models import Handover, Input, Lease, LeaseText, Outcome, ReadLease
 from tessera.queue.parking import blocked_tasks

@@ -27,7 +27,7 @@ from tessera.core.purposes import WITHDRAWER
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED, READY
 from tessera.core.text import label_text
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.queue.limits.named_budgets import LabelBudgets, waiting_tasks
 from tessera.queue.limits.rows import BudgetRow
 from tessera.queue.models import Question

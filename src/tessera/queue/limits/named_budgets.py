@@ -31,7 +31,7 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DAY_SECONDS, INTEGER_MAX, SECOND_US
 from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
-from tessera.core.times.timestamps import instant_us, rfc3339
+from tessera.core.timestamps import instant_us, rfc3339
 from tessera.queue.lifecycle import handover
 from tessera.queue.limits.models import (
     AskBudgets,

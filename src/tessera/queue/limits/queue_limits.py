@@ -24,7 +24,7 @@ from tessera.core.limits import REASON_BYTES_MAX, SECOND_US, WORKER_PAUSE_SECOND
 from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.queue.limits import reservations, resources, shared_usage, task_groups, waiting
 from tessera.queue.limits.resources import TOGETHER
 from tessera.queue.limits.rows import LimitStateRow, Place, SharedLimitRow

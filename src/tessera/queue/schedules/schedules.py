@@ -22,6 +22,7 @@ from msgspec.structs import replace
 from tessera.access.grants import OWNER, Caller, require_admin, require_queue_access
 from tessera.core import task_addresses
 from tessera.core.canonical_json import canonical, json_text
+from tessera.core.cron_syntax import reject_oversized_steps
 from tessera.core.errors import InvalidRequest, NotFound, TesseraError
 from tessera.core.limits import BRIEF_BYTES_MAX, OVERDUE_BATCH_MAX
 from tessera.core.models import NULL, ListNames, decode, initial_values
@@ -29,8 +30,7 @@ from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED
 from tessera.core.text import label_text
-from tessera.core.times.cron_syntax import reject_oversized_steps
-from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
+from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.queue import enqueue
 from tessera.queue.enqueue import queue_for
 from tessera.queue.lifecycle.endings import Cancellation, plan_cancellation, write_cancellation

@@ -17,10 +17,10 @@ from zoneinfo import ZoneInfo
 from cronsim import CronSim
 from msgspec import Struct
 
+from tessera.core import cron_syntax
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
-from tessera.core.times import cron_syntax
-from tessera.core.times.timestamps import format_duration
+from tessera.core.timestamps import format_duration
 from tessera.queue.schedules.models import Schedule
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)

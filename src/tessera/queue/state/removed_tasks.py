@@ -18,7 +18,7 @@ from tessera.core.documents import lenient
 from tessera.core.errors import IdempotencyConflict, NotFound, StaleLease, TesseraError
 from tessera.core.limits import DAY_SECONDS, SECOND_US
 from tessera.core.states import DONE, STATES
-from tessera.core.times.timestamps import instant_us, rfc3339
+from tessera.core.timestamps import instant_us, rfc3339
 from tessera.queue.models import Receipt, Submit
 from tessera.queue.rows import NamedTask, RemovedTask
 from tessera.storage.port import Transaction

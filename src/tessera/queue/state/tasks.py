@@ -36,7 +36,7 @@ from tessera.core.states import (
     WAITING,
 )
 from tessera.core.text import label_text
-from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
+from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.queue.limits import reservations, resources, task_groups
 from tessera.queue.models import TaskView
 from tessera.queue.rows import JobRow, ListedTask, NamedTask, QueueRow, TaskFacts, TaskRow

@@ -14,9 +14,9 @@ from typing import Any, Final
 import msgspec
 
 from tessera.core.canonical_json import json_text
-from tessera.core.credentials.redaction import INPUT_SECRETS_MAX, MARK, Redactor, redact, secrets_in
-from tessera.core.credentials.secret_names import holds_secret
 from tessera.core.limits import TITLE_CHARS_MAX
+from tessera.core.redaction import INPUT_SECRETS_MAX, MARK, Redactor, redact, secrets_in
+from tessera.core.secret_names import holds_secret
 from tessera.core.text_tasks import WORDS
 from tessera.data.recall import plain_text
 

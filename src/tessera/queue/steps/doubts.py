@@ -15,14 +15,14 @@ import msgspec
 
 from tessera.access.grants import Caller, require_admin, sees_queue
 from tessera.core.canonical_json import json_text
-from tessera.core.credentials.redaction import redact
 from tessera.core.limits import INTEGER_MAX, PAGE_DEFAULT
 from tessera.core.models import Nothing
 from tessera.core.names import DOUBT_PREFIX
 from tessera.core.paging import page_of
+from tessera.core.redaction import redact
 from tessera.core.runtime import Runtime
 from tessera.core.states import STATES
-from tessera.core.times.timestamps import parse_time, rfc3339
+from tessera.core.timestamps import parse_time, rfc3339
 from tessera.queue.lifecycle import handover
 from tessera.queue.state import tasks
 from tessera.queue.steps.models import (

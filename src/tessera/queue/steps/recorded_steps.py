@@ -25,7 +25,7 @@ from tessera.core.errors import InvalidRequest, NotFound, TesseraError, Unavaila
 from tessera.core.models import After, Name
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.data.files import blobs, uploads
 from tessera.data.files.models import Blob, Content
 from tessera.data.files.rows import BlobRow, UploadRow

@@ -16,7 +16,7 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.names import CALL_KIND, LANDING_KIND
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.queue.lifecycle import handover, leases
 from tessera.queue.rows import TaskRow
 from tessera.queue.state import lineages, tasks

@@ -17,7 +17,7 @@ from tessera.core.models import raw
 from tessera.core.names import STOP_MAILBOX
 from tessera.core.runtime import Runtime
 from tessera.core.states import DONE, ENDED, STATE_WORDS
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.queue.parking import input_schema
 from tessera.queue.rows import TaskRow
 from tessera.queue.state import lineages, tasks

@@ -15,7 +15,7 @@ from tessera.core.limits import DELAY_SECONDS_MAX
 from tessera.core.models import raw
 from tessera.core.runtime import Runtime
 from tessera.core.states import CANCELLED, DONE, ENDED
-from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
+from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.queue import split
 from tessera.queue.lifecycle import leases
 from tessera.queue.lifecycle.endings import plan_cancellation, write_cancellation

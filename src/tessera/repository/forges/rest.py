@@ -12,7 +12,7 @@ from typing import Final
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import strip_escapes
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.repository import config
 from tessera.repository.forges import documents
 from tessera.repository.forges.client import Client, Query, Rejected

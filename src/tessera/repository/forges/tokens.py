@@ -17,10 +17,10 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlsplit
 
-from tessera.core.credentials.secret_names import secrets_in_variables
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
+from tessera.core.secret_names import secrets_in_variables
 from tessera.repository import config
 from tessera.repository.forges.address import GITHUB, Address
 from tessera.repository.forges.model import ForgeUnavailable

@@ -10,9 +10,9 @@ from pathlib import Path
 from typing import Final
 
 from tessera.agent_programs import PROGRAMS, opencode
-from tessera.core.credentials.secret_names import is_existing_path, secrets_in_variables
 from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import Runtime
+from tessera.core.secret_names import is_existing_path, secrets_in_variables
 from tessera.repository.forges import tokens
 from tessera.repository.processes import environment, program_settings
 from tessera.repository.worker_spec import WorkerSpec

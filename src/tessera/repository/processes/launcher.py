@@ -23,8 +23,8 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import IO, Final, NamedTuple
 
-from tessera.core.credentials.redaction import excerpt
 from tessera.core.limits import SECOND_US
+from tessera.core.redaction import excerpt
 from tessera.core.runtime import Runtime
 from tessera.core.system.child_process import ChildProcess, Stream
 from tessera.core.system.disk_writes import write_atomically

@@ -11,7 +11,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from tessera.core.credentials import key_files
+from tessera.core import key_files
 from tessera.core.errors import InvalidRequest
 from tessera.core.system.processes import open_stores
 from tessera.repository import config

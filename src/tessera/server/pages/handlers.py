@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tessera.server.pages.drawing.chart_data import Palette
 from tessera.server.pages.monitoring.attention import AttentionCache
+from tessera.server.pages.monitoring.chart_data import Palette
 from tessera.server.pages.page_request import PageActions
 from tessera.server.pages.task_pages.bulk_changes import Changes
 

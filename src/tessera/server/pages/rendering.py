@@ -15,17 +15,17 @@ from markupsafe import Markup, escape
 
 from tessera.changes.reviews import display
 from tessera.changes.work import work_in
-from tessera.core.credentials.redaction import redact
 from tessera.core.error_causes import error_summary, readable_error
 from tessera.core.limits import SECOND_US
 from tessera.core.names import VERSION
+from tessera.core.redaction import redact
 from tessera.core.states import STATES, state_word
 from tessera.core.task_addresses import addresses_of, shown_labels, without_warning
 from tessera.core.text.money import NOT_MEASURED, amount_text, measured_text, total_text
 from tessera.core.text_tasks import DEFAULT_KIND
-from tessera.core.times.timestamps import UNITS, format_duration, instant_us, rfc3339
-from tessera.server.pages.drawing.sparklines import sparkline
-from tessera.server.pages.drawing.time_axis import span
+from tessera.core.timestamps import UNITS, format_duration, instant_us, rfc3339
+from tessera.server.pages.sparklines import sparkline
+from tessera.server.pages.time_axis import span
 from tessera.server.pages.user_text import document, markdown, reading, start_page, text
 
 HERE: Final = Path(__file__).parent

@@ -30,16 +30,14 @@ from tessera.server.http.request_bodies import BodyReader
 from tessera.server.http.request_parsing import check_no_key_in_query, query_fields
 from tessera.server.http.responses import NOSNIFF, Response, no_content
 from tessera.server.http.routes import matched
+from tessera.server.pages.admin import Admin
 from tessera.server.pages.api_docs import Docs
-from tessera.server.pages.drawing.chart_data import Palette
 from tessera.server.pages.live import LiveUpdates
 from tessera.server.pages.local_user import MailReader
-from tessera.server.pages.managing.admin import Admin
-from tessera.server.pages.managing.settings import LimitPages, RetentionPage, SchedulePages
-from tessera.server.pages.managing.store import StorePages
 from tessera.server.pages.monitoring.alerts import AlertPages
 from tessera.server.pages.monitoring.attention import AttentionCache, StallReader
 from tessera.server.pages.monitoring.board import Board
+from tessera.server.pages.monitoring.chart_data import Palette
 from tessera.server.pages.monitoring.charts import ChartsPage, CostsPage
 from tessera.server.pages.monitoring.doubts import Doubts
 from tessera.server.pages.monitoring.queues import Overview, QueuePage, QueuesPage
@@ -50,6 +48,8 @@ from tessera.server.pages.questions.reviews import ReviewPage
 from tessera.server.pages.rendering import static, static_names
 from tessera.server.pages.sessions import Cookies, form_token, split_prefix
 from tessera.server.pages.sign_in import SignIn
+from tessera.server.pages.store_settings import LimitPages, RetentionPage, SchedulePages
+from tessera.server.pages.stored_data import StorePages
 from tessera.server.pages.task_pages.adding import AddTask
 from tessera.server.pages.task_pages.bulk_changes import Changes
 from tessera.server.pages.task_pages.task_page import StepPages, TaskPage

@@ -11,7 +11,7 @@ from tessera import models
 from tessera.access.guard import Guarded
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DAY_SECONDS, SECOND_US, STATISTICS_KEPT_SECONDS
-from tessera.core.times.timestamps import parse_time, rfc3339
+from tessera.core.timestamps import parse_time, rfc3339
 from tessera.monitoring.statistics import report
 from tessera.monitoring.statistics.models import AskStatistics, Series, Statistics
 from tessera.server.pages.page_request import PageActions, PageRequest

@@ -18,9 +18,9 @@ from markdown_it.token import Token
 from markupsafe import Markup, escape
 from msgspec import Raw, Struct
 
-from tessera.core.credentials.redaction import redact
 from tessera.core.documents import lenient
 from tessera.core.limits import OUTPUT_BYTES_MAX, SHOWN_CHARS_MAX
+from tessera.core.redaction import redact
 
 WHOLE_CHARS_MAX: Final = 4 * OUTPUT_BYTES_MAX  # leaves room for indentation
 FIELDS_MAX: Final = 30  # a larger object is data, and stays JSON

@@ -19,7 +19,7 @@ from tessera.core.errors import TesseraError
 from tessera.core.log_format import LogFormatter
 from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
-from tessera.core.times.timestamps import rfc3339_uncached
+from tessera.core.timestamps import rfc3339_uncached
 from tessera.server.http import responses
 from tessera.server.http.request import Pairs, Request
 from tessera.server.http.responses import Cors

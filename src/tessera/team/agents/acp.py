@@ -13,11 +13,11 @@ from pathlib import Path
 from typing import Final
 
 from tessera.changes.problems import Kind
+from tessera.core import awake_time
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.system.temporary_directories import TemporaryDirectory
-from tessera.core.times import awake_time
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Report
 from tessera.landing.lifecycle.team_tasks import is_held
 from tessera.models import Budget, Lease

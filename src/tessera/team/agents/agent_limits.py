@@ -23,7 +23,7 @@ from tessera.core.limits import DAY_SECONDS, SECOND_US, TITLE_CHARS_MAX, WORKER_
 from tessera.core.paging import all_pages
 from tessera.core.purposes import Subject
 from tessera.core.runtime import Runtime
-from tessera.core.times.timestamps import instant_us, rfc3339
+from tessera.core.timestamps import instant_us, rfc3339
 from tessera.library import Tessera
 from tessera.repository import transcript
 from tessera.repository.config import Budget

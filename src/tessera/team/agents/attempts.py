@@ -17,10 +17,10 @@ from tessera.changes.calls import call_in
 from tessera.changes.names import Cause
 from tessera.changes.problems import Kind
 from tessera.changes.usage import used_by
-from tessera.core.credentials.redaction import redact
 from tessera.core.errors import NotFound
 from tessera.core.locations.repository_store import repository_of
 from tessera.core.names import CALL_KIND
+from tessera.core.redaction import redact
 from tessera.core.system.file_lock import try_lock
 from tessera.landing.dependencies import earlier_work
 from tessera.landing.lifecycle import agent_checkpoint, call_branches, issue_messages, team_tasks

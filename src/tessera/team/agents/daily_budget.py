@@ -32,7 +32,7 @@ from tessera.core.purposes import Subject
 from tessera.core.runtime import Runtime
 from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.file_lock import locked
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.library import Tessera
 from tessera.queue.limits.models import CEILING_TOKENS_PER_USD, Budget, counted_usd, is_reached
 from tessera.queue.state.stored_jobs import tokens_in

@@ -17,7 +17,7 @@ from tessera.core.limits import DAY_SECONDS, SECOND_US
 from tessera.core.names import CALL_KIND
 from tessera.core.needs import ANSWER_SCHEMA, RUN
 from tessera.core.purposes import FOR_SENDER
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.landing.dependencies import blocked
 from tessera.landing.lifecycle import agent_checkpoint, delivery, resolution, team_tasks
 from tessera.landing.lifecycle.resolution import Dependency, State

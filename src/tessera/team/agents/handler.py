@@ -24,7 +24,7 @@ from tessera.core.names import CALL_KIND
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import reserved_address, team_of
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.landing.lifecycle import agent_checkpoint, team_tasks
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Report
 from tessera.landing.lifecycle.team_tasks import leased_title

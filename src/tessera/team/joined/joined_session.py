@@ -16,7 +16,7 @@ from typing import Final
 
 from tessera.core.errors import TesseraError
 from tessera.core.system import identity
-from tessera.core.times.timestamps import moment, rfc3339
+from tessera.core.timestamps import moment, rfc3339
 from tessera.library import Tessera
 from tessera.messages import Mail
 from tessera.team.joined import membership

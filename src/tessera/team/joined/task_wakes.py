@@ -19,7 +19,7 @@ from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.task_addresses import recipient_of, sender_of
-from tessera.core.times.timestamps import instant_us, moment
+from tessera.core.timestamps import instant_us, moment
 from tessera.library import Tessera
 from tessera.models import ClaimableTask, TaskView
 from tessera.monitoring.triage import agent_list

@@ -20,8 +20,8 @@ from tessera.changes.reviews.display import revealed
 from tessera.changes.reviews.verdicts import COMMIT_CHARS_SHOWN
 from tessera.changes.stored import NOT_INSTALLED, WARNINGS, Advance, Checkpoint, Landed
 from tessera.core.canonical_json import json_text
-from tessera.core.credentials.redaction import redact
 from tessera.core.documents import lenient
+from tessera.core.redaction import redact
 from tessera.core.text.safe_text import shortened
 from tessera.library import Tessera
 from tessera.models import TaskView

@@ -11,8 +11,8 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Final, NamedTuple
 
-from tessera.core.credentials.redaction import redact
 from tessera.core.errors import NotFound
+from tessera.core.redaction import redact
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
 from tessera.models import Lease, SentTask, TaskView

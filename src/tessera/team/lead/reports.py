@@ -15,10 +15,10 @@ from tessera.changes.reviews.verdicts import review_in
 from tessera.changes.sent_rounds import is_rejected, reason_of, sent_state
 from tessera.changes.usage import used_by
 from tessera.core.canonical_json import json_text
-from tessera.core.credentials.redaction import redact
 from tessera.core.documents import lenient
 from tessera.core.errors import NotFound
 from tessera.core.purposes import MISSING_WORK, is_for_person
+from tessera.core.redaction import redact
 from tessera.core.states import ENDED_STATES, state_word
 from tessera.core.task_addresses import agent_name, recipient_of
 from tessera.core.text.safe_text import shortened

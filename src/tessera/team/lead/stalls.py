@@ -17,7 +17,7 @@ from tessera.core.purposes import INTERRUPTED_AT
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import ORIGIN, barred_agent, origin_of, recipient_of
 from tessera.core.text_tasks import DEFAULT_KIND
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.models import SentTask
 from tessera.monitoring.attention import Finding, pause_finding, paused_queue, timed_pauses
 from tessera.team.joined.joined_session import JoinedSession

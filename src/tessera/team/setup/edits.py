@@ -13,9 +13,9 @@ import msgspec
 import tomlkit
 from msgspec.structs import replace
 
-from tessera.core.credentials.redaction import redact
 from tessera.core.documents.toml_documents import with_line_feeds
 from tessera.core.errors import InvalidRequest
+from tessera.core.redaction import redact
 from tessera.core.system.disk_writes import write_atomically
 from tessera.core.text.text_decoding import decoded
 from tessera.repository import config

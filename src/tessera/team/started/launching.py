@@ -20,10 +20,10 @@ import msgspec
 
 from tessera.agent_programs import PROGRAMS
 from tessera.changes.names import LIMITS_QUEUE, TEAM_QUEUES
-from tessera.core.credentials.redaction import redact
+from tessera.core.redaction import redact
 from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import last_lines
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.team.started.records import Offer, Records, Repair, Repaired, Start, Started, SupervisorReport
 from tessera.team.started.stalls import unfinished
 from tessera.wake.presence import Process

@@ -17,11 +17,11 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from tessera.changes.names import TEAM_LANDINGS, TEAM_QUEUES
 from tessera.changes.problems import Kind, kind_of
-from tessera.core.credentials.redaction import redact
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import PAGE_MAX
 from tessera.core.locations import checkout_update, repository_store, store_paths
 from tessera.core.paging import all_items
+from tessera.core.redaction import redact
 from tessera.core.task_addresses import recipient_of, team_of
 from tessera.monitoring.attention import Finding
 from tessera.team.started.records import TEAM_COMMAND, Records, team_id

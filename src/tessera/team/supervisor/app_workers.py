@@ -9,10 +9,10 @@ from typing import Any, Final
 
 import msgspec
 
-from tessera.core.credentials.redaction import redact
 from tessera.core.error_causes import NO_ERROR
 from tessera.core.errors import InvalidRequest
 from tessera.core.names import CLEANUP_PREFIX, STOP_MARK
+from tessera.core.redaction import redact
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
 from tessera.core.system.child_process import SupervisedProcess

@@ -15,15 +15,15 @@ from msgspec.structs import replace
 from tessera.changes.calls import call_in
 from tessera.changes.names import TEAM_QUEUES
 from tessera.changes.rounds import UNFINISHED
-from tessera.core.credentials.redaction import redact
 from tessera.core.errors import Forbidden, InvalidRequest, ScopeDenied
 from tessera.core.limits import SECOND_US
 from tessera.core.locations import checkout_update
 from tessera.core.names import TEAM_QUEUE
+from tessera.core.redaction import redact
 from tessera.core.runtime import Runtime
 from tessera.core.system.child_process import SupervisedProcess
 from tessera.core.task_addresses import recipient_of
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.landing.dependencies.blocked import Monitor
 from tessera.library import Tessera
 from tessera.monitoring.triage.models import FoundTask

@@ -15,11 +15,11 @@ from pathlib import Path
 from typing import Final
 
 from tessera.changes.names import original_id
-from tessera.core.credentials import redaction
+from tessera.core import redaction
 from tessera.core.runtime import Runtime
 from tessera.core.system.file_lock import try_lock
 from tessera.core.text.safe_text import strip_escapes, visible
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.repository import transcript
 from tessera.repository.message_levels import Detail, Step
 from tessera.team.supervisor import progress

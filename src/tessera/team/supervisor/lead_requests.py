@@ -26,12 +26,12 @@ from tessera.api.untrusted import quote
 from tessera.changes.calls import Call, Change
 from tessera.changes.git_history import reflog
 from tessera.changes.git_history.reader import Reader
-from tessera.core.credentials import key_files, redaction
+from tessera.core import key_files, redaction
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.core.locations import git_layout, repository_store, store_urls
 from tessera.core.runtime import Runtime, real_runtime
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.landing import uncommitted
 from tessera.landing.uncommitted import printable
 from tessera.repository.config import FILE, Landing, TeamConfig, Workspace

@@ -20,7 +20,7 @@ from tessera.core.grouping import group_by
 from tessera.core.names import TEAM_QUEUE
 from tessera.core.runtime import Runtime
 from tessera.core.task_addresses import recipient_of, team_of
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.landing.lifecycle import other_clones, resolution
 from tessera.landing.lifecycle.team_tasks import find_all
 from tessera.landing.review import unchecked

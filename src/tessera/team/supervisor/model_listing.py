@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Final
 
 from tessera.core.account_errors import ProgramError
-from tessera.core.credentials.redaction import redact
 from tessera.core.errors import InvalidRequest, TesseraError
+from tessera.core.redaction import redact
 from tessera.core.runtime import Runtime
 from tessera.core.system.temporary_directories import TemporaryDirectory
 from tessera.repository.config import FILE, Agents

@@ -20,12 +20,12 @@ from tessera.changes.names import TEAM_QUEUES
 from tessera.changes.problems import kind_of
 from tessera.changes.reviews import questions as review_questions
 from tessera.changes.stored import Excerpt
-from tessera.core.credentials.redaction import redact
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
 from tessera.core.names import CALL_KIND, TEAM_QUEUE
 from tessera.core.needs import RUN
 from tessera.core.paging import all_pages
+from tessera.core.redaction import redact
 from tessera.landing.dependencies import blocked, task_status
 from tessera.landing.dependencies.task_status import UserTask
 from tessera.landing.issues.issue_tasks import is_withdrawn

@@ -11,7 +11,7 @@ from typing import Final
 from msgspec import structs
 
 from tessera.changes.chains import Status
-from tessera.core.credentials.redaction import redact
+from tessera.core.redaction import redact
 from tessera.landing.dependencies import task_status
 from tessera.landing.lifecycle.team_tasks import read_title
 from tessera.library import Tessera

@@ -20,7 +20,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.settings import from_environ
 from tessera.core.system.child_process import SupervisedProcess
 from tessera.core.system.disk_writes import atomic_write
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.library import Tessera
 from tessera.repository import config
 from tessera.repository.config import TeamConfig

@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Final
 
 from tessera.api.untrusted import quote
-from tessera.core.credentials.redaction import redact
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import SECOND_US
+from tessera.core.redaction import redact
 from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import last_lines
 from tessera.repository.config import FILE, TeamConfig

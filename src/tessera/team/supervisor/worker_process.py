@@ -17,10 +17,9 @@ from typing import Final
 import msgspec
 
 import tessera
-from tessera.core.credentials import key_files
+from tessera.core import awake_time, key_files
 from tessera.core.errors import TesseraError
 from tessera.core.runtime import Runtime, real_runtime
-from tessera.core.times import awake_time
 from tessera.library import Tessera
 from tessera.repository.worker_spec import WorkerSpec
 from tessera.team.supervisor.console import Console, WorkerWarnings

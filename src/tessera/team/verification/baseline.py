@@ -8,7 +8,7 @@ import msgspec
 from msgspec.structs import replace
 
 from tessera.api.untrusted import quote
-from tessera.core.credentials.redaction import redact
+from tessera.core.redaction import redact
 from tessera.repository.checks import results
 from tessera.repository.checks.results import listed
 from tessera.repository.config import TeamConfig

@@ -23,7 +23,7 @@ import psutil
 from tessera.agent_programs.codex import CODEX
 from tessera.agent_programs.record import table
 from tessera.core.limits import SECOND_US
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.wake import states
 from tessera.wake.limits import HOOK_SECONDS_MAX
 from tessera.wake.message_text import mentioned

@@ -21,7 +21,7 @@ from tessera.core.models import Nothing
 from tessera.core.names import TEAM_QUEUE
 from tessera.core.states import STATES
 from tessera.core.system.identity import has_exited
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.monitoring import attention
 from tessera.monitoring.agent_reasons import AgentReasons
 from tessera.monitoring.triage.agent_list import GONE, AgentList

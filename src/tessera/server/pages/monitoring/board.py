@@ -13,13 +13,13 @@ from tessera.access.guard import Guarded
 from tessera.api.operations import SURFACE
 from tessera.core.limits import SECOND_US
 from tessera.core.models import Nothing
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.monitoring.triage.ui_queries import recent_throughput
 from tessera.server.authentication import ANONYMOUS
 from tessera.server.http.responses import Response
-from tessera.server.pages.drawing.sparklines import CHART_HEIGHT, CHART_WIDTH, Activity, bars
 from tessera.server.pages.monitoring.attention import HANDLED, QUEUES, shown_counts, totals_by_state
 from tessera.server.pages.page_request import POLICY_LIVE, PageActions, PageRequest, PublicPage, check_query
+from tessera.server.pages.sparklines import CHART_HEIGHT, CHART_WIDTH, Activity, bars
 
 CHARTS_MAX: Final = 20  # queues for which the dashboard charts the last hour
 BOARD_SECONDS: Final = 1  # how long a rendered dashboard is cached

@@ -16,9 +16,17 @@ from tessera.core.limits import JOBS_SCANNED_MAX, SECOND_US
 from tessera.monitoring.statistics.models import Statistics
 from tessera.monitoring.triage.costs import costliest_runs
 from tessera.server.http.responses import Response
-from tessera.server.pages.drawing.chart_data import Chart, Link, Palette, Split, bucket_name, buckets, chart
 from tessera.server.pages.handlers import Handlers
 from tessera.server.pages.monitoring.attention import read_agents
+from tessera.server.pages.monitoring.chart_data import (
+    Chart,
+    Link,
+    Palette,
+    Split,
+    bucket_name,
+    buckets,
+    chart,
+)
 from tessera.server.pages.page_request import PageRequest, check_query
 from tessera.server.pages.rendering import path_of
 from tessera.server.pages.statistics import (

@@ -5,7 +5,7 @@ from __future__ import annotations
 from itertools import islice
 from typing import Final
 
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.monitoring.doubts import all_doubted, dismiss_all
 from tessera.server.http.responses import Response
 from tessera.server.pages.handlers import Handlers

@@ -9,7 +9,7 @@ from typing import Final
 from msgspec import Struct
 
 from tessera import models
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.monitoring.statistics.models import Series
 from tessera.server.http.responses import Response
 from tessera.server.pages.handlers import Handlers

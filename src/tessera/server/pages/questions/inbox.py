@@ -16,7 +16,7 @@ from msgspec.json import decode, encode
 from tessera import models
 from tessera.access.guard import Guarded
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound, ScopeDenied
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.timestamps import rfc3339
 from tessera.queue import dashboard_queries
 from tessera.queue.dashboard_queries import ParkedTasks
 from tessera.queue.models import Resume, TaskRef

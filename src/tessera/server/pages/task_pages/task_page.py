@@ -14,11 +14,11 @@ from tessera.access.guard import Guarded
 from tessera.changes.names import LANDING_QUEUE_SUFFIX, original_id
 from tessera.changes.transcripts import Recent
 from tessera.core import text_tasks
-from tessera.core.credentials.redaction import MARK
-from tessera.core.credentials.secret_names import holds_secret
 from tessera.core.errors import Forbidden, NotFound
 from tessera.core.limits import MESSAGES_PER_PAGE_MAX, NOTES_SHOWN_MAX
 from tessera.core.names import DEFAULT_MAILBOX, ERROR_CAUSE, LANDING_KIND, LITE, STOP_MAILBOX
+from tessera.core.redaction import MARK
+from tessera.core.secret_names import holds_secret
 from tessera.core.states import step_interruption
 from tessera.core.task_addresses import sender_of
 from tessera.data.recall.rows import NamedFileRow
@@ -29,13 +29,13 @@ from tessera.monitoring.workflows.members import Workflow, counts
 from tessera.queue import dashboard_queries
 from tessera.queue.models import TaskRef
 from tessera.server.http.responses import Response
-from tessera.server.pages.drawing import timeline
 from tessera.server.pages.handlers import Handlers
-from tessera.server.pages.managing.store import FILES_NAMED
 from tessera.server.pages.monitoring.attention import LABELS
 from tessera.server.pages.page_request import PageRequest, check_query, query_number
 from tessera.server.pages.questions import reviews
 from tessera.server.pages.rendering import path_of
+from tessera.server.pages.stored_data import FILES_NAMED
+from tessera.server.pages.task_pages import timeline
 from tessera.server.pages.task_pages.team_board import change_states
 from tessera.server.pages.task_pages.transcripts import RECENT, by_attempt
 from tessera.server.pages.task_pages.workflow import DETAILS, WORKFLOW, head_of

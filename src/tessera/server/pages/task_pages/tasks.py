@@ -18,8 +18,8 @@ from tessera.core.documents.exact_json import document
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.names import EFFECT_CLASSES
 from tessera.core.states import STATES
-from tessera.core.times.time_parsing import seconds
-from tessera.core.times.timestamps import parse_time, rfc3339
+from tessera.core.time_parsing import seconds
+from tessera.core.timestamps import parse_time, rfc3339
 from tessera.monitoring.triage.filters import GROUPS_MAX
 from tessera.monitoring.triage.paging import extended, is_short
 from tessera.monitoring.triage.search import count_once, find_top_level

@@ -23,12 +23,12 @@ from tessera.monitoring.workflows.jobs import STAGES, AskJob, JobPage, job_page
 from tessera.monitoring.workflows.members import URGENCY, Member, Workflow, by_urgency, counts, workflow
 from tessera.queue.models import TaskRef
 from tessera.server.http.responses import Response
-from tessera.server.pages.drawing import timeline
-from tessera.server.pages.drawing.workflow_graph import draw
 from tessera.server.pages.page_request import PageRequest, check_query, query_number, redirect
 from tessera.server.pages.questions import inbox
 from tessera.server.pages.rendering import path_of
+from tessera.server.pages.task_pages import timeline
 from tessera.server.pages.task_pages.retry_choice import RetryHandlers, chosen_start
+from tessera.server.pages.task_pages.workflow_graph import draw
 
 WORKFLOW: Final = Guarded(workflow, None)
 DETAILS: Final = Guarded(details, None)

@@ -12,9 +12,9 @@ from typing import Any, Final, cast
 from msgspec import Struct
 
 from tessera.agent_programs.opencode import OPENCODE
+from tessera.core import awake_time
 from tessera.core.account_errors import ProgramError
 from tessera.core.names import VERSION
-from tessera.core.times import awake_time
 from tessera.repository import transcript
 from tessera.repository.permissions.rules import ALLOW, REFUSE, TOOL_SERVER, Request
 from tessera.repository.permissions.tool_calls import ToolCall

@@ -11,8 +11,8 @@ from contextlib import suppress
 from typing import Any, Final
 
 from tessera.core import text_tasks
-from tessera.core.credentials.redaction import redact
 from tessera.core.errors import Forbidden, InvalidState, NotFound, ScopeDenied, StaleLease, TesseraError
+from tessera.core.redaction import redact
 from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import shortened
 from tessera.mcp import tool_catalog

@@ -31,7 +31,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.loggers import get_logger
 from tessera.core.purposes import INTERRUPTED_AT
 from tessera.core.runtime import Runtime
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.mcp.tool_catalog import Execute, internal
 from tessera.queue.models import Handover, Lease, Note, Question
 from tessera.team.joined.conversation import Holder

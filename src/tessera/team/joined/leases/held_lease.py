@@ -13,8 +13,8 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from tessera.core.credentials.redaction import redact
 from tessera.core.errors import StaleLease, TesseraError
+from tessera.core.redaction import redact
 from tessera.core.text.safe_text import shortened
 from tessera.mcp import tool_catalog
 from tessera.mcp.tool_catalog import Execute, Tool, internal

@@ -16,7 +16,7 @@ from tessera.agent_programs.record import Settings, table
 from tessera.core.account_errors import is_limit
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.core.times.timestamps import instant_us
+from tessera.core.timestamps import instant_us
 from tessera.wake.presence import Problem
 from tessera.wake.sessions import claude
 from tessera.wake.sessions.session import Session

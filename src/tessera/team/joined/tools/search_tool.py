@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import msgspec
 
+from tessera.core import redaction
 from tessera.core.canonical_json import json_text
-from tessera.core.credentials import redaction
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound
 from tessera.core.limits import PAGE_MAX, SLICE_BYTES_DEFAULT
 from tessera.core.models import After, Model

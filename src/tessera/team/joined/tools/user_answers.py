@@ -19,8 +19,8 @@ from tessera.changes.names import TEAM_LANDINGS
 from tessera.changes.problems import takes_answer
 from tessera.changes.reviews import display, questions, verdicts
 from tessera.changes.reviews.verdicts import COMMENT_CHARS_MAX, Decision, Review, Verdict
+from tessera.core import redaction
 from tessera.core.canonical_json import json_text, strict_json
-from tessera.core.credentials import redaction
 from tessera.core.documents import agent_files
 from tessera.core.errors import InvalidRequest, InvalidState, TesseraError
 from tessera.core.system.identity import user_name

@@ -13,7 +13,7 @@ from typing import Final
 
 import msgspec
 
-from tessera.core.credentials.secret_names import NAME_CHARS_MAX, STEMS, classify, holds_secret, is_plain_word
+from tessera.core.secret_names import NAME_CHARS_MAX, STEMS, classify, holds_secret, is_plain_word
 
 Span = tuple[int, int]
 

@@ -17,8 +17,8 @@ from tessera.monitoring.workflows.details import Details, History, Phase
 from tessera.monitoring.workflows.folding import Node
 from tessera.monitoring.workflows.members import FINISHED, Member
 from tessera.monitoring.workflows.rows import LeaseCostRow, StepOutline
-from tessera.server.pages.drawing.time_axis import TimeAxis, span
 from tessera.server.pages.rendering import path_of, plural
+from tessera.server.pages.time_axis import TimeAxis, span
 
 PHASES_MAX: Final = 30  # if a task has more, each kind of phase gets one row
 STEP_ROWS_MAX: Final = 12  # for each attempt

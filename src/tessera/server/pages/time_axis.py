@@ -8,7 +8,7 @@ from itertools import pairwise
 from typing import Final
 
 from tessera.core.limits import DAY_SECONDS, SECOND_US
-from tessera.core.times.timestamps import format_duration
+from tessera.core.timestamps import format_duration
 
 _BREAK_SHARE: Final = 0.12  # the width of a shortened period, relative to all other time
 _BREAKS_SHARE_MAX: Final = 0.5

@@ -16,7 +16,7 @@ from itertools import islice
 from typing import Final
 from urllib.parse import quote
 
-from tessera.core.credentials import secret_names
+from tessera.core import secret_names
 
 MARK: Final = "[redacted]"
 SECRET_CHARS_MIN: Final = 6  # shorter values occur in ordinary text too often
@@ -185,7 +185,7 @@ def secrets_in(brief: str) -> list[str]:
     """Return the values of the credentials in a task's input, which is compact JSON and may be cut off."""
     if not is_suspect(brief):
         return []
-    from tessera.core.credentials import named_secrets
+    from tessera.core import named_secrets
 
     return list(islice(named_secrets.in_json(brief), INPUT_SECRETS_MAX))
 
@@ -226,7 +226,7 @@ def _recognised(text: str, by_context: bool) -> Iterator[Span]:
         for match in form.finditer(text):
             yield match.span(match.lastindex or 0)
     if by_context and hints & _LABEL_SIGNS:
-        from tessera.core.credentials import named_secrets  # imported lazily: its patterns compile slowly
+        from tessera.core import named_secrets  # imported lazily: its patterns compile slowly
 
         yield from named_secrets.spans(text)
 

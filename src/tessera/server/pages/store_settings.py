@@ -11,7 +11,7 @@ from tessera import models
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import InvalidRequest
 from tessera.core.models import Nothing
-from tessera.core.times.time_parsing import seconds
+from tessera.core.time_parsing import seconds
 from tessera.queue.schedules.slots import described
 from tessera.server.http.responses import Response
 from tessera.server.pages.handlers import Handlers

@@ -1,1 +1,0 @@
-"""Read API keys, and keep secrets out of displayed text."""

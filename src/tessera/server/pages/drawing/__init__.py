@@ -1,1 +1,0 @@
-"""The geometry and colours of charts, timelines and graphs."""

@@ -1,1 +1,0 @@
-"""The pages for API keys, limits, schedules, retention and stored data."""
