@@ -384,22 +384,6 @@ def requeue(
     emit(models.Enqueued(new_id))
 
 
-for _command in (
-    logs.logs,
-    attention.unread,
-    attention.doubts,
-    search.find,
-    search.failures,
-    bulk.requeue_many,
-    bulk.cancel_many,
-    bulk.dismiss,
-    bulk.edit,
-    bulk.undo,
-    erase,
-):
-    tasks.add_command(_command)
-
-
 @click.command()
 @click.argument("task_ids", metavar="[TASK]...", nargs=-1)
 @options.label_filter
@@ -448,3 +432,19 @@ def _listed(names: Sequence[str], total: int) -> list[str]:
     if total > len(lines):
         lines.append(f"  and {total - len(lines):,} more")
     return lines
+
+
+for _command in (
+    logs.logs,
+    attention.unread,
+    attention.doubts,
+    search.find,
+    search.failures,
+    bulk.requeue_many,
+    bulk.cancel_many,
+    bulk.dismiss,
+    bulk.edit,
+    bulk.undo,
+    erase,
+):
+    tasks.add_command(_command)
