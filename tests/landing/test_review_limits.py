@@ -40,7 +40,7 @@ def test_the_context_of_a_later_review_shares_the_room_of_the_diff(monkeypatch: 
         SimpleNamespace(brief={"do": "\0" * 9_000, "not_landed": returned | {"times": times}})
         for times in range(50)
     ]
-    monkeypatch.setattr(preview.tasks, "lineage_of", lambda *_: rounds)
+    monkeypatch.setattr(preview.team_tasks, "lineage_of", lambda *_: rounds)
     candidate = SimpleNamespace(task=rounds[-1], context=SimpleNamespace(store=None))
 
     review = preview._with_context(Review(*[""] * 7, (), revision=Revision("", "")), candidate, diff, diff)

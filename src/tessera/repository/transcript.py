@@ -224,7 +224,7 @@ class Stream:
         self._recorder = recorder
         self._template = template
         self._buffer = TextBuffer(recorder.redactor)
-        self._reader = None if file is None else FileReader(file.fileno())
+        self._reader = None if file is None else _FileReader(file.fileno())
 
     def __enter__(self) -> Stream:
         return self
@@ -455,7 +455,7 @@ class TextBuffer:
         return excerpt(text, spans, start, end) if start < end else ""
 
 
-class FileReader:
+class _FileReader:
     """Reads the text that other processes append to an open file, without moving its shared offset."""
 
     def __init__(self, descriptor: int) -> None:

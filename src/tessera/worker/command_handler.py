@@ -1,4 +1,7 @@
-"""Run an external command for each task. This is the handler behind `tessera work`."""
+"""Run an external command for each task. This is the handler behind `tessera work`.
+
+`Briefing` adds a task's context, such as instructions, notes and answers, to the command's standard input.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,9 @@
-"""Keep a worker's leases alive when its event loop stalls: in blocking user code, or while the machine sleeps.
+"""Keep a worker's leases when its event loop stalls.
+
+`Watchdog` is a thread that sends heartbeats while user code blocks the loop. `ClaimDelay` and
+`ReclaimingTransport` let tasks continue after the machine has slept or the process was stopped.
 
 Why: docs/decisions/clients-and-workers.md#a-watchdog-stands-in-for-a-blocked-loop
-
 Why: docs/decisions/leases-and-claims.md#a-pause-is-not-a-failure
 """
 

@@ -26,8 +26,7 @@ from tessera.changes.reviews.verdicts import REQUEST_CHANGES, Verdict
 from tessera.cli import pending_reviews
 from tessera.cli.main import main
 from tessera.repository.git.checkout import GIT_VERSION_MIN
-from tessera.team.demo import story as scratch
-from tessera.team.demo.story import Story
+from tessera.team.demo.story import Story, scratch_directory
 from tests.support.platforms import simulating
 from tests.support.waiting import until
 from tests.system.pages.comparison import matches
@@ -123,7 +122,7 @@ def test_an_interrupted_story_leaves_nothing_outside_its_directory(tmp_path: Pat
     stop = Event()
     with (
         patch.dict(os.environ),
-        scratch.scratch_directory(tmp_path / ".hidden") as place,
+        scratch_directory(tmp_path / ".hidden") as place,
         Story(place, stop, lambda line: line.startswith("agents") and stop.set(), 0) as story,
     ):
         story.set_up()

@@ -23,8 +23,7 @@ from tessera.core.errors import InvalidState, NotFound
 from tessera.queue.models import Question
 from tessera.team.agents.launching.programs import TESSERA
 from tessera.team.demo import agent
-from tessera.team.demo import story as scratch
-from tessera.team.demo.story import Story, labelled
+from tessera.team.demo.story import Scratch, Story, labelled, scratch_directory
 from tessera.team.supervisor.processes import Signals
 
 PAUSE_SECONDS: Final = 1.0  # after each line
@@ -45,7 +44,7 @@ def run(directory: Path | None, *, auto: bool, fast: bool) -> bool:
     is_paced = sys.stdout.isatty() and not fast
     is_interactive = sys.stdout.isatty() and sys.stdin.isatty() and not auto
     has_succeeded = False
-    with Signals() as signals, scratch.scratch_directory(directory) as place:
+    with Signals() as signals, scratch_directory(directory) as place:
         click.echo(_OPENING)
         with (
             suppress(KeyboardInterrupt),
@@ -71,7 +70,7 @@ def run(directory: Path | None, *, auto: bool, fast: bool) -> bool:
     return has_succeeded
 
 
-def _invite(place: scratch.Scratch, story: Story) -> None:
+def _invite(place: Scratch, story: Story) -> None:
     """Print a single-use link to the job's page, if the web UI is running."""
     page = f"/admin/tasks/{next(iter(story.task_ids.values()))}/workflow"
     if link := place.run(*TESSERA, "sign-in", page, check=False).stdout.strip():
@@ -111,7 +110,7 @@ def _read(story: Story, prompt: str, is_needed: Callable[[], bool]) -> str | Non
     return None
 
 
-def _conclude(place: scratch.Scratch, story: Story) -> bool:
+def _conclude(place: Scratch, story: Story) -> bool:
     """Print the git log and the job's cost. Return True if the project's tests pass."""
     click.secho("\n$ git log --oneline", bold=True)
     click.echo(place.run("git", "log", "--oneline").stdout)

@@ -3,8 +3,8 @@
 Prices come from the list that `genai-prices` bundles. Nothing is downloaded. A *hosted tool*, such as a web
 search, is one that the provider runs and bills in addition to the tokens.
 
-An extractor needs to be told the API, and expects its JSON. This module recognises the API by its field
-names, and presents an SDK's objects as that JSON.
+The extractors of `genai-prices` read the token counts. Each needs to be told the API, and expects its JSON.
+This module recognises the API by its field names, and presents an SDK's objects as that JSON.
 """
 
 from __future__ import annotations
@@ -197,8 +197,8 @@ def _calls(
     if requests := find_usage(usage, "request_usage_entries", kind=list):
         calls = [call for each in requests for call in _calls(None, each, model, provider, is_batched)]
         return calls + _fees(response, usage, model, provider)
-    counts = counts_in(usage, model)
-    if not (any(counts.values()) or (counts and usage_amount(usage, "cost"))):  # frameworks default to zeros
+    counts = _counts_in(usage, model)
+    if not (any(counts.values()) or (counts and _amount(usage, "cost"))):  # frameworks default to zeros
         return [ModelCall(model)] if counts else []
     provider = provider or _provider_of(response)
     tiers = {
@@ -214,7 +214,7 @@ def _calls(
             cost = _batch_price(model, provider=provider, **counts)
         else:
             cost = list_price(model, provider=provider, tiers=tiers, **counts)
-    tokens = [int(usage_amount(counts, name) or 0) for name in ("input_tokens", "output_tokens")]
+    tokens = [int(_amount(counts, name) or 0) for name in ("input_tokens", "output_tokens")]
     calls = [ModelCall(model, tokens[0], tokens[1], cost)]
     for part in find_usage(usage, "iterations", kind=list) or ():
         if reported is None and find_usage(part, "type") in _UNCOUNTED_ITERATIONS:
@@ -227,7 +227,7 @@ def _calls(
 def _fees(response: object, usage: object, model: str | None, provider: str | None) -> list[ModelCall]:
     """Return the fees for hosted tools that the price of `usage` leaves out."""
     uses = _hosted_tool_uses(response, model or "")
-    if usage_amount(usage, "server_tool_use.web_search_requests", "web_searches") is not None:
+    if _amount(usage, "server_tool_use.web_search_requests", "web_searches") is not None:
         del uses[WEB_SEARCH]
     fees = []
     for tool, count in uses.items():
@@ -249,19 +249,17 @@ def _reported_cost(response: object, usage: object) -> float | None:
     ticks = find_usage(usage, "cost_in_usd_ticks", kind=int) or 0
     if ticks > 0:
         return float(ticks / _XAI_TICKS_PER_USD)
-    cost = usage_amount(usage, "cost", "cost.total_cost")
+    cost = _amount(usage, "cost", "cost.total_cost")
     if cost is not None:
         # With the customer's own key, OpenRouter's `cost` is only its fee.
         upstream = (
-            usage_amount(usage, "cost_details.upstream_inference_cost") if find_usage(usage, "is_byok") else 0
+            _amount(usage, "cost_details.upstream_inference_cost") if find_usage(usage, "is_byok") else 0
         )
         return None if upstream is None else float(cost + upstream)
     if _is_from_pydantic_ai(response):
         with suppress(LookupError, ValueError):  # the model has no known price
             return float(find_usage(response, "cost")().total_price)
-    return (
-        usage_amount(response, "_hidden_params.response_cost") or None
-    )  # LiteLLM reports an unknown price as 0
+    return _amount(response, "_hidden_params.response_cost") or None  # LiteLLM reports an unknown price as 0
 
 
 def _provider_of(response: object) -> str | None:
@@ -378,7 +376,7 @@ def _hosted_tool_uses(response: object, model: str) -> Counter[str]:
     if "gemini" in model:
         return +_gemini_uses(response, model)
     uses = _called_tools(response)
-    if searches := usage_amount(response, "tool_usage.web_search.num_requests"):
+    if searches := _amount(response, "tool_usage.web_search.num_requests"):
         uses[WEB_SEARCH] = searches
     elif searches == 0:  # any searches were discounted, at a price that the response does not state
         uses["discounted search"] = uses.pop(WEB_SEARCH, 0)
@@ -414,7 +412,7 @@ def _gemini_uses(response: object, model: str) -> Counter[str]:
     """Count Gemini's grounding. Its code execution and file search cost only tokens."""
     uses: Counter[str] = Counter()
     for tool in _list(response, "usage.grounding_tool_count"):
-        uses[_TOOLS.get(find_usage(tool, "type"), "grounding")] += usage_amount(tool, "count") or 0
+        uses[_TOOLS.get(find_usage(tool, "type"), "grounding")] += _amount(tool, "count") or 0
     for holder in (*_list(response, "candidates"), find_usage(response, "response_metadata")):
         grounding = find_usage(holder, "grounding_metadata", "groundingMetadata")
         web_queries = _list(grounding, "web_search_queries", "webSearchQueries")
@@ -438,6 +436,9 @@ def _list(value: object, *paths: str) -> list[Any]:
     return find_usage(value, *paths, kind=list) or []
 
 
+# Reading the counts in a response
+
+
 def find_usage(value: Any, *paths: str, kind: Any = object) -> Any:
     """Return the first `kind` at one of the dotted `paths` through attributes and keys, or None."""
     is_mapping = issubclass(type(value), Mapping)
@@ -454,7 +455,7 @@ def find_usage(value: Any, *paths: str, kind: Any = object) -> Any:
     return None
 
 
-def usage_amount(value: object, *paths: str) -> Any:
+def _amount(value: object, *paths: str) -> Any:
     """Return the number at one of `paths` if it can be a count or a cost, or None."""
     number = find_usage(value, *paths, kind=(int, float, Decimal))
     return number if number is not None and type(number) is not bool and 0 <= float(number) < 2**31 else None
@@ -478,17 +479,17 @@ class _AsJson(UserDict[str, Any]):
     get = Mapping.get  # since Python 3.12, `UserDict.get` ignores `__missing__`
 
 
-def counts_in(usage: object, model: str | None) -> dict[str, Any]:
+def _counts_in(usage: object, model: str | None) -> dict[str, Any]:
     """Return the counts in `usage`, named as in `genai-prices`. It is empty if the format is unknown."""
     fields = _AsJson(usage)
-    markers = [path for path in _FORMATS if usage_amount(fields, path) is not None]
+    markers = [path for path in _FORMATS if _amount(fields, path) is not None]
     if not markers:
         return {}
     from genai_prices.data_snapshot import get_snapshot
 
     complete = ChainMap(fields, _DEFAULTS)
     body = {"usage": complete, "usageMetadata": complete, "response": {"usage": complete}}
-    added = {name: count for path, name in _FRAMEWORK_COUNTS.items() if (count := usage_amount(usage, path))}
+    added = {name: count for path, name in _FRAMEWORK_COUNTS.items() if (count := _amount(usage, path))}
     if written := added.get("cache_write_5m_tokens", 0) + added.get("cache_write_1h_tokens", 0):
         added.setdefault("cache_write_tokens", written)
     counts = {}
@@ -504,7 +505,7 @@ def counts_in(usage: object, model: str | None) -> dict[str, Any]:
 
 def _excludes_reasoning(usage: Mapping[str, Any], model: str | None) -> bool:
     """Return True if `completion_tokens` leaves out reasoning, as at xAI, but not at its resellers."""
-    reasoning = usage_amount(usage, "completion_tokens_details.reasoning_tokens") or 0
-    if total := usage_amount(usage, "total_tokens"):
+    reasoning = _amount(usage, "completion_tokens_details.reasoning_tokens") or 0
+    if total := _amount(usage, "total_tokens"):
         return bool(reasoning and total == usage["prompt_tokens"] + usage["completion_tokens"] + reasoning)
     return (model or "").startswith("grok")

@@ -22,7 +22,7 @@ from tessera.durable.inputs.comparison import Inputs, RunState
 from tessera.worker.children import causes
 
 # The key of the step that opened the current group of calls, and the labels for new calls. See
-# `pydantic_ai/groups.py`.
+# `pydantic_ai/capability.py`.
 group_key: ContextVar[str] = ContextVar("tessera_group_key", default="")
 labels: ContextVar[tuple[str, ...]] = ContextVar("tessera_labels", default=())
 THREAD: Final = "~"  # starts the label of a branch in another thread than the function's

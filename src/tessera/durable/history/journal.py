@@ -2,7 +2,8 @@
 
 Coroutines run on the worker's event loop. The other methods are safe in any thread.
 
-The rows are converted on every load and never rewritten. New entries follow them in the current format.
+In the first format, called *legacy* here, a call's key was a hash of its name and arguments. Such rows are
+converted on every load and never rewritten. New entries follow them in the current format.
 """
 
 from __future__ import annotations
@@ -26,22 +27,26 @@ from tessera.core.errors import Forbidden, InvalidRequest, NotFound, TesseraErro
 from tessera.core.sized_cache import SizedCache
 from tessera.core.text.text_sizes import fitting
 from tessera.core.timestamps import instant_us
-from tessera.durable.history import entries as events
 from tessera.durable.history.calls import group_key
 from tessera.durable.history.entries import (
     CONTINUED,
     FORMAT,
     SCOPE,
+    Abandoned,
     Continued,
     Emitted,
     Entry,
     Event,
+    Expired,
     Forked,
     Identity,
     Kind,
     LoadedEntry,
+    Raised,
+    Retried,
     Returned,
     Row,
+    Started,
     digest,
 )
 from tessera.durable.history.stream_writer import StreamWriter
@@ -129,7 +134,7 @@ class Journal:
         if self.is_legacy:
             self.add(_UPGRADE_ROW)
             self.add(_FORMAT_ROW)
-        entries = convert_legacy(rows, self._held.lease.inputs)
+        entries = _convert_legacy(rows, self._held.lease.inputs)
         self.is_legacy |= bool(entries)
         entries += loaded
         scopes = [each.event.scope for each in entries if isinstance(each.event, _NEW_SCOPE)]
@@ -396,13 +401,13 @@ def is_legacy(row: models.Step) -> bool:
     return not isinstance(row.detail, dict) or "run" in row.detail or "type" not in row.detail
 
 
-def convert_legacy(rows: Sequence[models.Step], answers: Sequence[models.Input]) -> list[Entry]:
+def _convert_legacy(rows: Sequence[models.Step], answers: Sequence[models.Input]) -> list[Entry]:
     """Return the history that a journal and the answers to its task's parks amount to."""
-    placed = _Journal(rows, answers).entries()
+    placed = _LegacyJournal(rows, answers).entries()
     return [entry for _, entry in sorted(placed, key=lambda pair: pair[0])]
 
 
-class _Journal:
+class _LegacyJournal:
     def __init__(self, rows: Sequence[models.Step], answers: Sequence[models.Input]) -> None:
         self._keys = {row.key for row in rows}
         rows = [row for row in rows if isinstance(row.detail, dict) and row.detail.get("run")]
@@ -423,43 +428,43 @@ class _Journal:
             if row.kind == "step":
                 yield from ((place, entry) for entry in self._step(row))
             elif row.kind == "sleep":
-                call = _identity(row, "sleep")
-                yield place, _entry(row, events.Started(call, row.output))
-                yield from self._end(row, place, events.Returned(call), until_us=row.output)
+                call = _legacy_identity(row, "sleep")
+                yield place, _legacy_entry(row, Started(call, row.output))
+                yield from self._end(row, place, Returned(call), until_us=row.output)
             elif row.name == "approval":
                 yield from self._question(row, place)
             else:  # the children's results are filled in when the call is made
-                call = _identity(row, "children")
-                yield place, _entry(row, events.Started(call))
-                yield from self._end(row, place, events.Returned(call))
+                call = _legacy_identity(row, "children")
+                yield place, _legacy_entry(row, Started(call))
+                yield from self._end(row, place, Returned(call))
 
     def _step(self, row: models.Step) -> Iterator[Entry]:
-        call = _identity(row, "step")
+        call = _legacy_identity(row, "step")
         if row.error is None:
-            yield _entry(row, events.Returned(call, types=row.detail))
+            yield _legacy_entry(row, Returned(call, types=row.detail))
         elif row.detail.get("cancelled"):
             if f"{row.key}:withdrawn" not in self._keys:
-                yield _entry(row, events.Abandoned(call, True, seconds=row.detail["run_seconds"]))
+                yield _legacy_entry(row, Abandoned(call, True, seconds=row.detail["run_seconds"]))
         else:
             is_withdrawn = f"{row.key}:withdrawn" in self._keys
-            yield _entry(row, events.Retried(call) if is_withdrawn else events.Raised(call))
+            yield _legacy_entry(row, Retried(call) if is_withdrawn else Raised(call))
 
     def _question(self, row: models.Step, place: float) -> Iterator[tuple[float, Entry]]:
-        call = _identity(row, "question")
+        call = _legacy_identity(row, "question")
         parked = self._parks.get(row.key)
         if parked is None or f"expired:{parked.output['park']}" in self._keys:
-            yield place, _entry(row, events.Retried(call))
+            yield place, _legacy_entry(row, Retried(call))
             return
         park = parked.output
         place = self._run_ends[parked.detail["run"]]
-        yield place, _entry(row, events.Started(call, park["deadline_us"]))
+        yield place, _legacy_entry(row, Started(call, park["deadline_us"]))
         if park["park"] in self._answers:
             answer = self._answers[park["park"]]
             is_late = park["is_timed"] and answer == _TIMED_OUT
             if not is_late or park["is_final"]:
                 place = max(place, self._places.get(f"{row.key}:end", place))
-                event = events.Expired(call) if is_late else events.Returned(call)
-                yield place, _end_entry(row, event, answer)
+                event = Expired(call) if is_late else Returned(call)
+                yield place, _legacy_end_entry(row, event, answer)
 
     def _end(
         self, row: models.Step, place: int, event: Event, until_us: int = 0
@@ -467,25 +472,25 @@ class _Journal:
         """Yield a wait's end, if the function got past it. Only concurrent code recorded the end."""
         end = self._places.get(f"{row.key}:end")
         if end is not None:
-            yield end, _end_entry(row, event)
+            yield end, _legacy_end_entry(row, event)
             return
         for later in islice(self._rows, place + 1, None):
             is_later = later.detail["run"] > row.detail["run"] or row.duration_seconds == 0
             if is_later and instant_us(later.recorded_at) >= until_us:
                 if not later.key.endswith(":end"):
-                    yield self._places[later.key] - 0.5, _end_entry(row, event)
+                    yield self._places[later.key] - 0.5, _legacy_end_entry(row, event)
                 return
 
 
-def _identity(row: models.Step, kind: Kind) -> Identity:
+def _legacy_identity(row: models.Step, kind: Kind) -> Identity:
     ordinal = str(row.detail["position"] or "")
     labels = tuple(row.detail.get("labels", ()))
     return Identity(row.key.partition(_FAILED)[0], kind, ordinal=ordinal, labels=labels)
 
 
-def _entry(row: models.Step, event: Event) -> Entry:
+def _legacy_entry(row: models.Step, event: Event) -> Entry:
     return Entry(row.key, row.name, event, row.output, tuple(row.blobs), is_legacy=True)
 
 
-def _end_entry(row: models.Step, event: Event, output: Any = None) -> Entry:
+def _legacy_end_entry(row: models.Step, event: Event, output: Any = None) -> Entry:
     return Entry(f"{row.key}:end", row.name, event, output, is_legacy=True)

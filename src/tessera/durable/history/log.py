@@ -15,8 +15,28 @@ from typing import Any, Final, Literal
 
 from tessera import models
 from tessera.core.names import DECISION_PREFIX
-from tessera.durable.history import entries as events
-from tessera.durable.history.entries import Entry, Event, Identity
+from tessera.durable.history.entries import (
+    Amended,
+    AttemptFailed,
+    CallEvent,
+    Cancelled,
+    Continued,
+    Diverged,
+    Emitted,
+    End,
+    Entry,
+    Event,
+    Forked,
+    Identity,
+    Patched,
+    Received,
+    Refused,
+    Relied,
+    Retried,
+    Returned,
+    Started,
+    Withdrawn,
+)
 
 _DISCARDED: Final = "discarded"  # in place of a call's group and inputs, so that no call matches its record
 STOP_PREFIX: Final = "stopped:"
@@ -147,12 +167,12 @@ class History:
     def rely_on(self, seen: int) -> None:
         """Make the retryable failures among `seen` permanent."""
         if bits := seen & self.retryable_failures:
-            self.append(events.Relied([entry.key for entry in self.members(bits)]))
+            self.append(Relied([entry.key for entry in self.members(bits)]))
 
     def withdraw(self, bits: int) -> None:
         """Withdraw a set of entries, so that their calls run again."""
         if bits:
-            self.append(events.Withdrawn([entry.key for entry in self.members(bits)]))
+            self.append(Withdrawn([entry.key for entry in self.members(bits)]))
 
     def withdraw_failures_inside(self, outer: str) -> None:
         """Withdraw the retryable failures of the calls inside the step with the key `outer`."""
@@ -164,54 +184,54 @@ class History:
         self.entries.append(entry)
         self._by_key[entry.key] = entry
         match entry.event:
-            case events.End(call):
+            case End(call):
                 self._apply_end(entry, self.record_of(call, entry.name))
-            case events.Started(call):
+            case Started(call):
                 self.record_of(call, entry.name).start = entry
-            case events.Retried(call):
+            case Retried(call):
                 self.record_of(call, entry.name).retries += 1
                 self.streamed.pop(call.key, None)
-            case events.Emitted(key, step):
+            case Emitted(key, step):
                 self.streamed[key] = step, entry.name
-            case events.Forked():
+            case Forked():
                 self._fork(entry)
-            case events.Amended(key, changes, lost) if isinstance(end := self._by_key[key].event, events.End):
+            case Amended(key, changes, lost) if isinstance(end := self._by_key[key].event, End):
                 end.changes = changes
                 end.lost = lost
-            case events.Relied(keys):
+            case Relied(keys):
                 self.retryable_failures &= ~self.bits(keys)
-            case events.Withdrawn(keys, discarded):
+            case Withdrawn(keys, discarded):
                 for withdrawn in self.members(self.bits(keys)):
                     self._remove(withdrawn)
                 for key in discarded:  # a clean-up task's calls have no record here
                     self._discard(self.records.get(key) or self.record_of(Identity(key), ""), entry.index)
-            case events.AttemptFailed():
+            case AttemptFailed():
                 self.fruitless_attempts = 0 if self.has_progressed else self.fruitless_attempts + 1
                 self.has_progressed = False
-            case events.Diverged():
+            case Diverged():
                 self.diverged_at = entry.index
-            case events.Patched(name, applies):
+            case Patched(name, applies):
                 self.patches[name] = applies
-            case events.Cancelled():
+            case Cancelled():
                 self.cancellation = entry
                 self.retryable_failures = 0
-            case events.Continued(_, generation, received):
+            case Continued(_, generation, received):
                 self.received = dict(received)
                 self.continuation = entry
                 self.generation = generation
                 self.has_progressed = True
 
     def _apply_end(self, entry: Entry, record: Record) -> None:
-        record.missed = record.end if record.end and isinstance(record.end.event, events.Returned) else None
+        record.missed = record.end if record.end and isinstance(record.end.event, Returned) else None
         record.end = entry
         record.retries = 0
-        is_success = isinstance(entry.event, events.Returned)
+        is_success = isinstance(entry.event, Returned)
         if not is_success:
             self.retryable_failures |= entry.bit
             self.all_failures |= entry.bit
             self.streamed.pop(record.identity.key, None)
         event = entry.event
-        if isinstance(event, events.Received | events.Refused):
+        if isinstance(event, Received | Refused):
             self.received[event.mailbox] = event.number
         if record.identity.kind in ("step", "children") and not record.identity.outer:
             self.results |= entry.bit
@@ -245,9 +265,9 @@ class History:
     def _remove(self, entry: Entry) -> None:
         self.retryable_failures &= ~entry.bit
         event = entry.event
-        if isinstance(event, events.Received):
+        if isinstance(event, Received):
             self.received[event.mailbox] = min(self.received[event.mailbox], event.number - 1)
-        if isinstance(entry.event, events.CallEvent):
+        if isinstance(entry.event, CallEvent):
             record = self.records[entry.event.call.key]
             record.end, record.missed = record.missed, None
             if record.identity.kind not in ("children", "step"):  # these keep their ids and keys

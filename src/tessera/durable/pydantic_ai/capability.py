@@ -155,7 +155,7 @@ class TesseraDurability(BaseDurabilityCapability[AgentDepsT]):
 
     def get_default_run_id(self) -> str | None:
         """Return a run id that is the same when the task is replayed."""
-        return new_id(task_context(), self.name) if self.in_durable_context else None
+        return new_id(_task_context(), self.name) if self.in_durable_context else None
 
     def get_default_conversation_id(self, run_id: str) -> str | None:
         """Return a conversation id that is the same when the task is replayed."""
@@ -169,14 +169,14 @@ class TesseraDurability(BaseDurabilityCapability[AgentDepsT]):
         """
         if not self.in_durable_context:
             return await handler()
-        inputs = stable_parts([ctx.prompt, ctx.messages]), ctx.deps
-        async with group(task_context(), f"{self.name}: start", inputs):
+        inputs = _stable_parts([ctx.prompt, ctx.messages]), ctx.deps
+        async with group(_task_context(), f"{self.name}: start", inputs):
             with replay_scope():
                 return await super().wrap_run(ctx, handler=handler)
 
     async def durable_sleep(self, seconds: float) -> None:
         """Sleep without holding a worker, such as while polling an LLM provider for a batch result."""
-        await (asyncio.sleep(seconds) if self.in_durable_unit else task_context().sleep(seconds))
+        await (asyncio.sleep(seconds) if self.in_durable_unit else _task_context().sleep(seconds))
 
     async def handle_deferred_tool_calls(
         self, ctx: RunContext[AgentDepsT], *, requests: DeferredToolRequests
@@ -186,8 +186,8 @@ class TesseraDurability(BaseDurabilityCapability[AgentDepsT]):
             return None
         approvals: dict[str, Any] = {}
         for call in requests.approvals:
-            with labelled(tool_call_label("asked", ctx.run_step, call.tool_call_id)):
-                approvals[call.tool_call_id] = await task_context().approval(_question(self.name, call))
+            with _labelled(_tool_call_label("asked", ctx.run_step, call.tool_call_id)):
+                approvals[call.tool_call_id] = await _task_context().approval(_question(self.name, call))
         return requests.build_results(approvals=approvals)
 
 
@@ -221,11 +221,14 @@ def _shortened(value: Any, length: int) -> Any:
     return value
 
 
-def task_context() -> TaskContext:
+def _task_context() -> TaskContext:
     """Return the running task's async `TaskContext`, converting a synchronous one if necessary."""
     context = current_context()
     assert context is not None
     return context.asynchronous if isinstance(context, SyncTaskContext) else context
+
+
+# Running operations as steps
 
 
 class StepBackend(JournalCallableOperationBackend[None]):
@@ -254,7 +257,7 @@ class StepBackend(JournalCallableOperationBackend[None]):
 
         Code that reads an agent's streamed events can use it to discard events from an interrupted attempt.
         """
-        return task_context().lease.attempts
+        return _task_context().lease.attempts
 
     async def execute(
         self,
@@ -266,7 +269,7 @@ class StepBackend(JournalCallableOperationBackend[None]):
         config: None,
     ) -> object:
         """Run an operation and record its result, or return the result that is already recorded."""
-        context = task_context()
+        context = _task_context()
         parameters = cache_key[0]
         executed = False
         options = _options_digest(parameters) if isinstance(parameters, ModelRequestParams) else None
@@ -274,7 +277,7 @@ class StepBackend(JournalCallableOperationBackend[None]):
         async def run() -> object:
             nonlocal executed
             executed = True
-            with labelled():  # a tool's own steps are not part of the call
+            with _labelled():  # a tool's own steps are not part of the call
                 return {"result": await body(), "options": options}
 
         name = self._step_name(operation_id, name, parameters)
@@ -285,7 +288,7 @@ class StepBackend(JournalCallableOperationBackend[None]):
         )
         token = _body.set(run)
         try:
-            with labelled(*check_before_step(context, parameters)):
+            with _labelled(*_check_before_step(context, parameters)):
                 step = StepCall(context._calls, name, operation, StepOptions(), state=state)
                 recorded = await step.run()
         finally:
@@ -339,24 +342,24 @@ async def _operation(identity: str) -> Any:
     return await _body.get()()
 
 
-def stable_parts(value: Any) -> Any:
+def _stable_parts(value: Any) -> Any:
     """Return a value without the timestamps and ids that Pydantic AI generates."""
     match value:
         case RunContext():
             return [value.run_step, value.tool_call_id]
         case ModelRequest() | ModelResponse():
-            return [value.kind, stable_parts(value.parts)]
+            return [value.kind, _stable_parts(value.parts)]
         case ModelRequestContextProjection():
             return [value.model_id, value.attempt]
         case RetryPromptPart():  # has a random `tool_call_id` if it concerns the output
             return [value.tool_name, value.content]
         case list() | tuple():
-            return [stable_parts(item) for item in value]
+            return [_stable_parts(item) for item in value]
         case Mapping():
-            return {key: stable_parts(item) for key, item in value.items()}
+            return {key: _stable_parts(item) for key, item in value.items()}
     if dataclasses.is_dataclass(value) and type(value).__module__.startswith("pydantic_ai."):
         names = (field.name for field in dataclasses.fields(value) if field.compare)
-        return {name: stable_parts(getattr(value, name)) for name in names if name not in _VOLATILE_FIELDS}
+        return {name: _stable_parts(getattr(value, name)) for name in names if name not in _VOLATILE_FIELDS}
     return value
 
 
@@ -371,9 +374,9 @@ def _identify(parameters: object, cache_key: tuple[object, ...]) -> str:
         case ModelRequestParams():
             identity = [parameters.run_context.run_step, parameters.attempt]
         case ToolsetCallToolParams() | DynamicToolsetCallToolParams():
-            identity = [parameters.name, stable_parts(parameters.ctx)]
+            identity = [parameters.name, _stable_parts(parameters.ctx)]
         case _:
-            identity = stable_parts(cache_key)
+            identity = _stable_parts(cache_key)
     return fingerprint(identity)[0]
 
 
@@ -393,6 +396,9 @@ def _options_digest(request: ModelRequestParams) -> str:
         parameters.output_object,
     ]
     return fingerprint(options)[0]
+
+
+# Grouping and labelling the steps of a run
 
 
 def new_id(context: TaskContext, name: str) -> str:
@@ -415,7 +421,7 @@ async def group(context: TaskContext, name: str, inputs: object) -> AsyncIterato
     Raises:
         CodeChanged: An earlier attempt had different inputs at this point of the task function.
     """
-    step = StepCall(context._calls, name, partial(_start, inputs), StepOptions())
+    step = StepCall(context._calls, name, partial(_group_marker, inputs), StepOptions())
     await step.run()
     token = group_key.set(step.identity.key)
     try:
@@ -425,7 +431,7 @@ async def group(context: TaskContext, name: str, inputs: object) -> AsyncIterato
 
 
 @contextmanager
-def labelled(*names: str) -> Iterator[None]:
+def _labelled(*names: str) -> Iterator[None]:
     """Context manager that labels the steps and waits that start inside it, for `_is_unreached`."""
     token = labels.set(tuple(map(_in_group, names)))
     try:
@@ -455,16 +461,16 @@ def _in_group(label: str) -> str:
     return digest(group_key.get(), label)[:16]
 
 
-async def _start(inputs: object) -> None:
+async def _group_marker(inputs: object) -> None:
     """Do nothing. `group()` runs this as a step, so that a replay can detect a change in `inputs`."""
 
 
-def tool_call_label(event: Literal["asked", "ran", "rejected"], run_step: int, call_id: str | None) -> str:
+def _tool_call_label(event: Literal["asked", "ran", "rejected"], run_step: int, call_id: str | None) -> str:
     """Return the label that says what happened to a tool call. Call ids are unique only in a run step."""
     return f"{event} {run_step} {call_id}"
 
 
-def check_before_step(context: TaskContext, parameters: object) -> list[str]:
+def _check_before_step(context: TaskContext, parameters: object) -> list[str]:
     """Compare an operation with the earlier attempts before it is replayed or run. Return its labels.
 
     Raises:
@@ -476,20 +482,20 @@ def check_before_step(context: TaskContext, parameters: object) -> list[str]:
         run_step = parameters.run_context.run_step - 1
         rejected = _rejected_calls(parameters.run_context)
         for call_id, name in rejected.items():
-            if _is_unreached(context, tool_call_label("ran", run_step, call_id)):
+            if _is_unreached(context, _tool_call_label("ran", run_step, call_id)):
                 difference = f"tool {name!r} ran in an earlier attempt, but the same call is now rejected"
                 _reject_change(context, difference)
-        return [tool_call_label("rejected", run_step, call_id) for call_id in rejected]
+        return [_tool_call_label("rejected", run_step, call_id) for call_id in rejected]
     if not isinstance(parameters, _ToolCall):
         return []
     call = parameters.ctx.run_step, parameters.ctx.tool_call_id
-    if not _is_unreached(context, tool_call_label("ran", *call)):
-        if _is_unreached(context, tool_call_label("asked", *call)):
+    if not _is_unreached(context, _tool_call_label("ran", *call)):
+        if _is_unreached(context, _tool_call_label("asked", *call)):
             raise ApprovalRequired
-        if _is_unreached(context, tool_call_label("rejected", *call)):
+        if _is_unreached(context, _tool_call_label("rejected", *call)):
             difference = f"a call of tool {parameters.name!r} was rejected in an earlier attempt"
             _reject_change(context, f"{difference}, but now passes")
-    return [tool_call_label("ran", *call)]
+    return [_tool_call_label("ran", *call)]
 
 
 def _rejected_calls(run: RunContext[Any]) -> dict[str, str]:

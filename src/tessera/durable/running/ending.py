@@ -1,6 +1,7 @@
 """Decide what follows a run of a task function, and record what its next run must know.
 
-The plan restores the history that the task would have had without its exception handlers.
+After a failure, that includes a plan of what `tessera retry --from-failure` must discard. The plan restores
+the history that the task would have had without its exception handlers.
 
 Why: docs/decisions/waits.md#a-retry-from-the-failure-follows-a-plan
 """
@@ -30,8 +31,19 @@ from tessera.durable.errors import (
     Suspended,
     TaskCrashed,
 )
-from tessera.durable.history import entries as events
-from tessera.durable.history.entries import CONTINUED, digest
+from tessera.durable.history.entries import (
+    CONTINUED,
+    Abandoned,
+    AttemptFailed,
+    CallEvent,
+    Continued,
+    Entry,
+    Event,
+    Expired,
+    Forked,
+    Raised,
+    digest,
+)
 from tessera.durable.history.log import STOP_PREFIX, History, Record
 from tessera.durable.inputs.display import both_values
 from tessera.durable.running.dispatch import Dispatcher
@@ -76,7 +88,7 @@ def note_error(execution: Execution, error: BaseException) -> None:
 
 def _is_crash(execution: Execution, error: BaseException) -> bool:
     """Return True if a clean-up has only passed `TaskCrashed` on, perhaps as another exception."""
-    chains = (unrecovered(each, execution.errors) for each in leaves(error))
+    chains = (_unrecovered(each, execution.errors) for each in leaves(error))
     return all(any(isinstance(each, TaskCrashed) for each in chain) for chain in chains)
 
 
@@ -206,7 +218,7 @@ def _direct_causes(error: BaseException) -> list[BaseException]:
     return [cause for each in leaves(error) for cause in (each, each.__cause__) if cause is not None]
 
 
-def _entries_behind(execution: Execution, error: BaseException) -> list[events.Entry]:
+def _entries_behind(execution: Execution, error: BaseException) -> list[Entry]:
     """Return the recorded failures that an exception, or its direct cause, stands for."""
     return execution.entries_of(_direct_causes(error))
 
@@ -243,9 +255,9 @@ def _let_failures_stand(execution: Execution) -> None:
         history.rely_on(execution.postponed)
 
 
-def _is_interruption(event: events.Event) -> bool:
+def _is_interruption(event: Event) -> bool:
     """Return True if a call was cancelled or has timed out, unless it waited for a person or a message."""
-    if not isinstance(event, events.Abandoned | events.Expired):
+    if not isinstance(event, Abandoned | Expired):
         return False
     return event.call.kind not in ("question", "message")
 
@@ -290,7 +302,7 @@ async def _fail(calls: Dispatcher, error: BaseException) -> tuple[Any, BaseExcep
         return None, error
     if isinstance(execution.error, TaskFailed) and (siblings := await _running_children(calls)):
         return await calls.waits.suspension(siblings, until_all=True), None
-    planner = RetryPlanner(execution, execution.error or error)
+    planner = _RetryPlanner(execution, execution.error or error)
     suspect = None if history.cancellation else planner.suspect()
     if history.results and not (
         execution.has_run_step or history.retryable_failures or isinstance(error, Failed)
@@ -306,7 +318,7 @@ async def _fail(calls: Dispatcher, error: BaseException) -> tuple[Any, BaseExcep
         await calls.waits.send(reset_failures=True)
         held.amend(failures=0)
     prefix = f"{SUSPECT_PREFIX}{held.lease.claimed_at}:{len(history.entries):09}:" if suspect else ""
-    history.append(events.AttemptFailed(), output=suspect, key=prefix + execution.journal.new_key())
+    history.append(AttemptFailed(), output=suspect, key=prefix + execution.journal.new_key())
     if history.cancellation is None:
         planner.save()
     return None, error
@@ -318,7 +330,7 @@ def _recorded_places(execution: Execution) -> tuple[tuple[BaseException, str], .
         (error, entry.output["place"])
         for error, entry in execution.errors.values()
         if entry.key in execution.journal.stored
-        and type(entry.event) is events.Raised
+        and type(entry.event) is Raised
         and isinstance(entry.output, dict)
         and "place" in entry.output
     )
@@ -356,9 +368,7 @@ def _unrelated_timeouts(execution: Execution, error: BaseException) -> int:
     is_timeout = any(isinstance(each, TimeoutError) for each in _direct_causes(error))
     if is_timeout or not _entries_behind(execution, error):
         return 0
-    ends = (
-        each for each in history.members(history.retryable_failures) if isinstance(each.event, events.Expired)
-    )
+    ends = (each for each in history.members(history.retryable_failures) if isinstance(each.event, Expired))
     return sum(each.bit for each in ends)
 
 
@@ -366,9 +376,7 @@ def _outdated_waits(execution: Execution) -> int:
     """Return the entries of the timeouts that are set, and of the sleeps that followed an open failure."""
     history = execution.history
     failed = sum(
-        each.bit
-        for each in history.members(history.retryable_failures)
-        if isinstance(each.event, events.Raised)
+        each.bit for each in history.members(history.retryable_failures) if isinstance(each.event, Raised)
     )
     timeouts = [each for each in history.inside("") if each.identity.kind == "timer" and each.end is None]
     sleeps = [each.record for each in execution.sleeps if each.record and each.seen & failed]
@@ -382,7 +390,7 @@ async def _continue(calls: Dispatcher, request: ContinueAsNew) -> None:
     if calls.waits.has_changes:
         await calls.waits.update()
     generation = history.generation + 1
-    event = events.Continued(digest(journal.scope, generation), generation, history.received)
+    event = Continued(digest(journal.scope, generation), generation, history.received)
     history.append(event, output=request.brief, key=f"{CONTINUED}{generation:012}")
 
 
@@ -401,7 +409,7 @@ async def _unused_budget_question(execution: Execution) -> Park | None:
     work = [each.name for each in history.members(history.results) if not each.name.startswith("enqueue ")]
     if not work or CALL_KIND in work:  # a team reports the costs of its agents
         return None
-    if any(isinstance(each.event, events.Forked) for each in history.entries):
+    if any(isinstance(each.event, Forked) for each in history.entries):
         return None  # the original of a copy has paid for the steps that it reuses
     with suppress(TesseraError):
         cost = await execution.held.link.store.workflow_cost(lease.task_id)
@@ -412,7 +420,7 @@ async def _unused_budget_question(execution: Execution) -> Park | None:
     return None
 
 
-class RetryPlanner:
+class _RetryPlanner:
     """Divides the calls of a failed run into those that stay, run again, or are discarded."""
 
     def __init__(self, execution: Execution, error: BaseException) -> None:
@@ -422,7 +430,7 @@ class RetryPlanner:
         self._reactions = dict(execution.reactions)
         last_handlers = {id(each.handling): each for each in self._reactions.values()}
         passing = {handled for handled, each in last_handlers.items() if each.is_passing}
-        errors = list(unrecovered(error, execution.errors, passing))
+        errors = list(_unrecovered(error, execution.errors, passing))
         self._errors = set(map(id, errors))
         self._failures = sum({entry.bit for entry in execution.entries_of(errors)})
         self._discarded: set[Record] = set()
@@ -496,7 +504,7 @@ class RetryPlanner:
         for record in self._discarded:
             candidates |= self._reactions[record].seen
         for entry in history.entries[self._failed_at + 1 :]:
-            if isinstance(entry.event, events.Abandoned):
+            if isinstance(entry.event, Abandoned):
                 candidates |= entry.bit
         retried = self._failures | (candidates & history.all_failures & ~self._relied)
         for entry in history.members(retried):
@@ -520,9 +528,9 @@ def _outcome(record: Record) -> int:
     return record.end.bit if record.end else 0
 
 
-def _inner_failures(history: History, entry: events.Entry) -> int:
+def _inner_failures(history: History, entry: Entry) -> int:
     """Return the failures with which the code inside a failed step ended. A replay does not reach them."""
-    assert isinstance(entry.event, events.CallEvent)
+    assert isinstance(entry.event, CallEvent)
     inner = history.inside(entry.event.call.key)
     last = inner[-1].end if inner else None
     if last is None or not last.bit & history.all_failures:
@@ -530,7 +538,7 @@ def _inner_failures(history: History, entry: events.Entry) -> int:
     return last.bit | _inner_failures(history, last)
 
 
-def unrecovered(
+def _unrecovered(
     error: BaseException, recorded: Container[int], passing: Collection[int] = ()
 ) -> Iterator[BaseException]:
     """Yield an exception and those that it replaced, but not one whose fallback raised it.

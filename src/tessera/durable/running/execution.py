@@ -18,9 +18,8 @@ from tessera.durable.costs.rate_limits import leaves
 from tessera.durable.costs.responses import ChargedResponses
 from tessera.durable.costs.usage import running_step
 from tessera.durable.errors import CodeChanged, EndOfHistory, OverBudget, Rerun, Skipped, Suspended, hide
-from tessera.durable.history import entries as events
 from tessera.durable.history.calls import Branch, Call, Reaction
-from tessera.durable.history.entries import CLEANING, Entry, digest
+from tessera.durable.history.entries import CLEANING, Emitted, Entry, Expired, Raised, digest
 from tessera.durable.history.journal import Journal
 from tessera.durable.history.log import History, Record, Remedy
 from tessera.durable.history.replay import OnChange, Replay
@@ -309,7 +308,7 @@ class Execution:
         history = self.history
         with history.lock:
             if chunk is not None and key not in history.streamed:
-                history.append(events.Emitted(key, self.stream_id(key)), name)
+                history.append(Emitted(key, self.stream_id(key)), name)
             if key in history.streamed and not self.policy.is_dry_run:
                 self.journal.stream.add(self.stream_id(key), name, chunk)
 
@@ -391,7 +390,7 @@ class Execution:
         self.errors[id(error)] = (error, entry)
         self.collected[entry] = error
         self.sharing.is_unordered |= len(self.labels) > 1  # a retry may withdraw it
-        if self.probe and isinstance(entry.event, events.Raised) and entry.event.call.kind == "step":
+        if self.probe and isinstance(entry.event, Raised) and entry.event.call.kind == "step":
             self.probe.before_raise(error)
         return error
 
@@ -417,7 +416,7 @@ class Execution:
     def is_exhausted(self, error: BaseException) -> bool:
         """Return True if `error` comes from a step that has used up its own retries."""
         entries = self.entries_of(leaves(error))
-        return any(isinstance(entry.event, events.Raised) and entry.event.is_final for entry in entries)
+        return any(isinstance(entry.event, Raised) and entry.event.is_final for entry in entries)
 
     def will_retry(self, error: BaseException) -> bool:
         """Return True if the task would get another attempt after `error`. Progress restores its attempts."""
@@ -441,7 +440,7 @@ class Execution:
         history = self.history
         if call.passing is None or history.cancellation or not (call.kind in EFFECTS or self.postponed):
             return
-        causes = events.Raised, events.Expired
+        causes = Raised, Expired
         failures = call.seen & history.retryable_failures
         has_cause = any(isinstance(entry.event, causes) for entry in history.members(failures))
         if has_cause and self.will_retry(call.passing):

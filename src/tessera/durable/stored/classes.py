@@ -4,9 +4,9 @@ A replay skips a step, and with it the imports inside the step. So stored data c
 of a module on the worker's path whose compiled code names the class. Scripts, `__main__` modules and
 the standard library are never imported.
 
-Modules move between releases, but a class keeps its name and stays in its *area*. The areas are the public
-packages, the store's models, the store's errors, and the rest of Tessera. They keep classes of the same name
-apart, such as `tessera.worker.Park` and `tessera.models.Park`.
+Tessera's own modules move between releases, but a class keeps its name and stays in its *area*. The areas are
+the public packages, the store's models, the store's errors, and the rest of Tessera. They keep classes of the
+same name apart, such as `tessera.worker.Park` and `tessera.models.Park`.
 
 Why: docs/decisions/replay.md#moved-classes
 """

@@ -3,7 +3,8 @@
 The application's own values must come back whole, whatever they are called. `is_from_library` tells the two
 apart by where a class is defined.
 
-This also keeps them out of a step's recorded result, exception and changes.
+A secret from the environment is represented by the name of its variable, so that it can rotate. This also
+keeps it out of a step's recorded result, exception and changes.
 """
 
 from __future__ import annotations

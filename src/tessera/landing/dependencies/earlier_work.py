@@ -3,8 +3,8 @@
 These commits come from the task's dependencies, its subtasks, an interrupted attempt, or a branch that was
 returned to the agent for changes.
 
-The user may reset or revert a commit at any time, so this is checked before the agent starts, and again
-before its work is merged.
+A lead's change is held back while its branch lacks the work of a change that it needs. The user may reset or
+revert a commit at any time, so this is checked before the agent starts, and again before its work is merged.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Read a change from git, and apply the gates to it.
 
 The gates are rules that find what needs a person's approval, such as a removed test, a weakened check or a
-secret. The rules are pure functions in the other modules of this package. `Inspection` gives them the files
-that they need, and builds the mixtures of old and new files on which `experiments` runs the check.
+secret. The rules are pure functions, here and in the other modules of this package. `Inspection` gives them
+the files that they need, and builds the mixtures of old and new files on which `experiments` runs the check.
 """
 
 from __future__ import annotations
@@ -265,9 +265,9 @@ class Inspection:
         ignore_files = [path for path in self._files(merged) if path.rpartition("/")[2] == ".gitignore"]
         old_rules = {path: self.text(tip, path) for path in ignore_files}
         new_rules = {path: self.text(merged, path) for path in ignore_files}
-        found = ignored_as_directories(self._git, new_links, old_rules)
+        found = _ignored_as_directories(self._git, new_links, old_rules)
         if new_rules != old_rules:
-            found |= ignored_as_directories(self._git, new_links, new_rules)
+            found |= _ignored_as_directories(self._git, new_links, new_rules)
         return found
 
     def _findings_since(
@@ -329,7 +329,7 @@ def find_secrets(changes: Sequence[Change], redactor: Redactor) -> Iterator[Find
                 yield Finding(Rule.SECRET, path, evidence=value)
 
 
-def ignored_as_directories(git: Git, added: Collection[str], rules: Mapping[str, str]) -> set[str]:
+def _ignored_as_directories(git: Git, added: Collection[str], rules: Mapping[str, str]) -> set[str]:
     """Return those of the paths `added` that git would ignore if they were directories, but not as they are.
 
     `rules` has the text of each `.gitignore` by its path. The user's private rules apply too.

@@ -12,9 +12,8 @@ from typing import Final
 
 from tessera.changes.stored import BRANCH_PREFIX
 from tessera.core.timestamps import instant_us
-from tessera.landing.issues import issue_tasks as text
 from tessera.landing.issues import relay, status_comment
-from tessera.landing.issues.issue_tasks import IssueTasks
+from tessera.landing.issues.issue_tasks import ADOPT, IssueTasks, read_text
 from tessera.landing.lifecycle import origin, pull_request_state, team_tasks
 from tessera.landing.pull_requests import texts
 from tessera.library import Tessera
@@ -23,7 +22,7 @@ from tessera.repository.forges.model import Comment, Forge, ForgeNotFound, Issue
 DEPENDENCIES_MAX: Final = 100
 _UNTRUSTED: Final = (
     "Agents only read text from people who may push to this repository. To start a task, one of them must"
-    f" describe it in a comment that begins with `{text.ADOPT}`."
+    f" describe it in a comment that begins with `{ADOPT}`."
 )
 _OTHER_TEAM_KEY: Final = "elsewhere"
 
@@ -63,7 +62,7 @@ class Admission:
         comments = self.forge.comments(issue.number)
         if self.others and (why := self.others.hold(issue.number, comments, self.ended.get(issue.number))):
             return Decision(status_comment.Report(why), is_foreign=True)
-        described = text.read_text(self.forge, issue, comments)
+        described = read_text(self.forge, issue, comments)
         if described is None:
             return Decision(status_comment.Report(_UNTRUSTED))
         local, foreign = self._open_dependencies(issue.number, described.depends_on)

@@ -1,4 +1,7 @@
-"""Create, find and cancel the tasks that belong to a repository's issues."""
+"""Create, find and cancel the tasks that belong to a repository's issues.
+
+A task's text is built from its issue and the comments, using only what trusted accounts wrote.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +44,10 @@ _DEPENDENCIES: Final = re.compile(
 
 
 class IssueTasks:
-    """Creates, finds and cancels the tasks of one repository's issues."""
+    """Creates, finds and cancels the tasks of one repository's issues.
+
+    A task's text is built from its issue and the comments, using only what trusted accounts wrote.
+    """
 
     def __init__(self, store: Tessera, queue: str, repository: str, worker: str) -> None:
         self._store = store

@@ -1,5 +1,8 @@
 """Pass what trusted accounts write on an issue to the agents that work on its task.
 
+If comments arrive after an agent's run, `UnreadComments` gets an agent to read them, or says on the issue
+that none will.
+
 Why: docs/decisions/coding-agents.md#a-comment-is-a-message
 """
 

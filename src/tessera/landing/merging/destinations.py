@@ -1,7 +1,7 @@
 """Move the target branch to commits that passed the check, and notice when others have moved it.
 
-After a crash, git history cannot show whether Tessera made a merge commit, or which check command passed. The
-saved record supplies both facts.
+Each move, called an *advance*, is recorded just before it happens. After a crash, git history cannot show
+whether Tessera made a merge commit, or which check command passed. The record supplies both facts.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ REMOTE_POLL_SECONDS: Final = 20.0
 QUIET_SECONDS_MAX: Final = 60.0
 WAKE_SECONDS: Final = 0.2
 FILES_BYTES_MAX: Final = 2_000  # as JSON, so that they fit into the checkpoint beside a review
-_KEY: Final = "advance"
+_ADVANCE_KEY: Final = "advance"
 
 
 @dataclass(frozen=True)
@@ -413,12 +413,12 @@ def save_advance(context: Context, advance: Advance) -> None:
     task's lease is lost.
     """
     with suppress(StaleLease):
-        checkpoint.save(context, _KEY, advance)
+        checkpoint.save(context, _ADVANCE_KEY, advance)
 
 
 def read_advance(context: Context) -> Advance | None:
     """Return the record that this merge task last saved before moving the target branch, or None."""
-    return msgspec.convert(checkpoint.read(context, _KEY), Advance | None)
+    return msgspec.convert(checkpoint.read(context, _ADVANCE_KEY), Advance | None)
 
 
 def announce_move(context: Context, commit: str) -> bool:

@@ -4,7 +4,8 @@ Each waiting branch has its own thread. One thread at a time merges and checks a
 other threads wait for their results. The queue is kept only in memory: after a crash, the target branch's
 history shows what was merged.
 
-Such files merge without a conflict, but the migration tool then refuses them, or applies them in any order.
+A change is sent back if another has taken the number of a migration that it adds. Such files merge without a
+conflict, but the migration tool then refuses them, or applies them in any order.
 
 Why: docs/decisions/coding-agents.md#the-merge-queue
 """
@@ -333,7 +334,7 @@ class MergeQueue:
         merged = self._merged[tip, work.commit]
         if not candidate.task.children and not git.changed_files(tip, merged):
             return Redundant()
-        if clash := migration_clash(git, candidate, tip, merged):
+        if clash := _migration_clash(git, candidate, tip, merged):
             return clash
         held = gating.hold_at_gates(self._repository, candidate, tip, merged)
         return held or hold_git_programs(self._repository, candidate, tip, merged) or merged
@@ -546,18 +547,20 @@ def _any_withdrawn(group: Sequence[Candidate]) -> bool:
     return any(candidate.is_withdrawn for candidate in group)
 
 
-def migration_clash(git: Git, candidate: Candidate, tip: str, merged: str) -> NeedsChanges | None:
+def _migration_clash(git: Git, candidate: Candidate, tip: str, merged: str) -> NeedsChanges | None:
     """Return the request to renumber, if merging `candidate` onto `tip` gives two migrations one position.
 
     Only migrations that the change's author has not seen count, so a deliberate duplicate goes back once.
     """
-    own = dict(_added(git, tip, merged))
+    own = dict(_added_migrations(git, tip, merged))
     if not own:
         return None
     start = git.text("merge-base", tip, candidate.work.commit, exit_codes=(0, 1))
     seen = trees.files(git, candidate.work.commit)
     others = (
-        {position: path for path, position in _added(git, start, tip) if path not in seen} if start else {}
+        {position: path for path, position in _added_migrations(git, start, tip) if path not in seen}
+        if start
+        else {}
     )
     pairs = [f"- {path}, like {others[position]}" for path, position in own.items() if position in others]
     if not pairs:
@@ -570,7 +573,7 @@ def migration_clash(git: Git, candidate: Candidate, tip: str, merged: str) -> Ne
     return NeedsChanges(why.encode(errors="replace").decode(), Cause.CONFLICT)
 
 
-def _added(git: Git, before: str, after: str) -> Iterator[tuple[str, _Position]]:
+def _added_migrations(git: Git, before: str, after: str) -> Iterator[tuple[str, _Position]]:
     """Yield the migrations that are new in `after`, each with its position."""
     added = (path for path, (old, _) in trees.differences(git, before, after).items() if not old)
     for path in filter(_MIGRATION.search, added):

@@ -1,7 +1,7 @@
 """Observe the feedback on a pull request, and pass it on to an agent or a person.
 
-Such a failure is not the agent's fault, so the pull request waits instead of being sent back. Once the target
-branch is repaired, it is merged into the pull request, which makes CI run again.
+A CI job that also fails on the target branch is not the agent's fault, so the pull request waits instead of
+being sent back. Once the target branch is repaired, it is merged into the pull request, and CI runs again.
 
 Why: docs/decisions/coding-agents.md#a-failing-target-is-not-the-agents-fault
 """
@@ -66,7 +66,7 @@ class Round:
         self._activity = activity
         self._pull_request = activity.pull_request
         self._suffix = f":{activity.pull_request.head[:12]}"  # of the keys that apply to one commit
-        self._jobs = target_jobs(visit, activity)
+        self._jobs = _target_jobs(visit, activity)
         self._feedback = visit.feedback_in(activity)
         self._messages = visit.read_issue()
         approvals = approving_reviews(visit.forge, activity.reviews, activity.pull_request.head)
@@ -169,8 +169,8 @@ class Round:
         merges = visit.services.rules.merge and all(each.is_waivable for each in problems)
         accepts = "have it merged nevertheless" if merges else "leave it as it is"
         notice = (
-            f"This pull request {situation}\n\nFix, merge or close it. Or reply `{COMMAND_PREFIX} {RETRY}` to give it"
-            f" to the agent, or `{COMMAND_PREFIX} {ACCEPT}` to {accepts}."
+            f"This pull request {situation}\n\nFix, merge or close it. Or reply `{COMMAND_PREFIX} {RETRY}`"
+            f" to give it to the agent, or `{COMMAND_PREFIX} {ACCEPT}` to {accepts}."
         )
         count = min(self._comment_count, NOTICES_MAX)
         oldest = "".join(self._unread[:1])  # distinguishes new comments from waived ones
@@ -271,7 +271,7 @@ class Round:
         return f", and the agent has had {self._rounds} round{'' if self._rounds == 1 else 's'}, the limit"
 
 
-def target_jobs(visit: Visit, activity: Activity) -> ci.Jobs:
+def _target_jobs(visit: Visit, activity: Activity) -> ci.Jobs:
     """Return a pull request's CI jobs, together with the target's results for those that have failed.
 
     If a job fails on both, explain in a comment why the pull request waits.

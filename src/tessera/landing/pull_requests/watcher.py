@@ -341,7 +341,8 @@ class StoppedTasks:
         work = current.unlanded_work() | {"pull_request": msgspec.to_builtins(record), "summary": summary}
         current.start_next(Cause.RESUMED, f"A person has {event} {pull_request.url}. Change nothing.", work)
         self._say(
-            f"continuing: {entry.task.last.title.removeprefix(team_tasks.TITLE_PREFIX)}: {record.url} was {event}"
+            f"continuing: {entry.task.last.title.removeprefix(team_tasks.TITLE_PREFIX)}:"
+            f" {record.url} was {event}"
         )
 
 

@@ -1,5 +1,6 @@
 """Prepare what reviewers see: a trial merge of the branch, its task, and what earlier reviews have said.
 
+`Reviewer` is the interface through which the review stage passes this to a reviewer agent.
 `tessera.team.agents.reviewer` implements it.
 """
 

@@ -2,6 +2,7 @@
 
 The latest results are kept in the state directory, so that the same files are not checked again.
 
+`Observation` learns the results of single tests without changing the command, however it starts its runner.
 Variables make every Python and Node process load a file from `observers/`. In a test runner, that records
 each result, and removes the variables before any test sees them. Other runners supply JUnit files.
 

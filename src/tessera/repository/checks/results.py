@@ -24,7 +24,7 @@ from tessera.worker.program import CANNOT_RUN
 
 NAMES_SHOWN_MAX: Final = 10
 NAME_CHARS_MAX: Final = 200
-_FILE: Final = "known-failures.json"  # in the state directory
+_KNOWN_FAILURES_FILE: Final = "known-failures.json"  # in the state directory
 
 
 class Status(StrEnum):
@@ -244,7 +244,7 @@ class KnownFailures(Struct, frozen=True):
 
 def read_known_failures(state: Path) -> KnownFailures:
     """Return what is stored in the state directory `state`."""
-    return lenient.read(state / _FILE, KnownFailures) or KnownFailures()
+    return lenient.read(state / _KNOWN_FAILURES_FILE, KnownFailures) or KnownFailures()
 
 
 def known_failing_tests(state: Path, target: str) -> tuple[str, ...]:
@@ -254,18 +254,18 @@ def known_failing_tests(state: Path, target: str) -> tuple[str, ...]:
 
 def record_failures(state: Path, target: str, names: Sequence[str]) -> None:
     """Store the tests that fail on `target`."""
-    with locked(state / f"{_FILE}.lock"):
+    with locked(state / f"{_KNOWN_FAILURES_FILE}.lock"):
         known = read_known_failures(state)
         if known.failing.get(target, ()) != tuple(names):
-            _write(state, KnownFailures(known.failing | {target: tuple(names)}, known.agreed))
+            _write_known_failures(state, KnownFailures(known.failing | {target: tuple(names)}, known.agreed))
 
 
 def accept_failures(state: Path, names: Iterable[str]) -> None:
     """Store that changes may land while these tests fail on their target branch too."""
-    with locked(state / f"{_FILE}.lock"):
+    with locked(state / f"{_KNOWN_FAILURES_FILE}.lock"):
         known = read_known_failures(state)
-        _write(state, KnownFailures(known.failing, known.agreed.union(names)))
+        _write_known_failures(state, KnownFailures(known.failing, known.agreed.union(names)))
 
 
-def _write(state: Path, known: KnownFailures) -> None:
-    write_atomically(state / _FILE, msgspec.json.encode(known))
+def _write_known_failures(state: Path, known: KnownFailures) -> None:
+    write_atomically(state / _KNOWN_FAILURES_FILE, msgspec.json.encode(known))

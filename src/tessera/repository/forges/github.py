@@ -1,8 +1,4 @@
-"""The adapter for GitHub and GitHub Enterprise. It uses GraphQL only for what the REST API lacks.
-
-No single list is complete. Check runs omit workflows that are queued or invalid, and jobs that wait for other
-jobs. Workflow runs omit other CI services. Fine-grained tokens cannot read check runs at all.
-"""
+"""The adapter for GitHub and GitHub Enterprise. It uses GraphQL only for what the REST API lacks."""
 
 from __future__ import annotations
 
@@ -477,7 +473,11 @@ class _Annotation(Struct):
 
 
 class Checks:
-    """Reads the CI results of one repository."""
+    """Reads the CI results of one repository.
+
+    No single list is complete. Check runs omit workflows that are queued or invalid, and jobs that wait for
+    other jobs. Workflow runs omit other CI services. Fine-grained tokens cannot read check runs at all.
+    """
 
     def __init__(self, client: Client, path: str) -> None:
         self._client = client
@@ -489,7 +489,7 @@ class Checks:
         # Workflows are read first, so that a finished one is never combined with an earlier list of jobs.
         workflows = self._workflow_runs({"head_sha": commit})
         check_runs = self._check_runs(commit)
-        checks = [check for run in _current(workflows) for check in self._of_workflow(run, check_runs)]
+        checks = [check for run in _current_runs(workflows) for check in self._of_workflow(run, check_runs)]
         checks += _outside_workflows(check_runs, workflows, checks)
         path = f"{self._path}/commits/{commit}/status"
         return checks + rest.latest_statuses(self._client.items(path, documents.Status, key="statuses"))
@@ -534,7 +534,7 @@ class Checks:
         return replace(check, state="not started", summary=reason or _NO_STEPS)
 
 
-def _current(runs: list[_WorkflowRun]) -> list[_WorkflowRun]:
+def _current_runs(runs: list[_WorkflowRun]) -> list[_WorkflowRun]:
     """Return the runs that no later run has superseded. `runs` must be sorted oldest first.
 
     A run supersedes those of its workflow that have the same event or were cancelled. A skipped run, as

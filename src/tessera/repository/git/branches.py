@@ -1,7 +1,8 @@
 """Manage task branches, which start in the private clone and are later copied to the user's repo.
 
-A live session reuses its worktree, and a setup command may use git too. Only what appears after
-`record_side_work_start` is therefore attributed to an attempt.
+*Side work* is what an agent leaves on another branch or in the stash. It would end with the worktree, so it
+is saved on a task branch. A live session reuses its worktree, and a setup command may use git too. Only what
+appears after `record_side_work_start` is therefore attributed to an attempt.
 """
 
 from __future__ import annotations

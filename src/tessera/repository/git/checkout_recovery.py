@@ -76,7 +76,7 @@ def hold_locks(worktrees: Worktrees, runtime: Runtime, other_locks: Iterable[Pat
     pids = psutil.pids()
     _require_no_writer(worktrees, pids)
     for lock in (*locks_in(worktrees), *other_locks):
-        if lock.exists() and not is_own_lock(lock):
+        if lock.exists() and not _is_own_lock(lock):
             raise _taken(lock)
     _require_no_writer(worktrees, {*psutil.pids()} - {*pids})  # these started during the first search
     with ExitStack() as locks:
@@ -116,7 +116,7 @@ def retry_while_busy(attempt: Callable[[], T], runtime: Runtime) -> T:
     )
 
 
-def is_own_lock(lock: Path) -> bool:
+def _is_own_lock(lock: Path) -> bool:
     """Return True if an update has created the file `lock`. While none runs, that update was killed."""
     try:
         return lock.stat().st_size == len(_MARK) and lock.read_bytes() == _MARK
@@ -126,7 +126,7 @@ def is_own_lock(lock: Path) -> bool:
 
 @contextmanager
 def _locked(lock: Path) -> Iterator[None]:
-    if is_own_lock(lock):  # it keeps the user from committing a partial update, until that is undone
+    if _is_own_lock(lock):  # it keeps the user from committing a partial update, until that is undone
         yield
         return
     try:
@@ -240,7 +240,7 @@ def _recover(
             git_dir = None if update.git_dir is None else (checkout.common_dir / update.git_dir).resolve()
             _resume(checkout, update, worktrees.get(git_dir) if git_dir else None, runtime, answered)
     finally:
-        for lock in filter(is_own_lock, locks_in(worktrees)):
+        for lock in filter(_is_own_lock, locks_in(worktrees)):
             lock.unlink()
 
 
@@ -257,7 +257,7 @@ def _resume(
 
     guarded = {files.git_dir: files.root} if files else {}
     if not update.problem:  # a power cut can erase the mark by which Tessera knows its own locks
-        stale_locks.remove(filterfalse(is_own_lock, locks_in(guarded)), checkout.directories())
+        stale_locks.remove(filterfalse(_is_own_lock, locks_in(guarded)), checkout.directories())
     try:
         retry_while_busy(attempt, runtime)
     except (Busy, OSError) as error:

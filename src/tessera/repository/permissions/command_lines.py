@@ -3,9 +3,9 @@
 A command that no rule matches is still allowed if it is a common one, such as `cat` or `rm`, and touches only
 files that the agent may use. Only the commands and options listed in this module are recognized.
 
-The tree-sitter parser is made for editors, so it tolerates errors and sometimes disagrees with real shells.
-For example, it skips carriage returns. This module therefore accepts only syntax that sh, bash and zsh all
-read the same way.
+A line is split into simple commands with tree-sitter. That parser is made for editors, so it tolerates errors
+and sometimes disagrees with real shells. For example, it skips carriage returns. This module therefore
+accepts only syntax that sh, bash and zsh all read the same way.
 """
 
 from __future__ import annotations
@@ -105,7 +105,7 @@ class CommandLine:
     def is_allowed(self, line: str, directory: str) -> bool:
         """Return True if the shell command `line`, run in `directory`, needs no approval."""
         try:
-            parts = parse_command_line(line)
+            parts = _parse_command_line(line)
         except Unsupported:
             return False
         self._directories = {resolve(self._worktree, directory)}
@@ -206,6 +206,9 @@ def _files_of_command(words: Sequence[str]) -> Files | None:
     return Files(operands, writes=name in _WRITERS)
 
 
+# Parsing
+
+
 class Unsupported(Exception):
     """The command line uses shell syntax that cannot be checked safely, such as `$VAR` or a loop."""
 
@@ -237,7 +240,7 @@ class Redirection(Struct, frozen=True):
     writes: bool
 
 
-def parse_command_line(line: str) -> list[Command | Redirection]:
+def _parse_command_line(line: str) -> list[Command | Redirection]:
     """Return a shell command line's commands and redirections in order, or raise `Unsupported`."""
     if not line.replace("\n", "").replace("\t", "").isprintable():
         raise Unsupported

@@ -7,7 +7,8 @@ An editable install (`pip install -e`) also points at the checkout. Tests in a w
 checkout's code, so they would pass even if the branch were broken. To prevent that, the worktree's source
 directories are put first on `PYTHONPATH`.
 
-A cache persists after the worktrees are removed.
+Variables also name the *caches*: directories, such as a build cache, that all worktrees of a repository
+share. A cache persists after the worktrees are removed.
 """
 
 from __future__ import annotations
@@ -146,12 +147,14 @@ def _import_paths(packages: Path) -> Iterator[Path]:
 
 def cache_variables(state: Path, names: Iterable[str]) -> dict[str, str]:
     """Return a `TESSERA_CACHE_NAME` environment variable for each cache, set to the cache's path."""
-    return {f"TESSERA_CACHE_{name.upper().replace('-', '_')}": str(_path(state, name)) for name in names}
+    return {
+        f"TESSERA_CACHE_{name.upper().replace('-', '_')}": str(_cache_path(state, name)) for name in names
+    }
 
 
 def cache_directories(state: Path, names: Iterable[str]) -> list[Path]:
     """Return the paths of the shared build caches in `names`, under the state directory `state`."""
-    return [_path(state, name) for name in names]
+    return [_cache_path(state, name) for name in names]
 
 
 def link_caches(state: Path, caches: Mapping[str, str], worktree: Path) -> list[str]:
@@ -162,7 +165,7 @@ def link_caches(state: Path, caches: Mapping[str, str], worktree: Path) -> list[
     """
     linked = []
     for name, relative in caches.items():
-        cache = _path(state, name)
+        cache = _cache_path(state, name)
         cache.mkdir(parents=True, exist_ok=True)
         if relative and untrusted_files.make_parents(worktree, relative):
             with untrusted_files.parent_of(worktree, relative) as (directory, link):
@@ -174,5 +177,5 @@ def link_caches(state: Path, caches: Mapping[str, str], worktree: Path) -> list[
     return linked
 
 
-def _path(state: Path, name: str) -> Path:
+def _cache_path(state: Path, name: str) -> Path:
     return state / "caches" / name

@@ -1,8 +1,8 @@
 """Start processes in a worktree. Agents, checks, hooks and setup commands all start here.
 
-Each port lease is a file in the worktree's git directory, so it disappears with the worktree even after a
-crash. To find the ports that other repositories have leased, Tessera keeps a symbolic link to every lease
-file in one shared directory.
+Each worktree leases a block of TCP ports, so that concurrent servers and tests do not collide. The lease is a
+file in the worktree's git directory, so it disappears with the worktree even after a crash. To find the ports
+that other repositories have leased, Tessera keeps a symbolic link to every lease file in one directory.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ NO_VARIABLES: Final[Mapping[str, str]] = MappingProxyType({})
 # Above the default ports of most servers, and below the ports that systems assign to outgoing connections.
 PORTS: Final = range(20_000, 32_768)
 _EPHEMERAL_RANGE: Final = Path("/proc/sys/net/ipv4/ip_local_port_range")
-_LEASE: Final = "tessera-ports"
+_PORT_LEASE: Final = "tessera-ports"
 _ADDRESSES: Final = (
     (socket.AF_INET, "127.0.0.1"),
     (socket.AF_INET6, "::1"),
@@ -100,7 +100,7 @@ class Launcher:
         settings = self._settings
         inherited = environment.inherited(self._repository.root, path, has_setup=bool(settings.commands))
         inherited = self.without_tokens(inherited)
-        env = self._inherit(inherited) | strays.marks(path) | port_variables(self.worktree)
+        env = self._inherit(inherited) | strays.marks(path) | _port_variables(self.worktree)
         env |= environment.cache_variables(self._repository.clone.state, settings.caches)
         for name, value in settings.env.items():
             env[name] = environment.expand(value, {**inherited, **env, **extra})
@@ -299,12 +299,15 @@ def _tail(output: IO[bytes]) -> str:
     return excerpt(text, transcript.current().redactor.spans(text), len(margin), len(text)).strip()
 
 
+# Ports
+
+
 def lease_ports(worktree: Worktree, count: int) -> None:
     """Reserve `count` consecutive free TCP ports for a worktree. Raise `OSError` on failure.
 
     Do nothing if the worktree already has exactly that many ports reserved.
     """
-    if len(_read(worktree.git_dir / _LEASE)) == count:
+    if len(_read_port_range(worktree.git_dir / _PORT_LEASE)) == count:
         return
     release_ports(worktree)
     if count == 0:
@@ -313,23 +316,23 @@ def lease_ports(worktree: Worktree, count: int) -> None:
     directory.mkdir(parents=True, exist_ok=True)
     with locked(directory.with_suffix(".lock")):
         block = _free_block(count, _leased(directory), seed=zlib.crc32(bytes(worktree.path)))
-        (directory / str(block.start)).symlink_to(worktree.git_dir / _LEASE)
-        write_atomically(worktree.git_dir / _LEASE, b"%d %d" % (block.start, block.stop), sync=False)
+        (directory / str(block.start)).symlink_to(worktree.git_dir / _PORT_LEASE)
+        write_atomically(worktree.git_dir / _PORT_LEASE, b"%d %d" % (block.start, block.stop), sync=False)
 
 
 def release_ports(worktree: Worktree) -> None:
     """Free the TCP ports that are reserved for a worktree, if any."""
-    (worktree.git_dir / _LEASE).unlink(missing_ok=True)
+    (worktree.git_dir / _PORT_LEASE).unlink(missing_ok=True)
 
 
-def port_variables(worktree: Worktree) -> dict[str, str]:
+def _port_variables(worktree: Worktree) -> dict[str, str]:
     """Return `TESSERA_PORT_COUNT`, and each port as `TESSERA_PORT_0`, `TESSERA_PORT_1` and so on."""
-    block = _read(worktree.git_dir / _LEASE)
+    block = _read_port_range(worktree.git_dir / _PORT_LEASE)
     env = {f"TESSERA_PORT_{index}": str(port) for index, port in enumerate(block)}
     return env | {"TESSERA_PORT_COUNT": str(len(block))}
 
 
-def _read(file: Path) -> range:
+def _read_port_range(file: Path) -> range:
     try:
         start, stop = map(int, file.read_text().split())
     except (OSError, ValueError):
@@ -344,7 +347,7 @@ def _leased(directory: Path) -> set[int]:
     """
     ports: set[int] = set()
     for link in directory.iterdir():
-        block = _read(link)
+        block = _read_port_range(link)
         if block and link.name == str(block.start):
             ports.update(block)
         else:
@@ -376,7 +379,7 @@ def _usable_ports() -> range:
 
     If that would leave less than a quarter of `PORTS`, return all of `PORTS`.
     """
-    below = range(PORTS.start, min(PORTS.stop, _read(_EPHEMERAL_RANGE).start))
+    below = range(PORTS.start, min(PORTS.stop, _read_port_range(_EPHEMERAL_RANGE).start))
     return below if len(below) >= len(PORTS) // 4 else PORTS
 
 

@@ -29,9 +29,19 @@ from typing import Final
 import psutil
 
 from tessera.repository.permissions.hosts import LOCALHOST, AllowList, Endpoint
-from tessera.repository.sandbox import proxy as connections
 from tessera.repository.sandbox.backend import PYTHON
-from tessera.repository.sandbox.proxy import USER, Blocked, Proxy, Resolver, Streams
+from tessera.repository.sandbox.proxy import (
+    USER,
+    Blocked,
+    Names,
+    Proxy,
+    Resolver,
+    Server,
+    Streams,
+    connect,
+    resolve,
+    splice,
+)
 
 # Above the ports that Linux assigns by default, so it is unlikely to be a port that must be forwarded.
 PROXY: Final = Endpoint("127.0.0.1", 61_080)
@@ -81,9 +91,7 @@ class Route:
 class Networks:
     """Manages a restricted network namespace and an HTTP proxy for each worktree. Thread-safe."""
 
-    def __init__(
-        self, bwrap: str, say: Callable[[str], object], resolver: Resolver = connections.resolve
-    ) -> None:
+    def __init__(self, bwrap: str, say: Callable[[str], object], resolver: Resolver = resolve) -> None:
         """Create the manager. `say` is called, from another thread, once for each blocked host."""
         self._bwrap = bwrap
         self._nsenter = os.path.abspath(shutil.which("nsenter") or "/usr/bin/nsenter")
@@ -149,7 +157,7 @@ class LoopbackProxies:
 
     def __init__(self, say: Callable[[str], object]) -> None:
         self._report = _Reporter(say)
-        self._proxies: dict[Path, tuple[connections.Server, Proxy, int]] = {}
+        self._proxies: dict[Path, tuple[Server, Proxy, int]] = {}
         self._lock = threading.Lock()
 
     def route(self, directory: Path, entries: Collection[str]) -> tuple[dict[str, str], list[int]]:
@@ -162,10 +170,8 @@ class LoopbackProxies:
                 self._proxies.pop(removed)[0].close()  # another worker finished that worktree's task
             if directory not in self._proxies:
                 listener = socket.create_server((PROXY.host, 0))
-                server = connections.Server()
-                proxy = Proxy(
-                    functools.partial(self._report, directory), dict(os.environ), connections.resolve
-                )
+                server = Server()
+                proxy = Proxy(functools.partial(self._report, directory), dict(os.environ), resolve)
                 self._proxies[directory] = server, proxy, listener.getsockname()[1]
                 server.serve(listener, proxy.handle)
             _, proxy, port = self._proxies[directory]
@@ -222,7 +228,7 @@ class _Network:
         self.proxy = proxy
         self.refused = RefusedPorts(watchers)
         self._namespace = namespace
-        self._server = connections.Server()
+        self._server = Server()
         for watcher in watchers:
             self._server.watch(watcher, self.refused.read)
         self._listening: set[Endpoint] = set()
@@ -308,9 +314,9 @@ def _forwarded(endpoint: Endpoint, allowed: AllowList) -> Endpoint:
 
 
 async def _forward(target: Endpoint, allowed: AllowList, client: Streams) -> None:
-    server = await connections.connect(target, allowed, connections.Names())
+    server = await connect(target, allowed, Names())
     try:
-        await connections.splice(client, server)
+        await splice(client, server)
     finally:
         server[1].transport.abort()
 

@@ -140,7 +140,7 @@ class Proxy:
                 if not allowed.allows(target):
                     raise Blocked(target)
                 scheme = "https" if is_tunnel and target.port != hosts.DEFAULT_PORTS["http"] else "http"
-                upstream = upstream_for(target, scheme, self._env)
+                upstream = _upstream_for(target, scheme, self._env)
                 remote = await (upstream.connect() if upstream else connect(target, allowed, self._names))
                 cleanup.callback(remote[1].transport.abort)
                 server = _Peer(remote, h11.CLIENT)
@@ -294,6 +294,9 @@ async def _linger(streams: Streams) -> None:
             pass
 
 
+# Connecting to a destination
+
+
 class Blocked(Exception):
     """A destination is not on the sandbox's allow list. The message tells the user what to add."""
 
@@ -360,7 +363,7 @@ class Names:
             lookup.get_loop().call_later(LOOKUP_KEPT_SECONDS, self._lookups.pop, name)
 
 
-def upstream_for(target: Endpoint, scheme: str, env: Mapping[str, str]) -> Upstream | None:
+def _upstream_for(target: Endpoint, scheme: str, env: Mapping[str, str]) -> Upstream | None:
     """Return the proxy that the variables in `env` select for a destination, or None to connect directly.
 
     Raise `OSError` if the proxy is unusable. The message omits its URL, which may contain a password.
@@ -450,6 +453,9 @@ def _alternate_families(addresses: Sequence[Address]) -> list[Address]:
     preferred = [address for address in addresses if address.version == addresses[0].version]
     others = [address for address in addresses if address.version != addresses[0].version]
     return [each for pair in itertools.zip_longest(preferred, others) for each in pair if each is not None]
+
+
+# Accepting connections and copying their bytes
 
 
 class Server:

@@ -94,7 +94,7 @@ class Reuse:
             run("install")
             run("setup")
             return
-        before = untracked(worktree)
+        before = _untracked(worktree)
         modified = _modified(worktree)
         run("install")
         made = None
@@ -268,7 +268,7 @@ class Installation(msgspec.Struct):
     @classmethod
     def of(cls, worktree: Worktree, before: set[str], key: str, owner: Owner) -> Installation:
         """Record what a worktree has gained since `untracked` returned `before`."""
-        new = untracked(worktree, before) - before
+        new = _untracked(worktree, before) - before
         kept = sorted(name for name in new if _is_dependencies(worktree, name))
         expected = [glob.escape(name.partition("/")[2]) for name in new.difference(kept)]
         omitted: set[bytes] = set()
@@ -349,7 +349,7 @@ def _places_of(worktree: Worktree) -> dict[str, str]:
     return {_FILES: str(worktree.path), _HOME: str(worktree.private / "home")}
 
 
-def untracked(worktree: Worktree, known: set[str] | None = None) -> set[str]:
+def _untracked(worktree: Worktree, known: set[str] | None = None) -> set[str]:
     """Return what a worktree and its home directory have besides the committed files.
 
     In the home directory, only `known` directories are entered. Default: all.

@@ -1,6 +1,7 @@
-"""Recognize the files that describe a project's build and its dependencies, and hash those that an installation reads.
+"""Read manifests: the files that describe a project's build and its dependencies.
 
-An installation is reused only in a worktree that has the same key.
+The manifests, lock files and settings that `[workspace] install` reads give its cache key. An installation is
+reused only in a worktree that has the same key.
 """
 
 from __future__ import annotations

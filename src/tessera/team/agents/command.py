@@ -30,8 +30,11 @@ from tessera.team.agents import prompts
 from tessera.team.agents.agent_tools import ToolSocket
 from tessera.team.agents.daily_budget import Share
 from tessera.team.agents.handler import Settings, TaskHandler
-from tessera.team.agents.launching import program_access
-from tessera.team.agents.launching.program_access import program_access
+from tessera.team.agents.launching.program_access import (
+    locate_programs,
+    locate_programs_in_shell,
+    program_access,
+)
 from tessera.team.agents.permissions import Approvals
 from tessera.team.agents.turn_ending import Ending
 from tessera.worker import Context, Failed, Park, Release
@@ -111,13 +114,11 @@ class ShellCommandHandler(TaskHandler):
     def _command_in(self, worktree: Worktree) -> tuple[tuple[str, ...], Access]:
         """Return the agent's command line, and the sandbox access needed to read its program files."""
         if not self._settings.spec.argv:
-            line, access = program_access.locate_programs_in_shell(
-                self._block.runs, self._workspaces, worktree
-            )
+            line, access = locate_programs_in_shell(self._block.runs, self._workspaces, worktree)
             return ("/bin/sh", "-c", line), access
         program, *args = self._settings.spec.argv
         program = os.path.abspath(program) if os.sep in program else program
-        argv, access = program_access.locate_programs((program, *args), self._workspaces, worktree)
+        argv, access = locate_programs((program, *args), self._workspaces, worktree)
         return tuple(argv), access
 
     def _start(

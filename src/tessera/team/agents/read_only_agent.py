@@ -1,4 +1,7 @@
-"""The interface for agents that plan or review code, and an agent that is a plain shell command."""
+"""The interface for agents that plan or review code, and an agent that is a plain shell command.
+
+Such agents study code without changing it. They run in a temporary worktree, which is discarded afterwards.
+"""
 
 from __future__ import annotations
 
@@ -13,9 +16,8 @@ from tessera.repository.git.worktree import Worktree
 from tessera.repository.processes import strays
 from tessera.repository.sandbox.sandbox import denial_hint
 from tessera.repository.workspace.workspaces import ERROR_CHARS_MAX, Workspaces
-from tessera.team.agents.launching import program_access
 from tessera.team.agents.launching.choices import Choice
-from tessera.team.agents.launching.program_access import program_access
+from tessera.team.agents.launching.program_access import locate_programs_in_shell, program_access
 from tessera.worker.agent_runs import AgentRun, parse_run
 from tessera.worker.program import CANNOT_RUN
 
@@ -79,7 +81,7 @@ class CommandAgent:
             self._transcript += f"\nYour answer was:\n\n{self.answer}\n\n"
         self._transcript = f"{self._transcript}{prompt}\n"
         self.answer = ""
-        line, named = program_access.locate_programs_in_shell(choice.runs, workspaces, worktree)
+        line, named = locate_programs_in_shell(choice.runs, workspaces, worktree)
         recorder = transcript.current()
         recorder.add("prompt", prompt)
         recorder.add("command", choice.runs)

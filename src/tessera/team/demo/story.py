@@ -2,6 +2,7 @@
 
 The story takes the place of the lead's model, kills an agent, and lets the agents finish one at a time.
 Tessera does the rest. Each line comes from the supervisor's log, the store, an agent or the lead's wakes.
+Everything that the demo writes is in one directory, its `Scratch`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Find the recipients of a message, who are agents or the user."""
+"""Find the recipients of a message, who are agents or the user.
+
+The user's mailbox is created when it is first needed.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ def find(mail: Mail, to: str, sender: str | None, read_agents: Callable[[], Agen
     """Return the address that `to` stands for, or None. An address in the catalog stands for itself."""
     if _exists(mail, to):
         return to
-    return register_user(mail) if is_user(to) else of_agent(mail, to, sender, read_agents())
+    return register_user(mail) if _is_user(to) else of_agent(mail, to, sender, read_agents())
 
 
 def of_agent(mail: Mail, to: str, sender: str | None, agents: AgentList) -> str | None:
@@ -85,14 +88,17 @@ def _exists(mail: Mail, address: str) -> bool:
         return False
 
 
-def is_user(name: str) -> bool:
-    """Return True if a recipient's name stands for the user."""
+def _is_user(name: str) -> bool:
+    """Return True if a recipient's name stands for the user.
+
+    The user's mailbox is created when it is first needed.
+    """
     return name.strip().removeprefix("@").lower() in (USER_NAME, "user")
 
 
 def refuse_tasks_for_user(recipient: str) -> None:
     """Raise `InvalidRequest` if a task's recipient is the user, who would never claim it."""
-    if is_user(recipient):
+    if _is_user(recipient):
         raise InvalidRequest("to: the user takes no tasks. Send mail, or name an agent or a program")
 
 

@@ -3,8 +3,9 @@
 One MCP server may serve several conversations: Codex runs those of all terminals in one background server,
 with the first terminal's environment.
 
-Two background loops poll the store and prompt the agent with any news: mail, the results of delegated tasks,
-and changes to its own tasks. News that is still unread is also appended to the next tool result.
+A joined conversation is a `Teammate`. Its two background loops poll the store and prompt the agent with any
+news: mail, the results of delegated tasks, and changes to its own tasks. News that is still unread is also
+appended to the next tool result.
 """
 
 from __future__ import annotations

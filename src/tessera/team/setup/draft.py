@@ -58,8 +58,12 @@ _BUDGET: Final = f"""\
 """
 ForgeKind = Literal["github", "gitea", "forgejo"]
 PROBE_SECONDS: Final = 2.0
-_KNOWN: Final[dict[str, ForgeKind]] = {GITHUB: "github", "gitea.com": "gitea", "codeberg.org": "forgejo"}
-_UNSUPPORTED: Final = re.compile(
+_KNOWN_FORGES: Final[dict[str, ForgeKind]] = {
+    GITHUB: "github",
+    "gitea.com": "gitea",
+    "codeberg.org": "forgejo",
+}
+_UNSUPPORTED_FORGES: Final = re.compile(
     r"(.*\.)?(gitlab\.com|bitbucket\.org|sr\.ht|(azure|visualstudio|googlesource|amazonaws)\.com)"
 )
 _SCP_STYLE: Final = re.compile(r"((?:[^@/:]+@)?(?:\[[^\]/]+\]|[^@/:]+)):(?!//|:)/?(.+)")
@@ -145,7 +149,7 @@ def plan_sandbox(
 
 def _require_forge(forge: Forge | None, remote: str | None) -> None:
     """Raise `InvalidRequest` unless a forge (GitHub, Gitea or Forgejo) that uses HTTPS was found."""
-    if forge and not is_unencrypted(forge):
+    if forge and not _is_unencrypted(forge):
         return
     if forge:
         cause = f"{forge.url} does not use HTTPS, so the token would be sent unencrypted"
@@ -265,7 +269,7 @@ def _check(check: str | Mapping[str, str] | None) -> list[str | None]:
 
 def _forge(choices: Choices, forge: Forge) -> str:
     connection = _section(
-        _with_comment("[forge]", "the token would be sent unencrypted" if is_unencrypted(forge) else ""),
+        _with_comment("[forge]", "the token would be sent unencrypted" if _is_unencrypted(forge) else ""),
         _setting("kind", forge.kind),
         _setting("url", forge.url),
         _setting("token_env", None, "default: the usual variables and logins", example="FORGE_TOKEN"),
@@ -279,7 +283,7 @@ def _forge(choices: Choices, forge: Forge) -> str:
         _setting("label", choices.issues or "tessera"),
     )
     sections = (
-        (connection, not is_unencrypted(forge)),
+        (connection, not _is_unencrypted(forge)),
         (pull_requests, choices.pull_requests),
         (issues, choices.issues is not None),
     )
@@ -333,6 +337,9 @@ def _toml(value: object) -> str:
     return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")
 
 
+# Detecting the forge that hosts a remote. No token is sent anywhere.
+
+
 class _Remote(NamedTuple):
     is_ssh: bool
     name: str  # of the host
@@ -345,23 +352,23 @@ def detect_forge(checkout: Checkout, remote: str, env: Mapping[str, str]) -> con
     rewritten = checkout.git.text("ls-remote", "--get-url", "--", remote)  # applies `insteadOf`, offline
     written = checkout.git.text("config", "--get", f"remote.{remote}.url", exit_codes=(0, 1))
     # A rewritten URL can be a mirror's, and a written one can be an abbreviation.
-    remotes = [found for url in (rewritten, written) if (found := _parse(url))]
+    remotes = [found for url in (rewritten, written) if (found := _parse_remote(url))]
     for found in remotes:
-        if forge := _recognize(found, env):
+        if forge := _recognize_forge(found, env):
             return forge
     if not remotes:
         return None
     found = _without_alias(remotes[0], env)
-    if forge := _recognize(found, env):
+    if forge := _recognize_forge(found, env):
         return forge
     url = f"{found.origin}/{found.path}"
-    if _UNSUPPORTED.fullmatch(found.name) or not (guess := _settings("gitea", url)):
+    if _UNSUPPORTED_FORGES.fullmatch(found.name) or not (guess := _forge_settings("gitea", url)):
         return None
     kind = probe_forge(guess.address.root)
-    return _settings(kind, url) if kind else None
+    return _forge_settings(kind, url) if kind else None
 
 
-def is_unencrypted(forge: config.Forge) -> bool:
+def _is_unencrypted(forge: config.Forge) -> bool:
     """Return True if the forge's token would cross the network over plain HTTP.
 
     If so, `tessera init` leaves it to the user to enable the forge.
@@ -390,7 +397,7 @@ def probe_forge(root: str) -> ForgeKind | None:
     return None
 
 
-def _parse(url: str) -> _Remote | None:
+def _parse_remote(url: str) -> _Remote | None:
     """Parse a remote's URL, dropping any user name and password. Return None for a local path."""
     if scp_style := _SCP_STYLE.fullmatch(url):
         url = f"ssh://{scp_style[1]}/{scp_style[2]}"
@@ -425,28 +432,28 @@ def _without_alias(remote: _Remote, env: Mapping[str, str]) -> _Remote:
     return remote
 
 
-def _recognize(remote: _Remote, env: Mapping[str, str]) -> config.Forge | None:
-    return next(filter(None, (_settings(kind, url) for kind, url in _guesses(remote, env))), None)
+def _recognize_forge(remote: _Remote, env: Mapping[str, str]) -> config.Forge | None:
+    return next(filter(None, (_forge_settings(kind, url) for kind, url in _forge_guesses(remote, env))), None)
 
 
-def _guesses(remote: _Remote, env: Mapping[str, str]) -> Iterator[tuple[ForgeKind, str]]:
+def _forge_guesses(remote: _Remote, env: Mapping[str, str]) -> Iterator[tuple[ForgeKind, str]]:
     """Yield `(kind, url)` guesses for a remote's forge, from known hosts and `gh` or `tea` logins."""
     url = f"{remote.origin}/{remote.path}"
     name = remote.name.removeprefix("www.")
-    if kind := "github" if name.endswith(".ghe.com") else _KNOWN.get(name):
+    if kind := "github" if name.endswith(".ghe.com") else _KNOWN_FORGES.get(name):
         yield kind, f"https://{name}/{remote.path}"
     if remote.origin.partition("://")[2] in (*tokens.gh_hosts(env), env.get("GH_HOST")):
         yield "github", url
     for login in tokens.tea_logins(env):
         if remote.is_ssh:
-            hosts = filter(None, (_parse(login.url), _parse(f"ssh://{login.ssh_host}")))
+            hosts = filter(None, (_parse_remote(login.url), _parse_remote(f"ssh://{login.ssh_host}")))
             if any(host.name == remote.name for host in hosts):
                 yield "gitea", "/".join([login.url, *remote.path.split("/")[-2:]])
         elif url.rsplit("/", 2)[0] == login.url:
             yield "gitea", url
 
 
-def _settings(kind: ForgeKind, url: str) -> config.Forge | None:
+def _forge_settings(kind: ForgeKind, url: str) -> config.Forge | None:
     try:
         return config.Forge(kind, url)
     except ValueError:

@@ -1,6 +1,7 @@
 """Edit the settings that connect Claude Code, opencode (both JSON) and Codex (TOML) to Tessera's MCP server.
 
-The rules make a program ask before it runs a command that decides for the user, such as `tessera accept`.
+The settings include permission rules.
+These make a program ask before it runs a command that decides for the user, such as `tessera accept`.
 Codex has no such rules, so its shell can never decide. Claude Code also gets permission to use the MCP tools.
 Its rules are in the local settings of the main checkout, which also apply in subdirectories and worktrees.
 

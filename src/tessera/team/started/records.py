@@ -1,7 +1,6 @@
 """The records that leads, the supervisor and `tessera team` exchange, mostly as files in the git directory.
 
 Why: docs/decisions/team.md#a-lead-starts-the-teams-agents
-
 Why: docs/decisions/team.md#the-environment-is-verified
 """
 

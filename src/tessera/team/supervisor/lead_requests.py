@@ -1,7 +1,8 @@
 """The program that a lead's MCP server runs to start agents, repair the settings or list models.
 
 Its argument is `start`, `repair` or `models`. Requests and responses are lines of JSON on stdin and stdout.
-For `start`, it also forks the background supervisor, unless a supervisor is running.
+For `start`, it chooses the branch of a delegated change and finds the files that its agent will lack. It then
+forks the background supervisor, unless a supervisor is running.
 """
 
 from __future__ import annotations
@@ -104,7 +105,7 @@ def _serve_starts(records: Records, runtime: Runtime) -> None:
                 response = Started(problem)
         except (TesseraError, GitError, OSError) as error:
             advice = error.extra.get("next", "") if isinstance(error, TesseraError) else ""
-            response = Started(_described(error), advice=str(advice))
+            response = Started(_error_text(error), advice=str(advice))
         _respond(response)
         while not select.select([sys.stdin], [], [], EXIT_POLL_SECONDS)[0]:
             if not records.running():
@@ -123,10 +124,10 @@ def _prepare(request: Start, records: Records, runtime: Runtime) -> Started:
     checkout = Checkout(directory)
     no_ignored_files = Workspace(include=())  # a snapshot has none
     workspace = no_ignored_files if request.worktree == "read" else settings.workspace
-    ignored = ignored_files_in(checkout, directory, request.text, workspace)
+    ignored = _ignored_files_in(checkout, directory, request.text, workspace)
     if request.worktree == "read":
         return Started(call=_snapshot(records, consent, settings, ignored, runtime), notice=notice)
-    change = describe_change(checkout, directory, settings.landing, request.text, request.place, ignored)
+    change = _describe_change(checkout, directory, settings.landing, request.text, request.place, ignored)
     if change.is_uncommitted and (snapshot := _snapshot(records, consent, settings, (), runtime).snapshot):
         omitted = tuple(each for each in snapshot.omitted if not each.startswith(f"{FILE} "))
         change = msgspec.structs.replace(change, missing=omitted)
@@ -172,7 +173,7 @@ def _fork_supervisor(records: Records, runtime: Runtime) -> str:
             os.chdir(records.repository.state)  # the lead's directory may be deleted
             signals = _take_over(records, stack, runtime)
         except (TesseraError, OSError) as error:
-            sys.exit(_described(error))
+            sys.exit(_error_text(error))
         if signals:
             _log_to(records.log)
             _supervise(records, signals, runtime)
@@ -224,8 +225,8 @@ def _supervise(records: Records, signals: processes.Signals, runtime: Runtime) -
         if refusal := records.refusal():  # a reason that ends with its cause needs no report
             say(refusal)
             return
-        say(_described(error) if isinstance(error, TesseraError) else traceback.format_exc())
-        problem = f"The supervisor has stopped: {_described(error).rstrip('.')}. Its log is {records.log}"
+        say(_error_text(error) if isinstance(error, TesseraError) else traceback.format_exc())
+        problem = f"The supervisor has stopped: {_error_text(error).rstrip('.')}. Its log is {records.log}"
         with suppress(OSError):
             records.save(SupervisorReport(this_process(), is_on_demand=True, problem=problem))
 
@@ -246,15 +247,14 @@ def _run(
         return BackgroundSupervisor(records, store, env, say, runtime).run(signals)
 
 
-def _described(error: Exception) -> str:
+def _error_text(error: Exception) -> str:
     return redaction.redact(error.detail if isinstance(error, TesseraError) else str(error) or repr(error))
 
 
-if __name__ == "__main__":
-    main()
+# Preparing a change that a lead delegates
 
 
-def describe_change(
+def _describe_change(
     checkout: Checkout, directory: Path, landing: Landing, text: str, place: Place, ignored: Sequence[str]
 ) -> Change:
     """Return the options of the change `text` for a lead in `directory` of `checkout`.
@@ -269,7 +269,7 @@ def describe_change(
     if place.uncommitted is None:
         has_directory = any(name.endswith("/") for name in edited)
         _require_named_edits(_edited(checkout, "all") if has_directory else edited, checkout, directory, text)
-    target, base = _target(checkout, current, landing, text, place)
+    target, base = _target_branch(checkout, current, landing, text, place)
     lacks_edits = not place.uncommitted and (base or target == current)
     return Change(
         target,
@@ -282,7 +282,9 @@ def describe_change(
     )
 
 
-def _target(checkout: Checkout, current: str, landing: Landing, text: str, place: Place) -> tuple[str, str]:
+def _target_branch(
+    checkout: Checkout, current: str, landing: Landing, text: str, place: Place
+) -> tuple[str, str]:
     """Return the branch of a change, and also its base if Tessera has created it."""
     origin = reflog.origin_of(Reader(checkout.git_dir), place.branch or current or "HEAD")
     if origin and not place.uncommitted:
@@ -367,7 +369,7 @@ def _ensure_branch(checkout: Checkout, name: str, base: str) -> str:
     return base
 
 
-def ignored_files_in(checkout: Checkout, directory: Path, text: str, settings: Workspace) -> list[str]:
+def _ignored_files_in(checkout: Checkout, directory: Path, text: str, settings: Workspace) -> list[str]:
     """Return the paths in `text` that git ignores, except those that `settings` copy or install.
 
     A path may be relative to the lead's `directory` or to its checkout.
@@ -403,3 +405,7 @@ def _names_in(text: str) -> set[str]:
 
 def _paths_in(text: str, *starts: Path) -> set[Path]:
     return {Path(os.path.normpath(start / name)) for name in _names_in(text) for start in starts}
+
+
+if __name__ == "__main__":
+    main()

@@ -1,5 +1,6 @@
 """The loop of `tessera wake bridge`. It applies all rules, and outlasts outages of either service.
 
+`EventWakes` sends one wake for each event that matches a rule.
 The position in the event log, and any unsent wakes, are saved in a file. After a crash, a send may be
 repeated, which the wake service ignores because the idempotency key is the same.
 """

@@ -11,16 +11,15 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
+from tessera.core import awake_time
 from tessera.core.account_errors import ProgramError, Signal, code_of, diagnose
-from tessera.core.times import awake_time
 from tessera.repository import transcript
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.sandbox.policy import NO_ACCESS, Access
 from tessera.repository.transcript import WINDOW_CHARS
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.agents.acp_client.acp_sdk import SessionNotification, acp
-from tessera.team.agents.launching import program_access
-from tessera.team.agents.launching.program_access import program_access, user_environment
+from tessera.team.agents.launching.program_access import locate_programs, program_access, user_environment
 from tessera.team.agents.launching.programs import Program, codex_key_environment
 
 START_SECONDS: Final = 120.0  # for each set-up request; some programs load slowly on a busy machine
@@ -57,7 +56,7 @@ class AcpProcess:
         self._adapter_advice = program.adapter_advice
         self.log = log
         pipe = subprocess.PIPE
-        argv, named = program_access.locate_programs(program.command, workspaces, worktree)
+        argv, named = locate_programs(program.command, workspaces, worktree)
         needs = program_access(
             workspaces, worktree, program.name, model=program.model, executables=program.adapter_files
         )

@@ -1,5 +1,6 @@
-"""Record what an agent reports over the Agent Client Protocol (ACP): its transcript, its progress and its usage.
+"""Record what an agent reports over the Agent Client Protocol (ACP).
 
+`AcpTranscript` writes the transcript and progress messages. `TurnUsage` counts the tokens and cost of a turn.
 Malformed usage reports from the agent program are ignored.
 """
 

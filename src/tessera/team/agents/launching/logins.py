@@ -1,5 +1,8 @@
 """Find the login that an agent program will use, and keep it working in a sandbox.
 
+The login decides who pays.
+
+A sandboxed program gets the user's access tokens, but no single-use refresh token.
 A provider may revoke a login whose refresh token is used twice, and a program's own lock does not reach
 across sandboxes. So only the program itself refreshes, outside the sandbox and on the user's own directory.
 Tessera runs it shortly before a token expires, and copies the new token in. Nothing is copied out.
@@ -152,7 +155,7 @@ def shared_login(
     program: AgentProgram, root: Path, environ: Mapping[str, str], runtime: Runtime
 ) -> Iterator[None]:
     """Context manager that keeps current copies of the user's logins in a sandbox's directory `root`."""
-    files = _files(program, environ)
+    files = _login_files(program, environ)
     ended = threading.Event()
     copying = threading.Lock()
 
@@ -187,18 +190,18 @@ def refresh_login(
     program: AgentProgram, environ: Mapping[str, str], runtime: Runtime, *, early: bool = True
 ) -> None:
     """Have `program` refresh the user's expired tokens, and with `early` also those that expire soon."""
-    for file in _files(program, environ).values():
-        for _ in _due(program, file, early, runtime):
+    for file in _login_files(program, environ).values():
+        for _ in _due_refreshes(program, file, early, runtime):
             with suppress(OSError), locked(file.with_name(LOCK), mode=0o600) as lock:
                 # Another worker may have refreshed it during the wait for the lock.
-                if due := next(_due(program, file, early, runtime), None):
+                if due := next(_due_refreshes(program, file, early, runtime), None):
                     try:
-                        _run(program.name, due, file, environ, lock, runtime)
+                        _run_refresh(program.name, due, file, environ, lock, runtime)
                     finally:
                         os.pwrite(lock, _mark(due).encode(), os.fstat(lock).st_size)
 
 
-def _files(program: AgentProgram, environ: Mapping[str, str]) -> dict[Path, Path]:
+def _login_files(program: AgentProgram, environ: Mapping[str, str]) -> dict[Path, Path]:
     """Map paths in a sandbox's directory to the user's login files."""
     return {
         Path(part.default, name): part.path(environ) / name
@@ -208,7 +211,7 @@ def _files(program: AgentProgram, environ: Mapping[str, str]) -> dict[Path, Path
     }
 
 
-def _due(program: AgentProgram, file: Path, early: bool, runtime: Runtime) -> Iterator[Refresh]:
+def _due_refreshes(program: AgentProgram, file: Path, early: bool, runtime: Runtime) -> Iterator[Refresh]:
     """Yield the refreshes that a login needs, except those that have failed recently."""
     now = runtime.now_us() / SECOND_US
     tries = ""
@@ -226,7 +229,7 @@ def _due(program: AgentProgram, file: Path, early: bool, runtime: Runtime) -> It
             yield each
 
 
-def _run(
+def _run_refresh(
     name: str, due: Refresh, file: Path, environ: Mapping[str, str], lock: int, runtime: Runtime
 ) -> None:
     """Run a refresh. The program inherits `lock`, in case it outlives this worker."""

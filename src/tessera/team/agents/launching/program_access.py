@@ -6,7 +6,8 @@ The directory outlives the worktree, so that `tessera open` can find the convers
 Never run an agent program on such a directory outside a sandbox. The agent may have planted settings there
 that run code.
 
-They may be in the agent's worktree or in the user's checkout.
+The files that an agent's command runs, such as `agent.py` in `python agent.py`, may be in the agent's
+worktree or in the user's checkout. `locate_programs` finds them.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Keep an agent's lease while it works, because it cannot call a tool during a long command.
 
-`lease_policy` decides, and `Heartbeats` acts: it sends heartbeats, renews, reminds and releases. While it
+`judge` decides, and `Heartbeats` acts: it sends heartbeats, renews, reminds and releases. While it
 does, it watches for `News` (notes and answers on the task) and for `Interruptions` by the user.
 
 Why: docs/decisions/clients-and-workers.md#the-lease-follows-the-work
@@ -103,7 +103,7 @@ class Heartbeats:
 
     def report_progress(self) -> None:
         """Record that the agent has reported progress."""
-        self._work = after_report(self._work, self._elapsed())
+        self._work = _after_report(self._work, self._elapsed())
 
     def renew_early(self) -> None:
         """Do not put off the first renewal, because the lease is older than this object."""
@@ -137,7 +137,7 @@ class Heartbeats:
         await self.interruptions.observe(self.conversation)
         if activity in ("idle", "background", "ended") or self.interruptions.is_pending:
             await self._check_news(may_wake=activity in ("idle", "background"))
-        self._work = after_observation(self._work, activity, self._elapsed(), is_waiting=self._is_waiting)
+        self._work = _after_observation(self._work, activity, self._elapsed(), is_waiting=self._is_waiting)
         verdict = judge(self._work, activity, self._elapsed())
         turn = await asyncio.to_thread(self._holder.last_turn, self.conversation)
         if verdict is Verdict.REMIND and turn.resets_us > self._runtime.now_us():
@@ -145,7 +145,7 @@ class Heartbeats:
             return False
         reminder = Notice(f"reminder {self._work.reminders}", self._text(_REMINDER), BETWEEN_TURNS)
         if verdict is Verdict.REMIND and await asyncio.to_thread(self.announcer.prompt, reminder):
-            self._work = after_reminder(self._work, self._elapsed())
+            self._work = _after_reminder(self._work, self._elapsed())
         if verdict is Verdict.RELEASE and self._holder.has_joined:
             await self._give_back(activity)
             return False
@@ -176,7 +176,7 @@ class Heartbeats:
         else:
             self._holder.unfinished.add(self._task_id)
         if notice and may_wake and await asyncio.to_thread(self.announcer.prompt, notice):
-            self._work = after_notice(self._work, self._elapsed())
+            self._work = _after_notice(self._work, self._elapsed())
 
     async def read_news(self, prompts_when: Collection[Activity] = ()) -> Notice | None:
         """Find the agent's open question, and return a notice if it has not seen a note or an answer."""
@@ -360,6 +360,9 @@ class Interruptions:
         return await asyncio.to_thread(self._holder.activity, conversation) not in ("busy", "blocked")
 
 
+# The policy. Times are seconds on a monotonic clock.
+
+
 class Verdict(Enum):
     """What to do with a lease."""
 
@@ -379,24 +382,24 @@ class Work(Struct, frozen=True):
     is_reminded: bool = False  # and it has not reported progress or received news since
 
 
-def after_observation(work: Work, activity: Activity, now: float, *, is_waiting: bool) -> Work:
+def _after_observation(work: Work, activity: Activity, now: float, *, is_waiting: bool) -> Work:
     """Record the agent's current activity. It may be waiting for an answer or for delegated tasks."""
     is_active = activity in ("busy", "blocked") or is_waiting
     return replace(work, active_at=now) if is_active else work
 
 
-def after_report(work: Work, now: float) -> Work:
+def _after_report(work: Work, now: float) -> Work:
     """Record a progress report."""
     until = now + (PROGRESS_SECONDS << work.reminders)
     return replace(work, active_at=now, reported_until=until, is_reminded=False)
 
 
-def after_notice(work: Work, now: float) -> Work:
+def _after_notice(work: Work, now: float) -> Work:
     """Record that the agent was woken for a note or an answer."""
     return replace(work, active_at=now, is_reminded=False)
 
 
-def after_reminder(work: Work, now: float) -> Work:
+def _after_reminder(work: Work, now: float) -> Work:
     """Record a reminder."""
     return replace(work, active_at=now, reminders=work.reminders + 1, is_reminded=True)
 

@@ -1,7 +1,8 @@
 """Use and return a lease whose fencing token changes with renewals and outages.
 
-A plain release would wake the same agent for the same task, without end. Each decline leaves a note, which
-informs the next agent and keeps the count in the store.
+An agent *declines* a task that it will not finish. The task returns with backoff at first, and then as a
+question to the user, because a plain release would wake the same agent for it without end. Each decline
+leaves a note, which informs the next agent and keeps the count in the store.
 """
 
 from __future__ import annotations
@@ -117,7 +118,9 @@ async def decline(execute: Execute, held: HeldLease, reason: str, delay_seconds:
     task_id = held.lease.task_id
     worker = held.lease.worker
     reason = shortened(redact(reason), REASON_CHARS_MAX)
-    earlier = await _count(execute, task_id) % (len(DELAYS_SECONDS) + 1)  # an answer starts a new round
+    earlier = await _count_declines(execute, task_id) % (
+        len(DELAYS_SECONDS) + 1
+    )  # an answer starts a new round
     if earlier < len(DELAYS_SECONDS):
         delay = max(delay_seconds, DELAYS_SECONDS[earlier])
         task = await held.run(internal("release"), {"delay_seconds": delay})
@@ -154,7 +157,7 @@ def last_reason(notes: Sequence[Note]) -> str:
     )
 
 
-async def _count(execute: Execute, task_id: str) -> int:
+async def _count_declines(execute: Execute, task_id: str) -> int:
     count = 0
     request = {"task_id": task_id}
     while True:

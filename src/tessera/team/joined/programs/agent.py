@@ -1,4 +1,7 @@
-"""The interface to the program that started this MCP server."""
+"""The interface to the program that started this MCP server.
+
+`Turns` reads from a conversation's transcript how its last turn ended. Anything unfamiliar counts as unknown.
+"""
 
 from __future__ import annotations
 
