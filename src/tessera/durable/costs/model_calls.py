@@ -167,13 +167,13 @@ def calls_in(
         is_batched: The response comes from a batch job.
     """
     if isinstance(value, BaseException):
-        value = find_usage(value, *_IN_ERROR)
+        value = field_at(value, *_IN_ERROR)
     if value is None or isinstance(value, str | bytes | int | float | list):
         return []
-    if is_raw_response(value) and find_usage(value, "http_request.method") == "POST":
+    if is_raw_response(value) and field_at(value, "http_request.method") == "POST":
         return [ModelCall()]  # reading its usage could consume a stream
-    usages = [usage for path in _USAGE if (usage := find_usage(value, path)) is not None]
-    name = model or find_usage(value, *_MODEL, kind=str)
+    usages = [usage for path in _USAGE if (usage := field_at(value, path)) is not None]
+    name = model or field_at(value, *_MODEL, kind=str)
     name = name[:MODEL_CHARS_MAX] if name else None
     with suppress(Exception):  # a malformed response must not discard a step's result
         if responses := _responses_of_run(value):
@@ -186,15 +186,15 @@ def calls_in(
 
 def _responses_of_run(value: object) -> list[object]:
     """Return the responses in the result of an agent's run, from Pydantic AI or the Agents SDK."""
-    if type(value).__module__.startswith("pydantic_ai") and (messages := find_usage(value, "new_messages")):
+    if type(value).__module__.startswith("pydantic_ai") and (messages := field_at(value, "new_messages")):
         return [message for message in messages() if message.kind == "response"]
-    return find_usage(value, "raw_responses", kind=list) or []
+    return field_at(value, "raw_responses", kind=list) or []
 
 
 def _calls(
     response: object, usage: object, model: str | None, provider: str | None, is_batched: bool
 ) -> list[ModelCall]:
-    if requests := find_usage(usage, "request_usage_entries", kind=list):
+    if requests := field_at(usage, "request_usage_entries", kind=list):
         calls = [call for each in requests for call in _calls(None, each, model, provider, is_batched)]
         return calls + _fees(response, usage, model, provider)
     counts = _counts_in(usage, model)
@@ -202,23 +202,23 @@ def _calls(
         return [ModelCall(model)] if counts else []
     provider = provider or _provider_of(response)
     tiers = {
-        "service_tier": find_usage(response, *_TIER, kind=str),
-        "speed": find_usage(usage, "speed", kind=str),
+        "service_tier": field_at(response, *_TIER, kind=str),
+        "speed": field_at(usage, "speed", kind=str),
     }
-    is_batched = is_batched or find_usage(usage, "service_tier") == "batch"
+    is_batched = is_batched or field_at(usage, "service_tier") == "batch"
     cost = reported = _reported_cost(response, usage)
     if _is_from_pydantic_ai(response) and _is_local(model or "", provider):  # it would use the same list
         cost = None
-    if cost is None and model and not find_usage(usage, "unmeasured_requests"):
+    if cost is None and model and not field_at(usage, "unmeasured_requests"):
         if is_batched:
             cost = _batch_price(model, provider=provider, **counts)
         else:
             cost = list_price(model, provider=provider, tiers=tiers, **counts)
     tokens = [int(_amount(counts, name) or 0) for name in ("input_tokens", "output_tokens")]
     calls = [ModelCall(model, tokens[0], tokens[1], cost)]
-    for part in find_usage(usage, "iterations", kind=list) or ():
-        if reported is None and find_usage(part, "type") in _UNCOUNTED_ITERATIONS:
-            calls += _calls(None, part, find_usage(part, "model") or model, provider, is_batched)
+    for part in field_at(usage, "iterations", kind=list) or ():
+        if reported is None and field_at(part, "type") in _UNCOUNTED_ITERATIONS:
+            calls += _calls(None, part, field_at(part, "model") or model, provider, is_batched)
     if reported is None or _is_from_pydantic_ai(response):  # other reported costs include the tools
         calls += _fees(response, usage, model, provider)
     return calls
@@ -246,31 +246,29 @@ def _is_from_pydantic_ai(response: object) -> bool:
 
 def _reported_cost(response: object, usage: object) -> float | None:
     """Return the cost that the provider or a framework states, or None."""
-    ticks = find_usage(usage, "cost_in_usd_ticks", kind=int) or 0
+    ticks = field_at(usage, "cost_in_usd_ticks", kind=int) or 0
     if ticks > 0:
         return float(ticks / _XAI_TICKS_PER_USD)
     cost = _amount(usage, "cost", "cost.total_cost")
     if cost is not None:
         # With the customer's own key, OpenRouter's `cost` is only its fee.
-        upstream = (
-            _amount(usage, "cost_details.upstream_inference_cost") if find_usage(usage, "is_byok") else 0
-        )
+        upstream = _amount(usage, "cost_details.upstream_inference_cost") if field_at(usage, "is_byok") else 0
         return None if upstream is None else float(cost + upstream)
     if _is_from_pydantic_ai(response):
         with suppress(LookupError, ValueError):  # the model has no known price
-            return float(find_usage(response, "cost")().total_price)
+            return float(field_at(response, "cost")().total_price)
     return _amount(response, "_hidden_params.response_cost") or None  # LiteLLM reports an unknown price as 0
 
 
 def _provider_of(response: object) -> str | None:
     """Return the provider that a response identifies, or None."""
     for path, provider in _PROVIDER_FIELDS.items():
-        if find_usage(response, path) is not None:
+        if field_at(response, path) is not None:
             return provider
-    if find_usage(response, "provider", kind=str) and str(find_usage(response, "id")).startswith("gen-"):
+    if field_at(response, "provider", kind=str) and str(field_at(response, "id")).startswith("gen-"):
         return "openrouter"
-    name = find_usage(response, *_PROVIDER, kind=str) or ""
-    fingerprint = find_usage(response, *_FINGERPRINT, kind=str) or ""
+    name = field_at(response, *_PROVIDER, kind=str) or ""
+    fingerprint = field_at(response, *_FINGERPRINT, kind=str) or ""
     if name in LOCAL_SERVERS or _LOCAL_FINGERPRINT.fullmatch(fingerprint):
         return LOCAL
     named = _provider_id(name)
@@ -279,15 +277,15 @@ def _provider_of(response: object) -> str | None:
 
 def _should_have_usage(value: object) -> bool:
     """Return True if a value that names a model is a finished response, not the application's own data."""
-    if find_usage(value, "status", kind=str) in ("queued", "in_progress"):
+    if field_at(value, "status", kind=str) in ("queued", "in_progress"):
         return False
     return (
-        find_usage(value, "object", kind=str) in ("chat.completion", "text_completion", "response")
-        or find_usage(value, "response_metadata", kind=dict) is not None
-        or not isinstance(find_usage(value, *_USAGE), str | int | float | list | None)
+        field_at(value, "object", kind=str) in ("chat.completion", "text_completion", "response")
+        or field_at(value, "response_metadata", kind=dict) is not None
+        or not isinstance(field_at(value, *_USAGE), str | int | float | list | None)
         or any(
-            find_usage(each, "content.parts", kind=list)
-            for each in find_usage(value, "candidates", kind=list) or ()
+            field_at(each, "content.parts", kind=list)
+            for each in field_at(value, "candidates", kind=list) or ()
         )
     )
 
@@ -382,9 +380,7 @@ def _hosted_tool_uses(response: object, model: str) -> Counter[str]:
         uses["discounted search"] = uses.pop(WEB_SEARCH, 0)
     if any(suffix in model for suffix in _ALWAYS_SEARCHING):
         uses[WEB_SEARCH] = 1
-    is_preview = any(
-        "web_search_preview" in str(find_usage(tool, "type")) for tool in _list(response, "tools")
-    )
+    is_preview = any("web_search_preview" in str(field_at(tool, "type")) for tool in _list(response, "tools"))
     if is_preview and model.startswith("gpt-4"):  # the listed price covers it only for reasoning models
         uses["search preview"] = uses.pop(WEB_SEARCH, 0)
     return +uses
@@ -397,14 +393,14 @@ def _called_tools(response: object) -> Counter[str]:
 
 def _tool_of(item: object) -> str | None:
     """Return the billed tool that a part of a response calls, or None."""
-    kind = find_usage(item, "type", "part_kind", kind=str) or ""
-    is_reading = find_usage(item, "action.type", "args.type") in ("open_page", "find_in_page", "find")
-    if is_reading or find_usage(item, "status") == "failed":
+    kind = field_at(item, "type", "part_kind", kind=str) or ""
+    is_reading = field_at(item, "action.type", "args.type") in ("open_page", "find_in_page", "find")
+    if is_reading or field_at(item, "status") == "failed":
         return None
     if kind == "shell_call":
-        return "container" if find_usage(item, "environment.container_id") else None
+        return "container" if field_at(item, "environment.container_id") else None
     if kind in ("server_tool_use", "server_tool_call", "builtin-tool-call"):
-        return _TOOLS.get(find_usage(item, "name", "tool_name", kind=str))
+        return _TOOLS.get(field_at(item, "name", "tool_name", kind=str))
     return _TOOLS.get(kind.removesuffix("_call")) if kind.endswith("_call") else None
 
 
@@ -412,20 +408,20 @@ def _gemini_uses(response: object, model: str) -> Counter[str]:
     """Count Gemini's grounding. Its code execution and file search cost only tokens."""
     uses: Counter[str] = Counter()
     for tool in _list(response, "usage.grounding_tool_count"):
-        uses[_TOOLS.get(find_usage(tool, "type"), "grounding")] += _amount(tool, "count") or 0
-    for holder in (*_list(response, "candidates"), find_usage(response, "response_metadata")):
-        grounding = find_usage(holder, "grounding_metadata", "groundingMetadata")
+        uses[_TOOLS.get(field_at(tool, "type"), "grounding")] += _amount(tool, "count") or 0
+    for holder in (*_list(response, "candidates"), field_at(response, "response_metadata")):
+        grounding = field_at(holder, "grounding_metadata", "groundingMetadata")
         web_queries = _list(grounding, "web_search_queries", "webSearchQueries")
         image_queries = _list(grounding, "image_search_queries", "imageSearchQueries")
         sources = _list(grounding, "grounding_chunks", "groundingChunks")
         queries = len({*web_queries} - {""}) + len({*image_queries} - {""})
-        if not queries and any(find_usage(source, "web") for source in sources):
+        if not queries and any(field_at(source, "web") for source in sources):
             uses["grounding"] += 1
         uses[WEB_SEARCH] += queries
-        uses["maps"] += any(find_usage(source, "maps") for source in sources)
+        uses["maps"] += any(field_at(source, "maps") for source in sources)
         uses["retrieval"] += len(_list(grounding, "retrieval_queries", "retrievalQueries"))
     if not uses.total():  # without counts, the calls show only that there is a fee
-        kinds = [find_usage(step, "type") for step in _list(response, "steps", "outputs")]
+        kinds = [field_at(step, "type") for step in _list(response, "steps", "outputs")]
         uses["grounding"] = kinds.count("google_search_call") + kinds.count("google_maps_call")
     if any(prefix in model for prefix in _BILLED_PER_PROMPT):
         uses[WEB_SEARCH] = min(uses[WEB_SEARCH], 1)
@@ -433,13 +429,13 @@ def _gemini_uses(response: object, model: str) -> Counter[str]:
 
 
 def _list(value: object, *paths: str) -> list[Any]:
-    return find_usage(value, *paths, kind=list) or []
+    return field_at(value, *paths, kind=list) or []
 
 
 # Reading the counts in a response
 
 
-def find_usage(value: Any, *paths: str, kind: Any = object) -> Any:
+def field_at(value: Any, *paths: str, kind: Any = object) -> Any:
     """Return the first `kind` at one of the dotted `paths` through attributes and keys, or None."""
     is_mapping = issubclass(type(value), Mapping)
     for path in paths:
@@ -447,7 +443,7 @@ def find_usage(value: Any, *paths: str, kind: Any = object) -> Any:
         try:
             found = value.get(name) if is_mapping else getattr(value, name, None)
             if found is not None and rest:
-                found = find_usage(found, rest, kind=kind)
+                found = field_at(found, rest, kind=kind)
             if found is not None and isinstance(found, kind):
                 return found
         except Exception:  # noqa: S112 - a property can raise anything, and `suppress` would slow every step
@@ -457,7 +453,7 @@ def find_usage(value: Any, *paths: str, kind: Any = object) -> Any:
 
 def _amount(value: object, *paths: str) -> Any:
     """Return the number at one of `paths` if it can be a count or a cost, or None."""
-    number = find_usage(value, *paths, kind=(int, float, Decimal))
+    number = field_at(value, *paths, kind=(int, float, Decimal))
     return number if number is not None and type(number) is not bool and 0 <= float(number) < 2**31 else None
 
 
@@ -469,7 +465,7 @@ class _AsJson(UserDict[str, Any]):
 
     def __missing__(self, name: str) -> Any:
         snake_case = re.sub("(?=[A-Z])", "_", name).lower()
-        value = find_usage(self["_source"], name, snake_case, _SYNONYMS.get(name, name))
+        value = field_at(self["_source"], name, snake_case, _SYNONYMS.get(name, name))
         if value is None:
             raise KeyError(name)
         if isinstance(value, list):

@@ -11,7 +11,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from tessera.core.limits import DELAY_SECONDS_MAX, WORKER_PAUSE_SECONDS_MAX
-from tessera.durable.costs.model_calls import find_usage
+from tessera.durable.costs.model_calls import field_at
 from tessera.durable.stored.exceptions import text_of
 from tessera.worker.outcomes import Release
 
@@ -63,20 +63,20 @@ def is_rate_limit(error: BaseException) -> bool:
         True for HTTP status 429 and for throttling by AWS, unless waiting cannot help: the account has no
         quota left, or the request alone exceeds the limit.
     """
-    is_throttled = str(find_usage(error, "response.Error.Code")).lower() in _AWS_THROTTLING
+    is_throttled = str(field_at(error, "response.Error.Code")).lower() in _AWS_THROTTLING
     return (is_throttled or _status(error) == 429) and not _is_permanent(error)
 
 
 def _status(error: BaseException) -> int:
     names = ("status_code", "status", "code", "ResponseMetadata.HTTPStatusCode")
-    return find_usage(error, *names, *(f"response.{name}" for name in names), kind=int) or 0
+    return field_at(error, *names, *(f"response.{name}" for name in names), kind=int) or 0
 
 
 def _is_permanent(error: BaseException) -> bool:
     """Return True for an error that shares its class with rate limits, but does not end by waiting."""
     if type(error).__module__.startswith("google.genai") and 400 <= _status(error) < 429:
         return True
-    body = find_usage(error, "body") or find_usage(error, "response.text")
+    body = field_at(error, "body") or field_at(error, "response.text")
     return bool(_PERMANENT.search(f"{text_of(error)} {body}"))
 
 
@@ -158,10 +158,10 @@ def retry_after(error: BaseException, now_seconds: float) -> float | None:
     named = {
         str(name).lower(): value
         for place in places
-        for name, value in getattr(find_usage(error, place), "items", tuple)()
+        for name, value in getattr(field_at(error, place), "items", tuple)()
     }
     sources = [
-        (find_usage(error, "retry_after"), 1),
+        (field_at(error, "retry_after"), 1),
         (named.get("retry-after-ms"), 1_000),
         (named.get("retry-after"), 1),
         *((seconds, 1) for seconds in _RETRY_DELAY.findall(text_of(error))),

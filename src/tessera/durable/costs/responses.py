@@ -19,7 +19,7 @@ from itertools import chain
 from typing import Any, Final
 
 from tessera.core.documents.plain_json import fields_of
-from tessera.durable.costs.model_calls import RESPONSE_FIELDS, ModelCall, calls_in, find_usage
+from tessera.durable.costs.model_calls import RESPONSE_FIELDS, ModelCall, calls_in, field_at
 from tessera.durable.history.entries import Entry, Outcome, digest
 from tessera.durable.inputs.objects import SCALARS
 from tessera.durable.inputs.snapshot import Snapshot
@@ -103,22 +103,22 @@ class Response:
     @cached_property
     def id(self) -> str | None:
         """The id that its provider has given it, if any."""
-        return find_usage(self.value, *_ID, kind=str) or None
+        return field_at(self.value, *_ID, kind=str) or None
 
     @cached_property
     def key(self) -> str | None:
         """What identifies it and its copies. Some servers repeat their ids, so the id is not enough."""
-        created = find_usage(self.value, "created", "created_at", kind=int | float) or 0
+        created = field_at(self.value, "created", "created_at", kind=int | float) or 0
         return self.id and digest(self.id, float(created), self.calls[0].tokens)[:16]
 
     @property
     def is_retrievable(self) -> bool:
         """True if its provider returns it again on request, at no cost."""
-        return self.is_batched or find_usage(self.value, "status", kind=str) in _FINAL_STATUSES
+        return self.is_batched or field_at(self.value, "status", kind=str) in _FINAL_STATUSES
 
     def is_copy_of(self, other: object) -> bool:
         """Return True if `other` has the same id, and is equal or in another form, such as a dump."""
-        if self.id is None or self.id != find_usage(other, *_ID, kind=str):
+        if self.id is None or self.id != field_at(other, *_ID, kind=str):
             return False
         with suppress(ValueError):  # arrays compare item by item
             return type(other) is not type(self.value) or other == self.value
@@ -146,7 +146,7 @@ def responses_in(
         if response.key and forms.setdefault(response.key, type(value)) is not type(value):
             continue  # a response beside its own dump
         # The chunks of a stream share an id, and the last one has the total.
-        is_streamed = find_usage(value, *_GEMINI_ID, kind=str) or _is_chunk(value)
+        is_streamed = field_at(value, *_GEMINI_ID, kind=str) or _is_chunk(value)
         is_unique = response.id and (is_streamed or response.is_retrievable)
         distinct[response.id if is_unique else id(value)] = response
     return list(distinct.values())
@@ -223,7 +223,7 @@ def _may_be_response(value: object) -> bool:
     if isinstance(value, BaseException) or hasattr(type(value), "usage"):
         return True
     names = getattr(type(value), "__slots__", ())
-    return not RESPONSE_FIELDS.isdisjoint(find_usage(value, "__dict__") or names)
+    return not RESPONSE_FIELDS.isdisjoint(field_at(value, "__dict__") or names)
 
 
 def _is_batch_result(value: object) -> bool:
@@ -234,14 +234,14 @@ def _is_batch_result(value: object) -> bool:
             "MessageBatchIndividualResponse",
         )
     if "custom_id" in value:
-        return find_usage(value, "response.status_code", "result.type") is not None
+        return field_at(value, "response.status_code", "result.type") is not None
     if "key" in value:
-        return len(value) == 2 and find_usage(value, "response.usageMetadata") is not None
+        return len(value) == 2 and field_at(value, "response.usageMetadata") is not None
     return "inlined_responses" in value or "inlinedResponses" in value
 
 
 def _is_user_message(value: object) -> bool:
-    return find_usage(value, "type", "kind", kind=str) in ("human", "request")  # LangChain, Pydantic AI
+    return field_at(value, "type", "kind", kind=str) in ("human", "request")  # LangChain, Pydantic AI
 
 
 def possible_responses(inputs: Iterable[Snapshot]) -> dict[int, object]:
@@ -317,8 +317,8 @@ def _has_envelope(value: object) -> bool:
     return (
         isinstance(value, BaseException)
         or _is_from_sdk(value)
-        or _is_from_sdk(find_usage(value, "usage", "usage_metadata"))
-        or find_usage(value, "object", "type", kind=str) in _TAGS
+        or _is_from_sdk(field_at(value, "usage", "usage_metadata"))
+        or field_at(value, "object", "type", kind=str) in _TAGS
         or _has_providers_id(value)
         or _has_choices(value)
         or any(all(_has_field(value, *field) for field in envelope.items()) for envelope in _ENVELOPES)
@@ -327,10 +327,10 @@ def _has_envelope(value: object) -> bool:
 
 def _is_chunk(value: object) -> bool:
     """Return True for a chunk of a streamed completion. Without `object`, its choices show that."""
-    if tag := find_usage(value, "object", kind=str):
+    if tag := field_at(value, "object", kind=str):
         return bool(tag == "chat.completion.chunk")
-    choices = find_usage(value, "choices", kind=list)
-    return choices is not None and all(find_usage(each, "delta") is not None for each in choices)
+    choices = field_at(value, "choices", kind=list)
+    return choices is not None and all(field_at(each, "delta") is not None for each in choices)
 
 
 def _is_from_sdk(value: object) -> bool:
@@ -339,22 +339,22 @@ def _is_from_sdk(value: object) -> bool:
 
 def _has_providers_id(value: object) -> bool:
     """Return True for a stream's last chunk or a Claude message. Logs keep ids too, so one is not enough."""
-    response_id = find_usage(value, "id", kind=str) or ""
+    response_id = field_at(value, "id", kind=str) or ""
     if response_id.startswith("chatcmpl-"):
-        return bool(find_usage(value, "choices", kind=list) == [])
-    blocks = find_usage(value, "content", kind=list)
-    has_blocks = blocks is not None and all(find_usage(each, "type", kind=str) for each in blocks)
-    is_tagged = find_usage(value, "object", "type", kind=str) == "message"
+        return bool(field_at(value, "choices", kind=list) == [])
+    blocks = field_at(value, "content", kind=list)
+    has_blocks = blocks is not None and all(field_at(each, "type", kind=str) for each in blocks)
+    is_tagged = field_at(value, "object", "type", kind=str) == "message"
     return response_id.startswith("msg_") and (has_blocks or is_tagged)
 
 
 def _has_choices(value: object) -> bool:
     """Return True for a completion. Some servers that are compatible with OpenAI's omit `object`."""
-    choices = find_usage(value, "choices", kind=list) or ()
-    return any(find_usage(each, "message", "delta", "finish_reason") is not None for each in choices)
+    choices = field_at(value, "choices", kind=list) or ()
+    return any(field_at(each, "message", "delta", "finish_reason") is not None for each in choices)
 
 
 def _has_field(value: object, path: str, expected: type | str) -> bool:
     if isinstance(expected, str):
-        return bool(find_usage(value, path, kind=str) == expected)
-    return find_usage(value, path, kind=expected) is not None
+        return bool(field_at(value, path, kind=str) == expected)
+    return field_at(value, path, kind=expected) is not None

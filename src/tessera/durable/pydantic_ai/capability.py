@@ -63,7 +63,7 @@ from pydantic_ai.tools import AgentDepsT
 
 from tessera.core.limits import REASON_BYTES_MAX
 from tessera.durable.context import SyncTaskContext, TaskContext, current_context, record_cost
-from tessera.durable.costs.model_calls import find_usage
+from tessera.durable.costs.model_calls import field_at
 from tessera.durable.costs.usage import passed_on, running_step
 from tessera.durable.errors import CodeChanged, Suspended
 from tessera.durable.history.calls import group_key, labels
@@ -296,7 +296,7 @@ class StepBackend(JournalCallableOperationBackend[None]):
         if recorded["options"] != options:
             _handle_change(context._execution, step)
         record_durable_unit(executed=executed)
-        passed_on(find_usage(recorded, "result.response", "result"))
+        passed_on(field_at(recorded, "result.response", "result"))
         return recorded["result"]
 
     def _step_name(self, operation_id: DurableOperationId, name: str, parameters: Any) -> str:

@@ -148,7 +148,7 @@ def record_side_work_start(worktree: Worktree, branch: str) -> None:
     write_atomically(worktree.git_dir / _RECORD, msgspec.msgpack.encode(start), sync=False)
 
 
-def is_side_work_unchanged(worktree: Worktree, branch: str) -> bool:
+def is_untouched(worktree: Worktree, branch: str) -> bool:
     """Return True if nothing is staged, and HEAD has not moved since the attempt on `branch` started."""
     start = _start_of(worktree, branch)
     return start is not None and worktree.head() == start.head and not worktree.staged_files()

@@ -97,9 +97,7 @@ def finish(
     saved.save(context)  # whatever happens next, the agent is not paid again for this attempt
     if call.change and returned_in(lease.brief) and saved.outcome == "no_change":
         with suppress(GitError, OSError):  # committing reports that
-            saved.is_reply = (
-                branches.is_side_work_unchanged(worktree, place.branch) and not worktree.has_changes()
-            )
+            saved.is_reply = branches.is_untouched(worktree, place.branch) and not worktree.has_changes()
             saved.save(context)
     message = commit_message.message_for(context, saved, title, answer)
     warn = partial(_warn, context, saved, title, say)
@@ -292,7 +290,7 @@ def _commit_work(
         raise Failed(f"the agent changed files that this task may not change: {why}")
     if left := list(branches.save_side_work(worktree, place.branch, repository.branches)):
         where = "; ".join(map(_describe_side_work, left))
-        if branches.is_side_work_unchanged(worktree, place.branch):
+        if branches.is_untouched(worktree, place.branch):
             raise Failed(
                 f"the agent changed nothing on the task's branch, and left its work {where}."
                 " The agent must not switch branches or use `git stash`"
