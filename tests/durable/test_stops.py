@@ -5,7 +5,7 @@ import threading
 
 import pytest
 
-from tessera.cli.tasks import steps as step_views
+from tessera.cli.tasks.steps import step_summary
 from tessera.durable import current_context, emit, record_cost
 from tessera.errors import InvalidRequest, NotFound, StepStopped
 
@@ -96,7 +96,7 @@ def test_a_stop_ends_one_reply_and_keeps_its_text(chat):
     assert chat.result == ["a.", "long", "queued.", "b."]
     assert (shown(chat.handle), chat.handle.cost().usd) == ("a.longqueued.b.", 4)
     steps = chat.store.steps(chat.handle.task_id).steps
-    assert sum("stopped" in step_views.step_summary(step) for step in steps) == 1
+    assert sum("stopped" in step_summary(step) for step in steps) == 1
 
     chat.handle = chat.handle.rerun()
     chat.finish()

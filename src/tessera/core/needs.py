@@ -1,7 +1,7 @@
 """Mark a task that starts only if the tasks that it *needs* have succeeded.
 
-The label's value has the number of dependencies, because an import can leave some out. It is followed by the
-digests of those dependencies that only have to end.
+The mark is a label. Its value has the number of dependencies, because an import can leave some out. It is
+followed by the digests of those dependencies that only have to end.
 """
 
 from __future__ import annotations
@@ -42,12 +42,11 @@ def without_mark(labels: Mapping[str, str]) -> dict[str, str]:
     return {key: value for key, value in labels.items() if key != LABEL or not count(labels)}
 
 
-def _digest(task_id: str) -> str:
-    return hashlib.sha256(task_id.encode()).hexdigest()[:8]
-
-
 def request_fields(task: Any) -> Any:
-    """Return a task with `needs` and `depends_on` as the store means them. Leave invalid values for it."""
+    """Translate the commands' `depends_on` (must succeed) and `after` (must end) into a request's fields.
+
+    The store calls them `needs` and `depends_on`. Invalid values are left for it to reject.
+    """
     if not isinstance(task, dict) or not ("depends_on" in task or "after" in task):
         return task
     fields = dict(task)
@@ -57,3 +56,7 @@ def request_fields(task: Any) -> Any:
     if after := fields.pop("after", None):
         fields["depends_on"] = after
     return fields
+
+
+def _digest(task_id: str) -> str:
+    return hashlib.sha256(task_id.encode()).hexdigest()[:8]

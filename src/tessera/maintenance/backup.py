@@ -36,10 +36,9 @@ from tessera.core.runtime import Runtime
 from tessera.core.settings import log_from_environ
 from tessera.core.states import LEASED
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
-from tessera.maintenance import verify as budget_audit
 from tessera.maintenance.models import BackedUp, Epoch, Restored, Verified
 from tessera.maintenance.rows import RestoreSizes
-from tessera.maintenance.verify import require_sound, verify
+from tessera.maintenance.verify import repair_budgets, require_sound, verify
 from tessera.queue.rows import TaskRow
 from tessera.queue.state import stored_jobs, tasks, transitions
 from tessera.storage import store_files
@@ -63,7 +62,7 @@ class BaseKeeper:
 
     def repair_budgets(self) -> list[str]:
         """Correct the budgets whose totals differ from their recorded costs, and return their ids."""
-        return budget_audit.repair_budgets(self._engine)
+        return repair_budgets(self._engine)
 
     def new_epoch(self) -> Epoch:
         """Invalidate all leases and fencing tokens issued so far, as is needed after a restore."""

@@ -1,8 +1,9 @@
 """Check a store's integrity by recomputing its derived data from one read-only snapshot.
 
-Normally the two are equal. But retention deletes costs that were charged, an import adds costs that were not,
-and a task can take its costs to another queue. The costs then prove only a range, and a total is wrong only
-if it is outside that range.
+What a budget has spent is compared with the recorded costs, and `repair_budgets` can correct it. Normally the
+two are equal. But retention deletes costs that were charged, an import adds costs that were not, and a task
+can take its costs to another queue. The costs then prove only a range, and a total is wrong only if it is
+outside that range.
 
 Why: docs/decisions/applications.md#budgets
 """
@@ -140,7 +141,7 @@ def _check_contents(tx: Transaction, report: _Report, roots: Sequence[str]) -> N
     report.query("removed", sizes.removed, "removed_keys_wrong")
     report.check("steps", files.steps, chain(_check_steps(tx, report), _check_step_blobs(tx)))
     report.query("steps", files.steps, "steps_wrong")
-    report.check(BUDGET_CHECK, sizes.budgets, budget_problems(tx))
+    report.check(BUDGET_CHECK, sizes.budgets, _check_budgets(tx))
 
 
 def _check_database(tx: Transaction) -> Iterator[Problem]:
@@ -378,7 +379,7 @@ class _Range(Struct):
         return total if isclose(total, nearest, rel_tol=_ROUNDING, abs_tol=_ROUNDING) else nearest
 
 
-class _Audit:
+class _BudgetAudit:
     """Compares budgets with their costs.
 
     On PostgreSQL, retention can commit between the reads of a correction. Their order then widens the range.
@@ -434,7 +435,7 @@ class _Audit:
         return usd, tokens
 
 
-def budget_problems(tx: Transaction) -> Iterator[tuple[str, str]]:
+def _check_budgets(tx: Transaction) -> Iterator[Problem]:
     """Yield the name of each budget whose total is wrong, and a description."""
     for stored, corrected in _wrong_budgets(tx, _last_possible_import(tx)):
         yield (
@@ -461,7 +462,7 @@ def _correct(tx: Transaction, runtime: Runtime, request: tuple[str, int]) -> boo
     budget = tx.one("budget_to_change", budget=budget_id)
     if budget is None:
         return False
-    wrong = list(_Audit(tx, imported_until, budget.name or budget_id).wrong([budget]))
+    wrong = list(_BudgetAudit(tx, imported_until, budget.name or budget_id).wrong([budget]))
 
     for _, corrected in wrong:
         tx.save("save_budget", corrected)  # starts its current period
@@ -474,7 +475,7 @@ def _last_possible_import(tx: Transaction) -> int:
 
 
 def _wrong_budgets(tx: Transaction, imported_until: int) -> Iterator[tuple[BudgetRow, BudgetRow]]:
-    audit = _Audit(tx, imported_until)
+    audit = _BudgetAudit(tx, imported_until)
     after = ""
     while page := tx.all("budgets_to_check", after=after, limit=VERIFY_ROWS_PAGE):
         yield from audit.wrong(page)

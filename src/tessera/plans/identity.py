@@ -8,8 +8,8 @@ Earlier releases hashed the numbers and marks too. Their ids are called *verbati
 
 Do not change either hash: existing items would get new ids, and finished work would run again.
 
-Those releases hashed an item's whole text, as read by a line-based parser. This module keeps a copy of that
-parser. Do not fix its parsing bugs, because that would change the ids.
+The first releases hashed an item's whole text, as read by a line-based parser. `legacy_items_by_line` is a
+copy of that parser. Do not fix its parsing bugs, because that would change the ids.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """Match the items of a plan to the tasks that were created from them earlier.
 
-Most items are found by their id. Three kinds need more: items that have moved, items that an earlier release
-stored under another id, and *namesakes*, which have the same file, headings, parents and title.
+`task_ids_by_name` finds an item's task by the name that a person types. `match` finds most items by their id.
+Three kinds need more: items that have moved, items that an earlier release stored under another id, and
+*namesakes*, which have the same file, headings, parents and title.
 
 Namesakes are numbered in file order, and the number is part of the task id. Inserting, moving or removing one
 would therefore give an item another item's task. They are compared with the stored tasks and renumbered, so
@@ -30,7 +31,6 @@ from tessera.core.paging import all_items, all_pages
 from tessera.core.states import ENDED_STATES
 from tessera.library import Tessera
 from tessera.plans import identity, numbering, tasks
-from tessera.plans.identity import ID_PREFIX, number_in, source_in
 from tessera.plans.model import DONE, Item, Plan
 from tessera.queue.models import TaskView
 from tessera.queue.state.removed_tasks import was_removed
@@ -441,10 +441,10 @@ def task_ids_by_name(store: Tessera, name: str) -> list[str]:
     tasks = [
         task
         for queue in store.queues()
-        if store.find_tasks(limit=1, queue=queue.name, id_prefix=ID_PREFIX).tasks
+        if store.find_tasks(limit=1, queue=queue.name, id_prefix=identity.ID_PREFIX).tasks
         for task in StoredTasks(store, queue.name).by_id.values()
     ]
-    items = [(task, source) for task in tasks if (source := source_in(task.brief))]
+    items = [(task, source) for task in tasks if (source := identity.source_in(task.brief))]
     if named := {source.id: task.task_id for task, source in items if source.key == name}:
         return list(named.values())
     number = name.removeprefix("#")
@@ -468,7 +468,7 @@ def task_ids_by_name(store: Tessera, name: str) -> list[str]:
 
 def number_names(task: TaskView) -> tuple[str, ...]:
     """Return the ways to write the number of a plan item's task, if it has one."""
-    number = str(number_in(task.brief))
+    number = str(identity.number_in(task.brief))
     if number == "0":
         return ()
     return (f"#{number}",) if _counts_differently(task, number) else (f"#{number}", number)
@@ -487,8 +487,8 @@ def _has_numeric_ids(store: Tessera) -> bool:
 def _counts_differently(task: TaskView, number: str) -> bool:
     """Return True if an item has two different numbers, one of which is `number`."""
     text = str(task.brief.get("do"))
-    source = source_in(task.brief)
+    source = identity.source_in(task.brief)
     key = source.key if source else ""
     own = [key, numbering.parts(text.partition("\n")[0]).value, *_ITEM_KEY.findall(text)]
-    numbers = {str(number_in(task.brief)), *(each.lstrip("0") for each in own if each.isdecimal())}
+    numbers = {str(identity.number_in(task.brief)), *(each.lstrip("0") for each in own if each.isdecimal())}
     return number in numbers and len(numbers) > 1

@@ -1,7 +1,8 @@
 """Remove expired data, either on request (`remove_expired`) or in the background, one page at a time.
 
 `sweeps.py` decides which scan (sweep) is due. Each type of data has a function here that removes one page of
-it, saves the sweep's cursor, and returns the number of items removed.
+it, saves the sweep's cursor, and returns the number of items removed. `NeededTasks` decides which expired
+tasks and outputs must be kept because a workflow still needs them.
 
 See docs/decisions/retention.md#retention-never-changes-what-a-requeue-does
 

@@ -1,5 +1,8 @@
 """The `search` operation, which finds and ranks the items and documents that match a query.
 
+*Items* are results, notes and feed items. *Documents* are records, files, reflexes (saved procedures) and
+dead ends (records of failed tasks).
+
 The search index proposes most candidates. Items that are not indexed yet are read directly, so that no search
 misses anything.
 """
@@ -50,7 +53,7 @@ _STRONG_SHARE: Final = 0.5  # of the best score
 _ITEM_KINDS: Final[dict[int, HitKind]] = {RESULT: "result", NOTE: "note", FEED_ITEM: "feed_item"}
 _UNINDEXED_CANDIDATES_MAX: Final = 300  # more than the index proposes, because their order is less exact
 _DOCUMENT_KINDS: Final[dict[str | None, HitKind]] = {None: "file", REFLEXES: "reflex"}  # by the record store
-CANDIDATES_MAX: Final = 300
+_DEAD_END_CANDIDATES_MAX: Final = 300
 
 
 def search(request: Search, log: object = None) -> Operation[SearchHits]:
@@ -79,7 +82,7 @@ def _search(tx: Transaction, runtime: Runtime, caller: Caller, request: Search) 
     if not query:
         return SearchHits([], has_store, None)
     limit = request.limit
-    candidates = ItemCandidates(tx, caller, query)
+    candidates = _ItemCandidates(tx, caller, query)
     found = _find_items(tx, caller, candidates, limit, own=False)
     if has_store:
         found += _find_documents(tx, runtime, caller, query, limit)
@@ -115,7 +118,7 @@ def _best(hits: list[SearchHit], limit: int) -> list[SearchHit]:
 
 
 def _find_items(
-    tx: Transaction, caller: Caller, candidates: ItemCandidates, limit: int, *, own: bool
+    tx: Transaction, caller: Caller, candidates: _ItemCandidates, limit: int, *, own: bool
 ) -> list[SearchHit]:
     """Return the best matches among Tessera's own items, or among the others. The newer item wins a tie."""
     found = _read_candidates(tx, candidates.best(limit, own=own))
@@ -127,7 +130,7 @@ def _find_items(
     hits = []
     for hit in best:
         item = found[hit.index]
-        hits.append(_hit(candidates.terms, item, notes[hit.index], hit.score, contexts[item.row.serial]))
+        hits.append(_item_hit(candidates.terms, item, notes[hit.index], hit.score, contexts[item.row.serial]))
     return hits
 
 
@@ -153,7 +156,9 @@ def _notes(tx: Transaction, found: list[Item]) -> list[str]:
     return ["\n".join(notes.get(item.row.serial, ())) for item in found]
 
 
-def _hit(terms: list[Term], item: Item, notes: str, score: float, task: previews.TaskContext) -> SearchHit:
+def _item_hit(
+    terms: list[Term], item: Item, notes: str, score: float, task: previews.TaskContext
+) -> SearchHit:
     row = item.row
     title = previews.title(task.title or row.task_kind or row.place)
     # Secrets are removed before the text is cut, which could make them unrecognisable.
@@ -185,7 +190,7 @@ class _Match(NamedTuple):
     places: tuple[int, ...]
 
 
-class ItemCandidates:
+class _ItemCandidates:
     """The items that match a query and that the caller may read. `terms` are weighed among those items."""
 
     def __init__(self, tx: Transaction, caller: Caller, query: str) -> None:
@@ -349,7 +354,7 @@ def _indexed_texts(tx: Transaction, caller: Caller, query: str) -> dict[str, str
     weighed = relevance.weighed_in_index(tx, "find_reflex_counts", terms.parse(query), **scope)
     if not any(term.is_known for term in weighed):
         return {}
-    rows = tx.all("find_reflexes", terms=relevance.any_of(weighed), limit=CANDIDATES_MAX, **scope)
+    rows = tx.all("find_reflexes", terms=relevance.any_of(weighed), limit=_DEAD_END_CANDIDATES_MAX, **scope)
     return {row.key: row.text for row in rows}
 
 

@@ -121,16 +121,7 @@ def requeue_many(
 
     copy = copy or from_step is not None
     if copy or message is not None:
-        task_ids = selection.pop("task_ids")
-        _ = selection.pop("yes")
-        if len(task_ids) != 1 or any(selection.values()) or (copy and message is not None):
-            raise click.UsageError("--message, --copy and --from-step each take one task and no other option")
-        if message is None:
-            from tessera.cli.tasks.steps import run_copy
-
-            run_copy(store, emit, task_ids[0], from_step)
-        else:
-            _redo(store, emit, task_ids[0], message)
+        _run_again(store, emit, selection, message=message, copy=copy, from_step=from_step)
         return
     downstream = selection.pop("downstream")
     from_scratch = selection.pop("from_scratch")
@@ -177,6 +168,28 @@ def requeue_many(
         return result
 
     _change(store, emit, "retry", requeue, ("dead",), preview=preview, **selection)
+
+
+def _run_again(
+    store: Tessera,
+    emit: Any,
+    selection: dict[str, Any],
+    *,
+    message: str | None,
+    copy: bool,
+    from_step: str | None,
+) -> None:
+    """Handle the options of `tessera retry` that run one task again, even if it has not failed."""
+    task_ids = selection.pop("task_ids")
+    del selection["yes"]
+    if len(task_ids) != 1 or any(selection.values()) or (copy and message is not None):
+        raise click.UsageError("--message, --copy and --from-step each take one task and no other option")
+    if message is None:
+        from tessera.cli.tasks.steps import run_copy
+
+        run_copy(store, emit, task_ids[0], from_step)
+    else:
+        _redo(store, emit, task_ids[0], message)
 
 
 def _redo(store: Tessera, emit: Any, task_id: str, message: str) -> None:
@@ -355,15 +368,19 @@ def _change(
     filters = options.given(**filters)
     if (worker := worker_named(store, filters.get("worker"))) != filters.get("worker"):
         options.hint(f"To change tasks, give the worker's full name: --worker {worker}")
-    if preview and not (filters or dry_run):
+    is_immediate = not (filters or dry_run)
+    if preview and is_immediate:
         preview(task_ids, not yes)
     if task_ids and action != "retry":
         apply = partial(_to_retries, store, apply, action)
-    result = _apply(action, apply, task_ids) if task_ids and not (filters or dry_run) else None
+    result = _apply(action, apply, task_ids) if task_ids and is_immediate else None
+
+    # The only argument of a retry may be the name of a queue, if no task has that id.
     may_be_queue = action == "retry" and len(task_ids) == 1 and (result is None or result.passed_over)
     if may_be_queue and "queue" not in filters and _is_queue(store, task_ids[0]):
         filters = {**filters, "queue": task_ids[0]}
         task_ids = ()
+
     if not task_ids:
         if action in ("retry", "dismiss"):
             filters["unresolved"] = True
@@ -374,29 +391,35 @@ def _change(
             _report(emit, _apply(action, apply, matches))
     elif filters:
         raise click.UsageError("specify task ids or filters, not both")
-    elif result is None:
+    elif result is None:  # a dry run with task ids
         _announce(len(task_ids), action)
         if preview:
             exact = dict.fromkeys(task_ids, "")
-            preview([*_take_prefixes(store, exact), *exact], False)
-    else:
+            expanded = _take_prefixes(store, exact)  # removes them from `exact`
+            preview([*expanded, *exact], False)
+    else:  # the complete ids are done, and those that were skipped may be abbreviations
         expanded = _take_prefixes(store, result.passed_over)
         if preview:
             preview(expanded, not yes)
         result = _apply(action, apply, expanded, result)
         _report(emit, result)
-        for task_id in list(result.passed_over)[:SAMPLE]:
-            if action == "retry":
-                hint_at_children(store, task_id)
-            if action in ("retry", "cancel") and (
-                step := next_steps.advice_for_skipped(store, task_id, action)
-            ):
-                options.hint(step)
+        _advise_on_skipped(store, action, result.passed_over)
         if result.passed_over and click.get_current_context().info_name == "retry":
             if may_be_queue and is_unknown_task(store, task_ids[0]):
                 raise NotFound(f"no task or queue is named {task_ids[0]!r}{queue_hint(store, task_ids[0])}")
             raise click.exceptions.Exit(1)
         _exit_if_skipped(result.passed_over, _ALREADY.get(action, ()))
+
+
+def _advise_on_skipped(store: Tessera, action: str, passed_over: dict[str, str]) -> None:
+    """Suggest what to do about the first few tasks that a retry or a cancel has skipped."""
+    if action not in ("retry", "cancel"):
+        return
+    for task_id in list(passed_over)[:SAMPLE]:
+        if action == "retry":
+            hint_at_children(store, task_id)
+        if advice := next_steps.advice_for_skipped(store, task_id, action):
+            options.hint(advice)
 
 
 def _exit_if_skipped(passed_over: dict[str, str], harmless: tuple[str, ...]) -> None:

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from tessera.library import Tessera
 
 _follow = click.option("--follow", is_flag=True, help="If the task was retried, use only its latest retry.")
-_LISTED: Final = 5
+_LISTED: Final = 5  # names shown in the summary of an erasure
 
 
 @click.group()
@@ -409,10 +409,12 @@ def erase(
         raise click.UsageError("Specify either task ids or --label.")
     if not flags["yes"]:
         task_ids = [expand_task_id(store, task_id) for task_id in task_ids]
-    erasing.run(emit, partial(store.erase_tasks, task_ids or None, labels=labels or None), _describe, **flags)
+    erasing.run(
+        emit, partial(store.erase_tasks, task_ids or None, labels=labels or None), _describe_erasure, **flags
+    )
 
 
-def _describe(response: models.ErasedTasks) -> str:
+def _describe_erasure(response: models.ErasedTasks) -> str:
     count = response.erased or response.total
     if count:
         lines = [f"{count:,} task{'' if count == 1 else 's'}:", *_listed(response.sample, count)]

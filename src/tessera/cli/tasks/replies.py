@@ -85,34 +85,6 @@ def answer(
         emit(asked)
 
 
-def _with_task(store: Tessera, asked: Question) -> text_layout.Facts:
-    """Show a question under its task's title, with the command that answers it."""
-    facts: dict[str, str | None] = {
-        "task": asked.task_id,
-        "asks": asked.question,
-        "next": answer_command(asked),
-    }
-    return text_layout.Facts(read_title(store, asked.task_id), facts, "")
-
-
-def _question(store: Tessera, name: str) -> Question:
-    """Return the question with the id `name`, or else the only one that the task `name` waits for."""
-    with suppress(NotFound):
-        return store.question(name)
-    found = pending_reviews.questions_about(store, name)
-    if not found:
-        task = store.task(name, follow=True)
-        advice = f"tessera tell {name} TEXT" if task.wait_reason == "messages" else f"tessera logs {name}"
-        raise InvalidState(f"{name} is not waiting for an answer. Try: {advice}")
-    if len(found) > 1:
-        choices = "".join(
-            f"\n  tessera answer {each.question_id} ANSWER  # {visible(shortened(each.question, 60))}"
-            for each in found
-        )
-        raise InvalidState(f"{name} has {len(found)} open questions. Choose one:{choices}")
-    return found[0]
-
-
 @click.command()
 @options.task
 @click.argument("text", type=options.TEXT)
@@ -147,10 +119,10 @@ def tell(store: Tessera, task_id: str, text: str, mailbox: str | None, key: str 
             raise click.UsageError(f"{task_id} is a coding task, so omit --mailbox and --idempotency-key")
         click.echo(f"Sent. {steering.tell(store, task_id, text, person())}")
     elif is_receiving or addressing or store.steps(task.task_id, limit=1).steps:
-        click.echo(f"Sent message {store.send_message(task_id, _value(text), **addressing).number}.")
+        click.echo(f"Sent message {store.send_message(task_id, _json_or_text(text), **addressing).number}.")
     else:
         note = steering.checked(text)
-        store.send_message(task_id, _value(text))
+        store.send_message(task_id, _json_or_text(text))
         store.note(note, task.task_id, worker=os.environ.get("TESSERA_WORKER") or user_name())
         task = store.task(task.task_id)  # a worker may have claimed it before the note was stored
         caveat = unseen_note(store, task)
@@ -161,6 +133,34 @@ def tell(store: Tessera, task_id: str, text: str, mailbox: str | None, key: str 
         )
 
 
+def _with_task(store: Tessera, asked: Question) -> text_layout.Facts:
+    """Show a question under its task's title, with the command that answers it."""
+    facts: dict[str, str | None] = {
+        "task": asked.task_id,
+        "asks": asked.question,
+        "next": answer_command(asked),
+    }
+    return text_layout.Facts(read_title(store, asked.task_id), facts, "")
+
+
+def _question(store: Tessera, name: str) -> Question:
+    """Return the question with the id `name`, or else the only one that the task `name` waits for."""
+    with suppress(NotFound):
+        return store.question(name)
+    found = pending_reviews.questions_about(store, name)
+    if not found:
+        task = store.task(name, follow=True)
+        advice = f"tessera tell {name} TEXT" if task.wait_reason == "messages" else f"tessera logs {name}"
+        raise InvalidState(f"{name} is not waiting for an answer. Try: {advice}")
+    if len(found) > 1:
+        choices = "".join(
+            f"\n  tessera answer {each.question_id} ANSWER  # {visible(shortened(each.question, 60))}"
+            for each in found
+        )
+        raise InvalidState(f"{name} has {len(found)} open questions. Choose one:{choices}")
+    return found[0]
+
+
 def _is_coding_task(store: Tessera, task_id: str) -> bool:
     """Return True for a coding task. Store errors propagate, so that an outage cannot misdirect the text."""
     try:
@@ -169,7 +169,7 @@ def _is_coding_task(store: Tessera, task_id: str) -> bool:
         return False
 
 
-def _value(text: str) -> Any:
+def _json_or_text(text: str) -> Any:
     from tessera.core.documents.exact_json import document
 
     try:

@@ -51,14 +51,14 @@ _NEEDS_COLUMN: Final = ["", "to find the task of an edited row, pass its --colum
 _ANY_TASK: Final = dict.fromkeys(tables.REQUIRED)
 
 
-def lines(results: Iterator[TaskResult], file: StreamWriter) -> None:
+def json_lines(results: Iterator[TaskResult], file: StreamWriter) -> None:
     """Write one line of JSON per task."""
     is_terminal = file.isatty()
     for result in results:
         file.write(json_output.encoded(result, for_terminal=is_terminal).decode() + "\n")
 
 
-def text(results: Iterator[TaskResult], file: StreamWriter) -> None:
+def readable_text(results: Iterator[TaskResult], file: StreamWriter) -> None:
     """Write each task's whole output or error for people, under its title, id, state and worker."""
     is_terminal = file.isatty()
     for number, result in enumerate(results):
@@ -145,11 +145,11 @@ def _spread(document: Any, fields: dict[str, None]) -> tuple[str, list[str]]:
     key with no column, the fallback cell holds the whole document and `cells` are blank.
     """
     if isinstance(document, dict) and document.keys() <= fields.keys():
-        return "", [cell_of(document.get(name)) for name in fields]
-    return cell_of(document), ["" for _ in fields]
+        return "", [_cell_of(document.get(name)) for name in fields]
+    return _cell_of(document), ["" for _ in fields]
 
 
-def cell_of(value: Any) -> str:
+def _cell_of(value: Any) -> str:
     """Format a value for a cell: strings as they are, null as empty, anything else as JSON."""
     if value is None:
         return ""
@@ -164,8 +164,8 @@ WRITERS: Final[dict[str, Writer]] = {
     "csv": csv_table,
     "raw csv": partial(csv_table, raw=True),
     "xlsx": workbook,
-    "json": lines,
-    "text": text,
+    "json": json_lines,
+    "text": readable_text,
 }
 
 
@@ -289,7 +289,7 @@ class AnsweredSheet:
         state = state_word(task.state)
         if task.state not in ENDED_STATES:
             return ["", "", state, task.task_id]
-        answer = cell_of(task.output) if task.state == "done" else ""
+        answer = _cell_of(task.output) if task.state == "done" else ""
         error = task.error or ""
         if self._raw or (cut_to_cell(answer) == answer and cut_to_cell(error) == error):
             return [answer, error, state, task.task_id]

@@ -1,4 +1,4 @@
-"""Show a task's retries.
+"""How commands present retries: which try stands for a task, and what a new retry would replay.
 
 A retry is stored as a new task that replaces the failed one. JSON and CSV have both, but people see only the
 retry. A cancelled retry replaces nothing: `tessera status` then counts the failure again.
@@ -105,13 +105,13 @@ def announce_handled_failures(
         return
     for first, others, steps in summarize_handled(found):
         more = f" and {others:,} more" if others else ""
-        _say(f"{first.task_id}  {first.title}{more}")
+        _notify(f"{first.task_id}  {first.title}{more}")
         if not from_failure:
-            _say(f"  {first.warning}")
-        _say(f"  Steps after the failure: {steps}")
+            _notify(f"  {first.warning}")
+        _notify(f"  Steps after the failure: {steps}")
     if not found:
         return
-    _say(_CHOICE)
+    _notify(_CHOICE)
     if from_failure and asks and sys.stdin.isatty():
         click.confirm("Continue from the failure?", abort=True, err=True)
 
@@ -119,9 +119,9 @@ def announce_handled_failures(
 def _warn_of_replay(store: Tessera, task_id: str) -> None:
     """Warn if the task has failed on recorded results, which the retry would get again."""
     if step := _blamed_step(store, task_id):
-        _say(f"{task_id} failed outside its steps, and a retry only replays their recorded results.")
-        _say("  If one of those is the cause, such as a model's invalid answer, it will fail again.")
-        _say(f"  To get a new result: {command('retry', task_id, '--from-step', step)}")
+        _notify(f"{task_id} failed outside its steps, and a retry only replays their recorded results.")
+        _notify("  If one of those is the cause, such as a model's invalid answer, it will fail again.")
+        _notify(f"  To get a new result: {command('retry', task_id, '--from-step', step)}")
 
 
 def _blamed_step(store: Tessera, task_id: str) -> str | None:
@@ -133,5 +133,5 @@ def _blamed_step(store: Tessera, task_id: str) -> str | None:
     return str(rows[0].output) if task.state == "dead" and task.attempts == rows[0].attempt else None
 
 
-def _say(line: str) -> None:
+def _notify(line: str) -> None:
     click.echo(visible(line), err=True)

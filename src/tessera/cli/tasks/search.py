@@ -1,4 +1,4 @@
-"""Commands that search for tasks and group failures, with their views."""
+"""Commands that search for tasks and group failures, and the views of the triage operations' results."""
 
 from __future__ import annotations
 
@@ -277,7 +277,7 @@ def _explain_matches(found: models.SearchHits) -> None:
 
 
 @view
-def found(answer: models.FoundTasks) -> Renderable:
+def found_tasks(answer: models.FoundTasks) -> Renderable:
     """Render search results as a table with one row per task."""
     rows = (
         (
@@ -301,7 +301,7 @@ def _latest(task: models.FoundTask) -> str:
 
 
 @view
-def count(answer: models.TaskCount) -> Renderable:
+def task_count(answer: models.TaskCount) -> Renderable:
     """Render only the number of matching tasks, for use in scripts."""
     return Text(str(answer.count))
 

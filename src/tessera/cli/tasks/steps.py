@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 import msgspec
 
-from tessera.api.durable_tasks import visible_doubts
+from tessera.api.durable_tasks import step_key, visible_doubts
 from tessera.cli.common import options, text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.errors import Forbidden, NotFound
@@ -21,6 +21,7 @@ from tessera.core.text.money import total_text
 from tessera.core.text.safe_text import reveal_controls, shortened, visible
 from tessera.core.timestamps import moment
 from tessera.models import Doubt, Doubts, MessageSent, Step, Steps, WorkflowCost
+from tessera.queue.models import Enqueued
 from tessera.queue.waits.models import TaskMessages
 
 if TYPE_CHECKING:
@@ -52,9 +53,7 @@ def steps(store: Tessera, emit: Any, task_id: str, with_internal: bool, step: st
       tessera steps t_0198c2 --step summarize
       tessera steps t_0198c2 --json
     """
-    from tessera.api.durable_tasks import step_key
-
-    report = step_report(store, task_id, with_internal=with_internal)
+    report = _step_report(store, task_id, with_internal=with_internal)
     if step is None:
         emit(report)
         show_messages(store, emit, task_id)
@@ -90,7 +89,7 @@ def stream(store: Tessera, emit: Any, task_id: str, after: str | None, **choices
     """
     from tessera.core.runtime import real_runtime
 
-    printer = StreamPrinter(task_id)
+    printer = _StreamPrinter(task_id)
     try:
         while not (page := store.stream(task_id, after, **choices)).ended:
             for event in page.events:
@@ -129,9 +128,6 @@ def rerun(store: Tessera, emit: Any, task_id: str, from_step: str | None) -> Non
 
 def run_copy(store: Tessera, emit: Any, task_id: str, from_step: str | None) -> None:
     """Enqueue a copy of a task that reuses its results before `from_step`, and print the copy's id."""
-    from tessera.api.durable_tasks import step_key
-    from tessera.queue.models import Enqueued
-
     key = None if from_step is None else step_key(store, task_id, from_step)
     emit(Enqueued(store.rerun(task_id, key)))
 
@@ -143,7 +139,7 @@ class StepReport(Steps, frozen=True):
     doubts: list[Doubt]
 
 
-class StreamPrinter:
+class _StreamPrinter:
     """Prints a stream's events as text. Each step's text starts on a new line."""
 
     def __init__(self, task_id: str) -> None:
@@ -193,7 +189,7 @@ def read_steps(store: Tessera, task_id: str, after: int = 0, *, inputs: bool = F
     return Steps(steps, after, more=False)
 
 
-def step_report(store: Tessera, task_id: str, *, with_internal: bool) -> StepReport:
+def _step_report(store: Tessera, task_id: str, *, with_internal: bool) -> StepReport:
     """Return all of a task's steps with their inputs, and its workflow's total."""
     cost = store.workflow_cost(task_id)
     found = read_steps(store, task_id, inputs=True)

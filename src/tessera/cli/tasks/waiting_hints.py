@@ -55,11 +55,16 @@ def hint_at_failure(store: Tessera, needed: Iterable[str]) -> None:
 
 def hint_at_kind(store: Tessera, queue: str, kind: str) -> bool:
     """Report it, and return True, if a queue has workers but none of them claims a kind of task."""
-    from tessera.monitoring import queue_advice
+    try:
+        unknown_kinds = store.backlog(queue, by_handler=True).unknown_kinds
+    except TesseraError:
+        return False
+    if not unknown_kinds or kind not in unknown_kinds:
+        return False
+    from tessera.monitoring.queue_advice import describe_unknown  # most enqueues do not need it
 
-    if is_unknown := kind in queue_advice.unknown_kinds(store, queue):
-        click.echo(f"The task will wait, because {queue_advice.describe_unknown([kind])}.", err=True)
-    return is_unknown
+    click.echo(f"The task will wait, because {describe_unknown([kind])}.", err=True)
+    return True
 
 
 def hint_at_task(store: Tessera, task: TaskView) -> None:

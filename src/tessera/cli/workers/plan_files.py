@@ -1,6 +1,7 @@
 """Read, preview and enqueue the plan file that is passed to `tessera up`, with or without `--apply`.
 
-The choice is stored with the plan's tasks, so that later runs and other clones do not undo it.
+The user can choose to run a plan in order, although its file does not say so. That choice is stored with the
+plan's tasks, so that later runs and other clones do not undo it.
 """
 
 from __future__ import annotations
@@ -312,7 +313,9 @@ def apply(
 def _choose_order(store: Tessera, plan: Plan, queue: str, history: History) -> None:
     """Make each of a plan's tasks wait for the last one before it that can run."""
     if not plan.is_sequential:
-        plan.out_of_order = _stalled(replace(plan, remarks=[]), matching.StoredTasks(store, queue), history)
+        plan.out_of_order = _stalled_items(
+            replace(plan, remarks=[]), matching.StoredTasks(store, queue), history
+        )
     plan.is_sequential = True
     plan.has_chosen_order = True
     plan.remarks = [remark for remark in plan.remarks if remark.text != tasks.UNORDERED]
@@ -334,7 +337,7 @@ def _was_order_chosen(store: Tessera, plan: Plan, queue: str) -> bool:
     return not ordered.isdisjoint(matched.values())
 
 
-def _stalled(plan: Plan, stored: matching.StoredTasks, history: History) -> frozenset[Item]:
+def _stalled_items(plan: Plan, stored: matching.StoredTasks, history: History) -> frozenset[Item]:
     """Return the items of an unordered plan that have failed or were cancelled, and those that need them.
 
     An item is omitted if an earlier order has made a task wait for it, because that task may need its work.

@@ -1,8 +1,8 @@
 """Identify this machine and its user.
 
-A Mac's host name follows the network, so the name is stored at first use. Each machine has its own file,
-because several may share a home. The id says where agents run: unlike the name, it differs between two homes
-or containers.
+A machine has a stable name for people, and an id for programs. A Mac's host name follows the network, so the
+name is stored at first use. Each machine has its own file, because several may share a home. The id says
+where agents run: unlike the name, it differs between two homes or containers.
 """
 
 from __future__ import annotations
@@ -21,6 +21,16 @@ from tessera.core.system.disk_writes import write_atomically
 
 _HOST_NAMESPACE: Final = "pid:[4026531836]"  # a constant of Linux
 _START_FIELD: Final = 19  # of /proc/PID/stat, counted from the end of the program's name
+
+
+def user_name() -> str:
+    """Return the current user's login name, or "user UID" if the system has none."""
+    import pwd  # imported lazily: Windows lacks it
+
+    try:
+        return pwd.getpwuid(os.getuid()).pw_name
+    except KeyError:
+        return f"user {os.getuid()}"
 
 
 def host_name(environ: Mapping[str, str] = os.environ, *, per_boot: bool = False) -> str:
@@ -99,13 +109,3 @@ def _system() -> str:
 
 def _digest(value: bytes) -> str:
     return hashlib.sha256(value).hexdigest()[:12]
-
-
-def user_name() -> str:
-    """Return the current user's login name, or "user UID" if the system has none."""
-    import pwd  # imported lazily: Windows lacks it
-
-    try:
-        return pwd.getpwuid(os.getuid()).pw_name
-    except KeyError:
-        return f"user {os.getuid()}"

@@ -8,8 +8,11 @@ line. A reflex starts with its normalized trigger, for exact matches. A dead tas
 error. Its input must be the last line, because that is the line which every version's retention removes. A
 tab separates the input's title from its body.
 
-Entries are missing after an upgrade from a version without search. They are incomplete if version 0.6 or
-older wrote them, or if they were part of a very large batch.
+A *backfill* completes the index in small transactions, while searches use what it already has. Entries are
+missing after an upgrade from a version without search. They are incomplete if version 0.6 or older wrote
+them, or if they were part of a very large batch.
+
+Of a large file, only the start and the end (its *ends*) are indexed.
 
 Why: docs/decisions/files-and-search.md#one-index-for-records-and-objects
 """
@@ -47,7 +50,7 @@ from tessera.data.recall.terms import folded, indexable, normalized, spaced
 from tessera.data.records.rows import RecordRow
 from tessera.storage.port import Engine, Transaction
 
-# Ends the text of a complete entry. `backfill.py` finds and rebuilds the entries that lack it.
+# Ends the text of a complete entry. `catch_up` finds and rebuilds the entries that lack it.
 _COMPLETE: Final = "\n"
 _WORDS_BYTES_MAX: Final = 640 << 10  # normalizing can lengthen text, and PostgreSQL's vectors hold 1 MiB
 IN_STORE = 0
@@ -85,7 +88,7 @@ def allowances(batch: Sequence[RecordRow]) -> list[int]:
 
 
 def index_object(tx: Transaction, bucket: str, row: ObjectRow, ends: bytes) -> None:
-    """Add a stored file to the search index, given the bytes that `file_ends` has read."""
+    """Add a stored file to the search index, given its ends (see `ends_of_blob`)."""
     extracted = plain_text.of_bytes(ends, row.size <= NOUN_TEXT_BYTES_MAX, row.content_type, row.key)
     text = extracted.text + _COMPLETE
     _index_noun(

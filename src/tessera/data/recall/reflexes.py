@@ -17,12 +17,11 @@ from tessera.core.redaction import redact
 from tessera.core.runtime import Runtime
 from tessera.data.files.rows import ChunkRow
 from tessera.data.recall import index, relevance, similarity
-from tessera.data.recall import terms as words
 from tessera.data.recall.index import DEAD_END, STEP
 from tessera.data.recall.models import DeadEnd, MatchReflex, Recalled, ReflexMatch
 from tessera.data.recall.rows import ReflexRow
 from tessera.data.recall.similarity import Comparison
-from tessera.data.recall.terms import Role, Term, parse
+from tessera.data.recall.terms import Role, Term, folded, of_text, parse
 from tessera.data.records import dead_ends
 from tessera.storage.port import Transaction
 
@@ -43,7 +42,7 @@ def match_reflex(tx: Transaction, runtime: Runtime, caller: Caller, request: Mat
     if not terms:
         return Recalled(matches=[], warnings=[])
     steps = _similar(tx, caller, request, terms, STEP)
-    exact = tx.all("step_for", text=words.folded(request.query), limit=request.limit)
+    exact = tx.all("step_for", text=folded(request.query), limit=request.limit)
     steps |= {row.key: 1.0 for row in exact}
     failures = _similar(tx, caller, request, terms, DEAD_END)
     return Recalled(
@@ -60,10 +59,10 @@ def _similar(
     rows = _candidates(tx, terms, limit=max(request.limit, CANDIDATES_MIN), **scope)
     if not rows:
         return {}
-    vocabulary = sorted({word for row in rows for word in words.of_text(row.text)})
+    vocabulary = sorted({word for row in rows for word in of_text(row.text)})
     comparison = Comparison(request.query, [similarity.corrected(term, vocabulary) for term in terms])
     cosine = _dead_end_cosine if warns else _reflex_cosine
-    query = words.folded(request.query)
+    query = folded(request.query)
     scores = {row.key: similarity.score(cosine(comparison, row.text)) for row in rows}
     return scores | {row.key: 1.0 for row in rows if query in index.wordings(row.text)}
 

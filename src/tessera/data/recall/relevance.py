@@ -1,10 +1,8 @@
 """Find the candidates for a search in a full-text index, and measure their relevance.
 
-The database selects them by its own approximate ranking. `relevance.py` then scores them.
-
-A database only proposes candidates. They are scored here, so every engine ranks them alike. `rank` orders
-texts by BM25. `similarity.py` scales the same matches by the size of both texts, so that a threshold can
-decide whether to show a text at all.
+A database only proposes candidates, by its own approximate ranking. They are scored here, so every engine
+ranks them alike. `rank` orders texts by BM25. `similarity.py` scales the same matches by the size of both
+texts, so that a threshold can decide whether to show a text at all.
 
 Why: docs/decisions/files-and-search.md#one-measure-of-relevance
 """

@@ -12,10 +12,19 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from tessera.data.recall import terms
-from tessera.data.recall import terms as words
 from tessera.data.recall.relevance import Text, bounded_weight
-from tessera.data.recall.terms import ROUTINE_WORDS, Role, Term, parse, without_frames
+from tessera.data.recall.terms import (
+    ENGLISH,
+    ROUTINE_WORDS,
+    Role,
+    Term,
+    folded,
+    parse,
+    sentences,
+    split,
+    without_frames,
+    word_forms,
+)
 
 _COSINE_MIN: Final = 1 / 3
 _ONE_WORD_COSINE_MIN: Final = 0.6
@@ -44,7 +53,7 @@ class Comparison:
         terms = [term for term in terms if term.role is Role.WORD]
         self._length = len(terms)
         self._specific = set(_specific(terms))
-        self._title = words.folded(_first_line(query))
+        self._title = folded(_first_line(query))
         self._long = _Vector(query, terms)
         # Common words in long texts are a template. In titles and errors, they are a frequent failure.
         self._short = _Vector(
@@ -59,7 +68,7 @@ class Comparison:
         """Compare with a short text, which the query may also repeat with a few typos."""
         from rapidfuzz.distance import OSA  # imported lazily: most programs never need it
 
-        letters = OSA.normalized_similarity(self._title, words.folded(text), score_cutoff=_SAME_LETTERS_MIN)
+        letters = OSA.normalized_similarity(self._title, folded(text), score_cutoff=_SAME_LETTERS_MIN)
         return max(self._short.overall(Text(text)), letters**2)
 
     def with_kind(self, kind: str, task_input: str) -> float:
@@ -67,7 +76,7 @@ class Comparison:
 
         Unrelated tasks share one, so it must be the whole query, or another word must match the task's input.
         """
-        alone = self.with_title(kind) if self._length <= len(words.split(kind)) else 0
+        alone = self.with_title(kind) if self._length <= len(split(kind)) else 0
         in_kind = set(filter(Text(kind).has, self._specific))
         is_confirmed = in_kind and any(map(Text(task_input).has, self._specific - in_kind))
         return max(alone, self.with_input(f"{kind} {task_input}") if is_confirmed else 0)
@@ -85,7 +94,7 @@ class _Vector:
         self._squares = {term: bounded_weight(term) ** 2 * _importance(term.written) for term in terms}
         self._whole = frozenset(terms)
         self._title = self._terms_in(Text(_first_line(query)))
-        prose = words.sentences(without_frames(query))
+        prose = sentences(without_frames(query))
         self._sentences = {self._terms_in(Text(sentence)) for sentence in prose}
         self._totals = {part: self._total(part) for part in (self._whole, self._title, *self._sentences)}
 
@@ -127,7 +136,7 @@ def score(cosine: float) -> float:
 
 def repeats(text: str, title: str) -> bool:
     """Return True if `text` has, in any form, every word of the first sentence of `title` but stop words."""
-    sentence = next(iter(words.sentences(title)), "")
+    sentence = next(iter(sentences(title)), "")
     terms = [abbreviated(term) for term in parse(sentence) if term.role is Role.WORD]
     return bool(terms) and all(map(Text(text).has, terms))
 
@@ -135,7 +144,7 @@ def repeats(text: str, title: str) -> bool:
 def abbreviated(term: Term) -> Term:
     """Let a common abbreviation also match its word, and the word its abbreviation."""
     other = _SYNONYMS.get(term.written)
-    return replace(term, forms=(*term.forms, *terms.word_forms(other, terms.ENGLISH))) if other else term
+    return replace(term, forms=(*term.forms, *word_forms(other, ENGLISH))) if other else term
 
 
 def corrected(term: Term, vocabulary: Sequence[str]) -> Term:

@@ -11,10 +11,9 @@ from typing import Final
 from msgspec import Struct
 
 from tessera.data.recall import relevance
-from tessera.data.recall import terms as words
 from tessera.data.recall.plain_text import cut
 from tessera.data.recall.relevance import Text
-from tessera.data.recall.terms import Term, meaningful
+from tessera.data.recall.terms import Term, meaningful, normalized, sentences
 
 SCENT_TOKENS_MAX: Final = 150  # a search result's title and summary together
 SCENT_TOKEN_BYTES: Final = 4
@@ -121,7 +120,7 @@ def _best_passage(text: str, terms: Sequence[Term], room: int) -> tuple[int, str
     best = (0, "")
     best_weight = 0.0
     for start, passage in _passages(text, room):
-        plain = words.normalized(passage)
+        plain = normalized(passage)
         if sum(weight for term, weight in weighed if term.root in plain) <= best_weight:
             continue  # most lines of a log need not be split into words
         has = Text(passage).has
@@ -136,7 +135,7 @@ def _best_passage(text: str, terms: Sequence[Term], room: int) -> tuple[int, str
 def _passages(text: str, room: int) -> Iterator[tuple[int, str]]:
     """Yield each sentence with its position. One that exceeds `room` bytes yields overlapping parts."""
     end = 0
-    for sentence in words.sentences(text):
+    for sentence in sentences(text):
         start = end
         end += len(sentence)
         size = room if len(sentence.encode()) <= room else room * 2 // 3  # a part leaves room for context
@@ -152,7 +151,7 @@ def _passages(text: str, room: int) -> Iterator[tuple[int, str]]:
 def _last_words(text: str, room: int) -> str:
     """Return the end of `text` that fits in `room` bytes, from the start of a sentence or else of a word."""
     end = cut(text[::-1], room)[::-1]
-    return "".join(words.sentences(end)[1:]) or end[end.find(" ") + 1 :]
+    return "".join(sentences(end)[1:]) or end[end.find(" ") + 1 :]
 
 
 def estimate_tokens(text: str) -> float:

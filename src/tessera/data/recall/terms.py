@@ -7,8 +7,8 @@ overlapping character pairs (bigrams), so that a query can match any part of it.
 SQLite's trigram tokenizer is not used for such text: its index is three times larger, and it cannot match
 two-character words.
 
-The index stores words as they were written, and only queries are stemmed. So an index stays valid when the
-stemmer changes, and a document needs no language.
+Any text is a valid query, and nothing in it is an operator. The index stores words as they were written, and
+only queries are stemmed. So an index stays valid when the stemmer changes, and a document needs no language.
 """
 
 from __future__ import annotations

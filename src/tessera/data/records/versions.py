@@ -1,9 +1,10 @@
 """Track and check the version numbers of records and objects.
 
-Also checks for reserved record stores, so that callers cannot forge Tessera's own records.
+Writes are compare-and-set. Some record stores are reserved, so that callers cannot forge Tessera's own
+records.
 
-A key that is written again continues from there, so that a writer who read the erased data cannot replace the
-new data. Only a hash of the key is stored.
+The last version of an erased key is remembered. If the key is written again, it continues from there, so that
+a writer who read the erased data cannot replace the new data. Only a hash of the key is stored.
 
 Why: docs/decisions/files-and-search.md#erased-versions-stay-used
 """

@@ -337,9 +337,9 @@ class Trial(Struct, frozen=True):
 
 
 def trials(rules: Rules, channels: tuple[str, ...], runtime: Runtime) -> list[Trial]:
-    """Send a test message to each of the channels concurrently."""
+    """Send a test message to each of the channels concurrently, to find those that are misconfigured."""
     # Create the transports first, because importing Apprise would block the event loop.
-    transports = [_transport_to(rules.channels[name]) for name in channels]
+    transports = [_transport_or_error(rules.channels[name]) for name in channels]
 
     async def send_all() -> list[Trial]:
         return list(
@@ -351,7 +351,7 @@ def trials(rules: Rules, channels: tuple[str, ...], runtime: Runtime) -> list[Tr
     return asyncio.run(send_all())
 
 
-def _transport_to(channel: Channel) -> tuple[Channel, Transport | InvalidRequest]:
+def _transport_or_error(channel: Channel) -> tuple[Channel, Transport | InvalidRequest]:
     try:
         return channel, transport_to(channel)
     except InvalidRequest as error:

@@ -42,7 +42,6 @@ _DEFAULT_AFTER: Final[dict[str, str]] = {QUESTION: "0s", DEAD: "10s", STALLED: "
 Text = Annotated[str, Meta(min_length=1)]
 KeyPath = tuple[str | int, ...]  # location of a value in the TOML document
 Schema = TypeVar("Schema", bound=Struct)
-HOURS: Final = "a time range, such as 22:00-07:00"
 _HOURS: Final = re.compile(r"([01]?\d|2[0-4]):([0-5]\d)\s*-\s*([01]?\d|2[0-4]):([0-5]\d)", re.ASCII)
 _DAY_MINUTES: Final = 24 * 60
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
@@ -66,6 +65,27 @@ class Channel(Struct, frozen=True):
             return str(self.apprise).partition(":")[0]
         parts = urlsplit(self.webhook)
         return f"webhook to {parts.hostname}" + (f":{parts.port}" if parts.port else "")
+
+
+@dataclass(frozen=True, slots=True)
+class DailyHours:
+    """A daily time range, which may span midnight."""
+
+    begin: int  # minutes after midnight
+    end: int
+    zone: ZoneInfo
+
+    def __str__(self) -> str:
+        begin, end = (f"{minutes // 60:02}:{minutes % 60:02}" for minutes in (self.begin, self.end))
+        return f"{begin}-{end} {self.zone.key}"
+
+    def contains(self, instant_us: int) -> bool:
+        """Return True if a time, in microseconds since 1970, is within the range."""
+        local = (_EPOCH + timedelta(microseconds=instant_us)).astimezone(self.zone)
+        minute = local.hour * 60 + local.minute
+        if self.begin < self.end:
+            return self.begin <= minute < self.end
+        return minute >= self.begin or minute < self.end
 
 
 class Rule(Struct, frozen=True):
@@ -352,32 +372,11 @@ def _has(value: Any, path: KeyPath) -> bool:
     return True
 
 
-@dataclass(frozen=True, slots=True)
-class DailyHours:
-    """A daily time range, which may span midnight."""
-
-    begin: int  # minutes after midnight
-    end: int
-    zone: ZoneInfo
-
-    def __str__(self) -> str:
-        begin, end = (f"{minutes // 60:02}:{minutes % 60:02}" for minutes in (self.begin, self.end))
-        return f"{begin}-{end} {self.zone.key}"
-
-    def contains(self, instant_us: int) -> bool:
-        """Return True if a time, in microseconds since 1970, is within the range."""
-        local = (_EPOCH + timedelta(microseconds=instant_us)).astimezone(self.zone)
-        minute = local.hour * 60 + local.minute
-        if self.begin < self.end:
-            return self.begin <= minute < self.end
-        return minute >= self.begin or minute < self.end
-
-
 def daily_hours(text: str, zone: ZoneInfo) -> DailyHours:
     """Parse a range such as `22:00-07:00`. Raise `ValueError` if it is invalid."""
     match = _HOURS.fullmatch(text.strip())
     if match is None:
-        raise ValueError(f"invalid quiet hours: expected {HOURS}")
+        raise ValueError("invalid quiet hours: expected a time range, such as 22:00-07:00")
     begin = int(match[1]) * 60 + int(match[2])
     end = int(match[3]) * 60 + int(match[4])
     if max(begin, end) > _DAY_MINUTES or begin % _DAY_MINUTES == end % _DAY_MINUTES:

@@ -1,4 +1,7 @@
-"""Recognize the marks and headings that say whether a part of a plan is work to do."""
+"""Recognize the marks and headings that say whether a part of a plan is work to do.
+
+Checkboxes, tags and statuses mark work as finished or dropped. Headings such as "Context" or "Verification"
+give a section its `Role`."""
 
 from __future__ import annotations
 
@@ -28,7 +31,7 @@ _EXCLUDED: Final = (
 )
 _NOUNS: Final = "tasks|items|work|features|issues|ideas|proposals|alternatives|approaches"
 _SUFFIX: Final = rf"(?: (?:{_NOUNS}|recently|today|so far|for now))?(?: v?\d[\d ]*)?"
-_HEADINGS: Final = {
+_STATE_HEADINGS: Final = {
     DONE: re.compile(rf"(?:\d+ )*(?:recently |already |what s )?(?:{_FINISHED}){_SUFFIX}"),
     DROPPED: re.compile(rf"(?:\d+ )*(?:{_ABANDONED}|{_EXCLUDED}){_SUFFIX}"),
     vocabulary.DEFERRED: re.compile(rf"(?:\d+ )*(?:deferred|postponed|on hold|paused){_SUFFIX}"),
@@ -74,7 +77,7 @@ def of_heading(title: str) -> str | None:
     """
     name = words(title, asides=False)
     known = None if name in _NOT_STATES else vocabulary.state_of(name)
-    state = next((state for state, pattern in _HEADINGS.items() if pattern.fullmatch(name)), known)
+    state = next((state for state, pattern in _STATE_HEADINGS.items() if pattern.fullmatch(name)), known)
     if state is None and (state := vocabulary.split_tag(title)[1]) == DONE:
         return None  # an open checkbox in a finished phase is left-over work
     return None if state == vocabulary.OPEN else state
@@ -131,7 +134,7 @@ class Role(Enum):
 
 EXPLAINING: Final = (Role.BACKGROUND, Role.CRITERIA)
 # The first role that matches the whole heading is used.
-_PATTERNS: Final = {
+_ROLE_PATTERNS: Final = {
     Role.CRITERIA: r"(?:\w+ ){0,2}(?:criteria|kriterien|acceptance|success metrics)"
     r"(?: (?:by|for|per) .*)?|definition of done|"
     r"done when|\w+kriterien|crit[eéè]r\w+ d.*|критерии .*|.{0,4}(?:验收|成功|完成)(?:标准|条件)|"
@@ -167,7 +170,7 @@ def role_of(title: str) -> Role | None:
     if number.label:
         return None
     name = words(number.rest, asides=False)
-    return next((role for role, pattern in _PATTERNS.items() if re.fullmatch(pattern, name)), None)
+    return next((role for role, pattern in _ROLE_PATTERNS.items() if re.fullmatch(pattern, name)), None)
 
 
 def roles_above(entry: Entry) -> Iterator[Role]:

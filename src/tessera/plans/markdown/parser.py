@@ -35,7 +35,7 @@ _FRONT_MATTER_ORDER: Final = re.compile(
     r"(?:sequential: *+(true|yes|false|no)|order: *+(sequential|parallel))\b", re.I
 )
 _HANDLE: Final = re.compile(r"^( *+- ++|\w++: ++\[?)(@[\w.-]++)", re.M)  # common, but invalid without quotes
-_SIZE_MAX: Final = 65_536
+_FRONT_MATTER_CHARS_MAX: Final = 65_536
 
 
 def parse(text: str, file: str) -> Document:
@@ -58,7 +58,7 @@ def parse(text: str, file: str) -> Document:
 
 def _parse(lines: list[str], source: list[str], file: str) -> Document:
     document = Document(file, lines, front_matter_length(lines))
-    document.is_sequential = is_sequential(lines[: document.start])
+    document.is_sequential = _front_matter_is_sequential(lines[: document.start])
     _Builder(document).add(_block_tokens([""] * document.start + source[document.start :], file))
     return document
 
@@ -329,7 +329,7 @@ def front_matter_names(lines: list[str]) -> set[str]:
     return {line.partition(":")[0] for line in lines if _FIELD.match(line)}
 
 
-def is_sequential(lines: list[str]) -> bool | None:
+def _front_matter_is_sequential(lines: list[str]) -> bool | None:
     """Return True if the front matter says that tasks run in order, or False if in parallel.
 
     Reads `sequential: true|false` and `order: sequential|parallel`. Returns None if neither is present.
@@ -362,8 +362,10 @@ def front_matter_fields(lines: list[str], file: str, offset: int = 0) -> dict[st
 
     kept = ["" if line.rstrip() == "---" or _LEADING.fullmatch(line) else line for line in lines[1:-1]]
     source = _HANDLE.sub(r"\1'\2'", "\n".join(kept))
-    if len(source) > _SIZE_MAX:
-        raise InvalidRequest(f"{file}:1: the front matter exceeds {_SIZE_MAX:,} characters. Shorten it.")
+    if len(source) > _FRONT_MATTER_CHARS_MAX:
+        raise InvalidRequest(
+            f"{file}:1: the front matter exceeds {_FRONT_MATTER_CHARS_MAX:,} characters. Shorten it."
+        )
     try:
         found = yaml.BaseLoader(source).get_single_data()
     except (yaml.YAMLError, RecursionError) as error:

@@ -1,6 +1,6 @@
 """Read and write CSV in the way that spreadsheets do.
 
-Such a file may use any common separator, and may have title rows above its header.
+A spreadsheet's file may use any common separator, and may have title rows above its header.
 
 Spreadsheets run a cell that starts with `=`, `+`, `-` or `@` as a formula, which is unsafe for text that an
 agent wrote. `escape` adds a leading apostrophe to mark the cell as text, and `unescape` removes it again.

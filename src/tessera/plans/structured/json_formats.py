@@ -1,4 +1,7 @@
-"""Read the JSON plans of five tools. Each has a function that recognizes it, and one that reads it.
+"""Read the JSON plans of five tools.
+
+The JSON is parsed into `Record` objects, which know their line number and tolerate unexpected types. Each
+format has a function that recognizes it, and one that reads it:
 
 - Taskmaster's `tasks.json`: `{"TAG": {"tasks": […]}}`, where a tag is a named task list, or the legacy
   `{"tasks": […]}`.
@@ -62,6 +65,91 @@ _BRACKETS: Final = re.compile(rf'{_STRING}|["{{}}\[\],]')
 # What no line of a task list starts with, unlike `[ ]`, `[1]` or `{name}`.
 _CERTAINLY_JSON: Final = re.compile(rf"(?>(?:\s*+//.*+)*)\s*+(?:\[\s*+)?\{{\s*+(?:{_STRING}\s*+:|//|'\w+':)")
 _SUFFIXES: Final = (".json", ".jsonl", ".ndjson", ".jsonc", ".json5")
+
+
+class Record(dict[str, Any]):
+    """A parsed JSON object, with the file and line at which it starts."""
+
+    place: Place
+
+    def text(self, *names: str) -> str:
+        """Return the value of the first non-empty field in `names` as text, or "" if all are empty."""
+        return next(filter(None, (_as_text(self.get(name)) for name in names)), "")
+
+    def values_of(self, *names: str) -> list[Any]:
+        """Return the values of the fields in `names` as one flat list, leaving out nulls and "".
+
+        Each field may hold an array or a single value.
+        """
+        arrays = (value if isinstance(value, list) else [value] for value in map(self.get, names))
+        return [element for array in arrays for element in array if element not in (None, "")]
+
+    def records(self, name: str) -> list[Record]:
+        """Return the objects in an array field. Raise `InvalidRequest` if it contains anything else."""
+        return objects(self.values_of(name), self.place, f"every element of {name!r}")
+
+    def sections(self, *names: str) -> list[tuple[str, str]]:
+        """Return a (label, text) pair for each field in `names`.
+
+        The label is derived from the name. For example, `testStrategy` becomes "Test strategy".
+        """
+        return [(re.sub(r"_|(?<=[a-z])(?=[A-Z])", " ", name).capitalize(), self.text(name)) for name in names]
+
+
+def objects(values: list[Any], place: Place, what: str = "every entry") -> list[Record]:
+    """Return `values` unchanged, or raise `InvalidRequest` if any of them is not a JSON object."""
+    if not all(isinstance(value, Record) for value in values):
+        raise InvalidRequest(f"{place}: {what} must be a JSON object")
+    return values
+
+
+def parse_records(text: str, file: str, *, is_required: bool) -> list[Any] | None:
+    """Parse JSON or JSON Lines into a list of values, in which every object is a `Record`.
+
+    A top-level array is unpacked into its elements. Returns None if the text does not look like JSON and
+    `is_required` is False. Raises `InvalidRequest` for invalid JSON.
+    """
+    is_required = is_required or bool(_CERTAINLY_JSON.match(text))
+    if not is_required and not text.lstrip().startswith(("{", "[")):
+        return None
+    text = text.replace("\r\n", "\n").replace("\r", "\n")
+    try:
+        places = _places(text, file)
+        return [_located(value, places) for _, value in documents(StringIO(text).read)]
+    except RecursionError:
+        raise InvalidRequest(f"{file}:1: invalid JSON: nested too deeply") from None
+    except ValueError as error:
+        if not is_required and not file.lower().endswith(_SUFFIXES):
+            return None
+        line, _, problem = str(error).removeprefix("line ").partition(": ")
+        raise InvalidRequest(f"{file}:{line}: invalid JSON: {problem}") from None
+
+
+def beginning(head: str) -> list[Any]:
+    """Parse the first JSON document or array element in `head`, the beginning of a file.
+
+    A value that is cut off is completed by closing its open brackets. Return a list with that one value, or
+    [] if it still cannot be parsed.
+    """
+    closers: list[str] = []
+    end = 0
+    for token in _BRACKETS.finditer(head):
+        mark = token[0]
+        if mark == '"':  # the text ends inside this string
+            break
+        if mark in ("{", "["):
+            closers.append("}" if mark == "{" else "]")
+        elif mark in ("}", "]"):
+            del closers[-1:]
+        elif mark != ",":
+            continue
+        end = token.start() if mark == "," else token.end()
+        if mark == "}" and closers in ([], ["]"]):
+            break
+    try:
+        return [next(documents(StringIO(head[:end] + "".join(reversed(closers))).read))[1]]
+    except (ValueError, RecursionError, StopIteration):
+        return []
 
 
 def is_taskmaster(document: dict[str, Any]) -> bool:
@@ -437,91 +525,6 @@ def _github_keys(issue: Record, name: str) -> list[str]:
         f"GH-{other.text('number') if isinstance(other, Record) else other}"
         for other in _github_nodes(issue, name)
     ]
-
-
-class Record(dict[str, Any]):
-    """A parsed JSON object, with the file and line at which it starts."""
-
-    place: Place
-
-    def text(self, *names: str) -> str:
-        """Return the value of the first non-empty field in `names` as text, or "" if all are empty."""
-        return next(filter(None, (_as_text(self.get(name)) for name in names)), "")
-
-    def values_of(self, *names: str) -> list[Any]:
-        """Return the values of the fields in `names` as one flat list, leaving out nulls and "".
-
-        Each field may hold an array or a single value.
-        """
-        arrays = (value if isinstance(value, list) else [value] for value in map(self.get, names))
-        return [element for array in arrays for element in array if element not in (None, "")]
-
-    def records(self, name: str) -> list[Record]:
-        """Return the objects in an array field. Raise `InvalidRequest` if it contains anything else."""
-        return objects(self.values_of(name), self.place, f"every element of {name!r}")
-
-    def sections(self, *names: str) -> list[tuple[str, str]]:
-        """Return a (label, text) pair for each field in `names`.
-
-        The label is derived from the name. For example, `testStrategy` becomes "Test strategy".
-        """
-        return [(re.sub(r"_|(?<=[a-z])(?=[A-Z])", " ", name).capitalize(), self.text(name)) for name in names]
-
-
-def objects(values: list[Any], place: Place, what: str = "every entry") -> list[Record]:
-    """Return `values` unchanged, or raise `InvalidRequest` if any of them is not a JSON object."""
-    if not all(isinstance(value, Record) for value in values):
-        raise InvalidRequest(f"{place}: {what} must be a JSON object")
-    return values
-
-
-def parse_records(text: str, file: str, *, is_required: bool) -> list[Any] | None:
-    """Parse JSON or JSON Lines into a list of values, in which every object is a `Record`.
-
-    A top-level array is unpacked into its elements. Returns None if the text does not look like JSON and
-    `is_required` is False. Raises `InvalidRequest` for invalid JSON.
-    """
-    is_required = is_required or bool(_CERTAINLY_JSON.match(text))
-    if not is_required and not text.lstrip().startswith(("{", "[")):
-        return None
-    text = text.replace("\r\n", "\n").replace("\r", "\n")
-    try:
-        places = _places(text, file)
-        return [_located(value, places) for _, value in documents(StringIO(text).read)]
-    except RecursionError:
-        raise InvalidRequest(f"{file}:1: invalid JSON: nested too deeply") from None
-    except ValueError as error:
-        if not is_required and not file.lower().endswith(_SUFFIXES):
-            return None
-        line, _, problem = str(error).removeprefix("line ").partition(": ")
-        raise InvalidRequest(f"{file}:{line}: invalid JSON: {problem}") from None
-
-
-def beginning(head: str) -> list[Any]:
-    """Parse the first JSON document or array element in `head`, the beginning of a file.
-
-    A value that is cut off is completed by closing its open brackets. Return a list with that one value, or
-    [] if it still cannot be parsed.
-    """
-    closers: list[str] = []
-    end = 0
-    for token in _BRACKETS.finditer(head):
-        mark = token[0]
-        if mark == '"':  # the text ends inside this string
-            break
-        if mark in ("{", "["):
-            closers.append("}" if mark == "{" else "]")
-        elif mark in ("}", "]"):
-            del closers[-1:]
-        elif mark != ",":
-            continue
-        end = token.start() if mark == "," else token.end()
-        if mark == "}" and closers in ([], ["]"]):
-            break
-    try:
-        return [next(documents(StringIO(head[:end] + "".join(reversed(closers))).read))[1]]
-    except (ValueError, RecursionError, StopIteration):
-        return []
 
 
 def _places(text: str, file: str) -> Iterator[Place]:

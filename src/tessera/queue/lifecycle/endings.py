@@ -6,8 +6,9 @@
 A transaction must finish all reads before its first write, so this takes two calls. Use `plan` and `write`
 for tasks that become done or dead, and `plan_cancellation` and `write_cancellation` to cancel tasks.
 
-Such a task ends immediately, so its `finally` blocks run in a separate task. That task gets a copy of
-the recorded steps, followed by a step that tells the worker how the task has ended.
+A durable task that is cancelled, or dies of crashes, ends immediately, so its `finally` blocks run in a
+separate *clean-up task*. That task gets a copy of the recorded steps, followed by a step that tells the
+worker how the task has ended.
 
 Why: docs/decisions/team.md#the-store-cancels-delegated-parts
 
@@ -119,7 +120,7 @@ def plan(tx: Transaction, changed: Sequence[TaskRow], *, stops_jobs: bool = Fals
         branches=branches,
         family=orphans,
         running=running,
-        cleanups=plan_cleanups(tx, orphans),
+        cleanups=_plan_cleanups(tx, orphans),
         locks=held_locks.plan(tx, orphans.values()),
     )
 
@@ -162,7 +163,7 @@ def plan_cancellation(tx: Transaction, rows: Sequence[TaskRow]) -> Cancellation:
         branches,
         family,
         stored_jobs.running(tx, ever_leased),
-        plan_cleanups(tx, family),
+        _plan_cleanups(tx, family),
         locks=held_locks.plan(tx, family.values()),
     )
 
@@ -334,7 +335,7 @@ def cleanup_id(task_id: str) -> str:
     return CLEANUP_PREFIX + hashlib.sha256(task_id.encode()).hexdigest()[:32]
 
 
-def plan_cleanups(tx: Transaction, serials: Collection[int]) -> dict[int, Cleanup]:
+def _plan_cleanups(tx: Transaction, serials: Collection[int]) -> dict[int, Cleanup]:
     """Build a clean-up task for each of the given tasks that needs one, keyed by that task's serial."""
     found = tx.all("needing_cleanup", serials=json_text(sorted(serials))) if serials else []
     if not found:
@@ -344,7 +345,7 @@ def plan_cleanups(tx: Transaction, serials: Collection[int]) -> dict[int, Cleanu
     taken = tasks.named(tx, rows) | removed_tasks.named(tx, set(rows))
     inputs = briefs.each_intact(tx, list(rows.values()))
     return {
-        row.serial: (row, _new_task(tx, task_id, row, inputs[row.serial], titles[row.serial] or row.kind))
+        row.serial: (row, _cleanup_task(tx, task_id, row, inputs[row.serial], titles[row.serial] or row.kind))
         for task_id, row in rows.items()
         if task_id not in taken and row.serial in inputs
     }
@@ -354,7 +355,7 @@ def cleanups_after_crashes(tx: Transaction, lapsed: Sequence[TaskRow]) -> list[C
     """Build the clean-up tasks for those that an expired lease makes dead. `lapsed` has their new rows."""
     dead = {row.serial: row for row in lapsed if row.state == DEAD}
     return [
-        (dead[serial], replace(new, not_before=None)) for serial, (_, new) in plan_cleanups(tx, dead).items()
+        (dead[serial], replace(new, not_before=None)) for serial, (_, new) in _plan_cleanups(tx, dead).items()
     ]
 
 
@@ -372,7 +373,7 @@ def write_cleanups(
     tx.save_all("insert_cancelled_step", [_last_step(row, new, reasons) for row, new in planned])
 
 
-def _new_task(tx: Transaction, task_id: str, row: TaskRow, brief: briefs.Brief, title: str) -> NewTask:
+def _cleanup_task(tx: Transaction, task_id: str, row: TaskRow, brief: briefs.Brief, title: str) -> NewTask:
     from tessera.queue.state import new_tasks  # deferred: claims and submits also load this module
 
     # A running worker learns of the cancellation from its next heartbeat.

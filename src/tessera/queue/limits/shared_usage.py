@@ -5,8 +5,9 @@ that it reads, so that concurrent claims cannot exceed a limit.
 
 When a resource is at its limit, the queues that need it take turns, longest wait first.
 
-A task keeps its *place* in the line while it is suspended, and is *called* (woken) when its turn comes. If it
-does not ask again within `CALL_SECONDS`, those behind it may pass. They pass immediately if it is paused.
+Tasks whose steps need such a resource wait in a *line*. A task keeps its *place* there while it is suspended,
+and is *called* (woken) when its turn comes. If it does not ask again within `CALL_SECONDS`, those behind it
+may pass. They pass immediately if it is paused.
 
 Why: docs/decisions/limits.md#a-shared-limit-adds-up-the-queues-counters
 
@@ -288,7 +289,7 @@ def next_call_due(tx: Transaction, task: TaskRow) -> tuple[str | None, float]:
 
 
 def confirm_uncalled(tx: Transaction, task: TaskRow, seconds: float) -> None:
-    """Check that a task, which is being suspended, has not been called since `next_call_due` gave `seconds`."""
+    """Check that a task being suspended has not been called since `next_call_due` returned `seconds`."""
     if seconds:
         due_at = tx.now + round(seconds * SECOND_US)
         tx.expect_none("places_due_between", serial=task.serial, after=_overdue_before(tx), before=due_at)
@@ -308,7 +309,7 @@ def call_from_lines(tx: Transaction, places: Iterable[Place]) -> None:
 
 
 def lines_affected_by_pause(tx: Transaction, queues: Collection[int], resource: str = "") -> list[Place]:
-    """Return the tasks to `call_from_lines` when `queues`, or a kind or `resource` in them, are about to be paused.
+    """Return the tasks to call when `queues`, or a kind or `resource` in them, are about to be paused.
 
     A line may be relying on a task that the pause stops, so the first task of each kind in each queue asks
     again. Those that are paused do so when the pause ends.

@@ -1,8 +1,8 @@
 """Decide which recorded steps of a requeued durable task its successor may keep.
 
-The successor gets a copy of all steps. With `from_failure`, further steps withdraw those in the task's retry
-plan (see `retry_plan.py`). A task's clean-up task continues the same steps, so `Cleanups` ensures that only
-one of the two runs.
+The successor gets a copy of all steps. With `from_failure`, further steps withdraw those in the task's *retry
+plan*, which lists what the task must discard to continue from its failure. A task's clean-up task continues
+the same steps, so `Cleanups` ensures that only one of the two runs.
 
 Only a worker knows which calls the exception handlers made, so it records the plan when the task fails.
 
@@ -36,6 +36,39 @@ from tessera.storage.port import Transaction
 SUPERSEDED: Final = "the cancelled task was requeued, so it needs no clean-up"
 PLAN_PREFIX: Final = "plan:"  # starts the keys of the steps that hold a plan
 ITEMS_PER_PART_MAX: Final = 25  # so that a part never becomes a blob, which a requeue could not read
+
+
+class Item(Struct, frozen=True, omit_defaults=True):
+    """A failed call that runs again, or a handler's call that is discarded.
+
+    Attributes:
+        name: The call's name, if users should see it.
+        entry: The key of the history entry to withdraw, if any.
+        discarded: The call's key, if a handler made it.
+        group: The group of the call's children, if any.
+    """
+
+    name: str = ""
+    entry: str = ""
+    discarded: str = ""
+    group: str = ""
+
+
+class Part(Struct, frozen=True):
+    """The output of one step of a plan. `number` runs from 1 to `total`."""
+
+    number: int
+    total: int
+    items: list[Item]
+
+
+def split(items: list[Item]) -> list[Part]:
+    """Divide a plan into parts that each fit in a step."""
+    starts = range(0, len(items), ITEMS_PER_PART_MAX)
+    return [
+        Part(number, len(starts), items[start : start + ITEMS_PER_PART_MAX])
+        for number, start in enumerate(starts, 1)
+    ]
 
 
 class Plan(Struct, frozen=True):
@@ -209,36 +242,3 @@ def _discarded(call: RecordedCall) -> Item:
         case {"call": {"key": str(key)}}:
             return Item(call.name, discarded=key)
     return Item(call.name, discarded="unknown")  # a large detail is stored with the output
-
-
-class Item(Struct, frozen=True, omit_defaults=True):
-    """A failed call that runs again, or a handler's call that is discarded.
-
-    Attributes:
-        name: The call's name, if users should see it.
-        entry: The key of the history entry to withdraw, if any.
-        discarded: The call's key, if a handler made it.
-        group: The group of the call's children, if any.
-    """
-
-    name: str = ""
-    entry: str = ""
-    discarded: str = ""
-    group: str = ""
-
-
-class Part(Struct, frozen=True):
-    """The output of one step of a plan. `number` runs from 1 to `total`."""
-
-    number: int
-    total: int
-    items: list[Item]
-
-
-def split(items: list[Item]) -> list[Part]:
-    """Divide a plan into parts that each fit in a step."""
-    starts = range(0, len(items), ITEMS_PER_PART_MAX)
-    return [
-        Part(number, len(starts), items[start : start + ITEMS_PER_PART_MAX])
-        for number, start in enumerate(starts, 1)
-    ]

@@ -1,7 +1,8 @@
-"""Build the tasks that are about to be inserted, unless another task holds their unique key.
+"""Build the tasks that are about to be inserted, and deduplicate them by unique key.
 
-Each key has a row that identifies the task holding the key. The row is replaced by compare-and-swap. If two
-processes both see that a key is free, only one creates a task, and the other process receives that same task.
+While one task holds a unique key, no other task is created with it. Each key has a row that identifies the
+task holding the key. The row is replaced by compare-and-swap. If two processes both see that a key is free,
+only one creates a task, and the other process receives that same task.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Record a task's steps and their outputs, and read them back.
 
-Such a blob is private to its task, and cannot be read through the general blob API. An uploaded blob expires
-after an hour unless a recorded step refers to it.
+A large output is stored as a blob. Such a blob is private to its task, and cannot be read through the general
+blob API. An uploaded blob expires after an hour unless a recorded step refers to it.
 """
 
 from __future__ import annotations
@@ -179,7 +179,7 @@ class _NewSteps(msgspec.Struct):
             tasks.save(tx, replace(transitions.revised(task), lapse=None))  # progress resets the crash count
             tx.ready(task.queue)  # its worker may now take another crashed task
         for blob in self.used.values():
-            keep_blobs(tx, blob)
+            _keep_blob(tx, blob)
 
 
 def columns_of(step: NewStep, where: str) -> dict[str, Any]:
@@ -322,7 +322,7 @@ def find_blob(tx: Transaction, serial: int, sha256: str) -> StepBlobRow | None:
     return blob if upload is not None and upload.chunks == blobs.chunks_in(blob.size) else None
 
 
-def keep_blobs(tx: Transaction, blob: StepBlobRow) -> None:
+def _keep_blob(tx: Transaction, blob: StepBlobRow) -> None:
     """Stop a blob from expiring, because a step now refers to it.
 
     This writes to the store. Call it after all reads, because a Tessera transaction may not read once it has

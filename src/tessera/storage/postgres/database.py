@@ -1,4 +1,4 @@
-"""The state shared by all connections of one PostgreSQL engine."""
+"""One process's handle on a PostgreSQL store, with the state that all of its connections share."""
 
 from __future__ import annotations
 

@@ -1,13 +1,14 @@
 """Creates and upgrades the schema of a PostgreSQL store, while other processes start or use it.
 
 A new database gets `schema_postgres.sql`, which is generated from the migrations, and any migration that is
-newer. That is one transaction under an advisory lock, so a second node waits and then finds nothing to do.
-An older store gets its missing migrations from `upgrade.py`.
+newer. That is one transaction under an advisory lock, so a second node waits and then finds nothing to do. An
+older store gets its missing migrations from `Upgrade`.
 
 Migrations are additive and share SQLite's version numbers.
 
-A statement that waits for a table's lock makes all later users of that table wait too. Each step of a
-migration therefore waits only briefly, and is retried. It records its progress, so any process can resume.
+During an upgrade, a statement that waits for a table's lock makes all later users of that table wait too.
+Each step of a migration therefore waits only briefly, and is retried. It records its progress, so any process
+can resume.
 
 A step is sent in one message, on a separate connection. No table is then locked across a round trip, and a
 pooler cannot change sessions in the middle. Meanwhile, the caller's connection watches for blockers.
@@ -137,7 +138,7 @@ def migrate(
         Upgrade(connection, runtime, lock_class).run(missing)
 
 
-def migrations(directory: Path = MIGRATIONS) -> list[migrate_files.Migration]:
+def migrations(directory: Path = MIGRATIONS) -> list[Migration]:
     """Return all migrations in version order. Those without a file in `directory` are translated."""
     own = migrate_files.files_in(directory)
     apart = {version for version, *_ in own}
@@ -192,7 +193,7 @@ def _tables(connection: psycopg.Connection[Any]) -> set[str]:
 def _create(
     connection: psycopg.Connection[Any],
     runtime: Runtime,
-    known: list[migrate_files.Migration],
+    known: list[Migration],
     lock_class: int,
 ) -> int:
     """Create a store, unless another node does so first. Return the store's schema version."""
@@ -212,9 +213,7 @@ def _create(
     return known[-1][0]
 
 
-def _record(
-    connection: psycopg.Connection[Any], runtime: Runtime, applied: list[migrate_files.Migration]
-) -> None:
+def _record(connection: psycopg.Connection[Any], runtime: Runtime, applied: list[Migration]) -> None:
     for version, name, _ in applied:
         connection.execute(
             "insert into migrations (version, name, applied_at) values (%s, %s, %s)",

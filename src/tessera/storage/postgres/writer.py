@@ -10,8 +10,9 @@ another transaction, and causes a rollback.
 Task counts, events and a row that records the commit are sent with the commit, so that no shared row stays
 locked for a round trip.
 
-The operation is the ordinary one. What it assumed is sent along with its writes, and the server aborts the
-transaction if an assumption is wrong. The writer then runs the operation again, with locks and real reads.
+An *optimistic* transaction runs an operation on cached rows, so that it fits in one round trip. What the
+operation assumed is sent along with its writes, and the server aborts the transaction if an assumption is
+wrong. The writer then runs the operation again, with locks and real reads.
 
 Why: docs/decisions/postgres.md#operations-lock-the-rows-that-they-read
 

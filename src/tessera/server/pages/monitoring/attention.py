@@ -25,7 +25,8 @@ from tessera.core.timestamps import rfc3339
 from tessera.monitoring import attention
 from tessera.monitoring.agent_reasons import AgentReasons
 from tessera.monitoring.triage.agent_list import GONE, AgentList
-from tessera.monitoring.triage.filters import Handled, all_handled, root_causes
+from tessera.monitoring.triage.filters import Handled, all_handled
+from tessera.monitoring.triage.search import root_causes
 from tessera.queue import dashboard_queries
 from tessera.server.http.responses import Response
 from tessera.server.pages import local_user

@@ -20,9 +20,8 @@ from tessera.core.names import EFFECT_CLASSES
 from tessera.core.states import STATES
 from tessera.core.time_parsing import seconds
 from tessera.core.timestamps import parse_time, rfc3339
-from tessera.monitoring.triage.filters import GROUPS_MAX
 from tessera.monitoring.triage.paging import extended, is_short
-from tessera.monitoring.triage.search import count_once, find_top_level
+from tessera.monitoring.triage.search import GROUPS_MAX, count_once, find_top_level
 from tessera.monitoring.triage.ui_changes import Progress
 from tessera.monitoring.triage.ui_queries import Details, list_details, word_pattern
 from tessera.server.http.responses import Response
