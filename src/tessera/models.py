@@ -70,7 +70,6 @@ if TYPE_CHECKING:
         Answer,
         AnyModel,
         EffectClass,
-        Initial,
         Listing,
         ListNames,
         Model,
@@ -432,7 +431,7 @@ __all__ = [
     "FeedItem", "FeedPage", "Feeds", "FileFigures", "FindTasks", "Finding", "FoundTask", "FoundTasks",
     "GetBlob", "GetObject", "GroupChild", "GroupResult", "GroupResults", "HandledFailure", "Handover",
     "Health", "Heartbeat", "HeartbeatBatch", "HeldTask", "History", "ImportEntries", "Imported", "InUse",
-    "Initial", "InitialTransaction", "Input", "Instructions", "IssueKeyBody", "IssuedKey", "Job", "Jobs",
+    "InitialTransaction", "Input", "Instructions", "IssueKeyBody", "IssuedKey", "Job", "Jobs",
     "JoinedAgents", "KeptReceipt", "KeyGrant", "KeyRef", "Keys", "KnownJob", "LabelBudget", "LateQueue",
     "Lease", "LeaseText", "Leases", "Limits", "ListAlerts", "ListChildResults", "ListClaimable",
     "ListClaims", "ListDoubtedTasks", "ListDoubts", "ListEvents", "ListGroupResults", "ListJobs",
@@ -478,8 +477,8 @@ _NAMES = {
         "WorkspaceView", "Workspaces",
     ],
     "core": [
-        "Answer", "AnyModel", "EffectClass", "Initial", "ListNames", "Listing", "Model", "NULL", "Nothing",
-        "convert", "decode",
+        "Answer", "AnyModel", "EffectClass", "ListNames", "Listing", "Model", "NULL", "Nothing", "convert",
+        "decode",
     ],
     "data.files": [
         "Blob", "BlobRef", "BucketConfig", "BucketInfo", "Buckets", "Content", "GetBlob", "GetObject",

@@ -1219,13 +1219,13 @@ create table key_uses (
   used_at bigint not null
 );
 
--- The last version of each erased record or object, by a hash of its name (see data/records/versions.py).
+-- The last version of each erased record or object, by a hash of its name (see data/records/erased_versions.py).
 create table erased_versions (
   name_hash text collate "C" not null primary key,
   version bigint not null
 );
 
--- Whom the remains of a removed task belong to, so that erasing still finds them (see retention/task_deletion.py).
+-- Whom the remains of a removed task belong to, so that erasing still finds them (see retention/owners.py).
 create table removed_owners (
   task_id text collate "C" not null,
   owner text collate "C" not null,
