@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from tessera.core.errors import InvalidRequest
-from tessera.repository import config as config_file
+from tessera.repository import config
 from tessera.repository.git import worktrees
 from tessera.repository.roots import root_of
 from tessera.team.agents.live import listing
@@ -22,13 +22,13 @@ def how_to_reach(name: str, directory: Path) -> str | None:
     Return None if the team in `directory` has no such agent.
     """
     root = root_of(directory) or next(
-        (path for path in (directory, *directory.parents) if (path / config_file.FILE).exists()), None
+        (path for path in (directory, *directory.parents) if (path / config.FILE).exists()), None
     )
     if root is None:
         return None
     agent = None
     with suppress(InvalidRequest, OSError):  # a live session can run without the file
-        agent = dict(specs.named_agents(config_file.read(root / config_file.FILE))).get(name)
+        agent = dict(specs.named_agents(config.read(root / config.FILE))).get(name)
     reason = f"{name} is an agent of this team, but wakes are sent to repositories."
     if (agent is not None and agent.live) or any(entry.name == name for entry in listing.entries(root)):
         return f"{reason} To talk to it: tessera open {worktrees.name_of(name)}"

@@ -21,7 +21,7 @@ from tessera.landing.issues import issue_tasks, source
 from tessera.landing.issues.source import IssueSource
 from tessera.landing.lifecycle import resolution, team_tasks
 from tessera.landing.pull_requests import texts
-from tessera.repository import blockers, config
+from tessera.repository import config
 from tessera.repository.forges.connect import open_forge
 from tessera.repository.forges.model import Comment, ForgeUnavailable, Issue
 from tessera.repository.worker_spec import WorkerSpec

@@ -103,7 +103,7 @@ def _is_file(entry: str) -> bool:
 
 @dataclass(frozen=True)
 class CheckoutFiles:
-    """The files and the index of one worktree. A caller that changes them must hold `checkout_locks`."""
+    """The files and the index of one worktree. A caller that changes them is inside `hold_locks`."""
 
     repository: Git = field(compare=False)
     git_dir: Path
