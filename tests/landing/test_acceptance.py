@@ -38,7 +38,7 @@ def workers(project: Project) -> Workers:
 
 
 def tally(project: Project) -> str:
-    return task_status.tally(task_status.of_queue(project.store, QUEUE))
+    return task_status.tally_tasks(task_status.of_queue(project.store, QUEUE))
 
 
 @pytest.mark.parametrize(

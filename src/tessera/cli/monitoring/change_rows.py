@@ -68,7 +68,7 @@ def read(
             *(_idle_session(entry) for entry in idle if not entry.waits_for),
             *(_paused_accounts(store, now_us) if has_limits else ()),
         ],
-        tallies="".join(f"\n{name}: {task_status.tally(teams[name])}" for name in tallied),
+        tallies="".join(f"\n{name}: {task_status.tally_tasks(teams[name])}" for name in tallied),
         sections=list(_pull_requests(store, tasks, now_us)),
         reviews=list(islice(_reviews(store, tasks), ROWS_MAX)) if with_report else [],
         report=found,

@@ -116,7 +116,7 @@ def of_queue(store: Tessera, queue: str) -> list[UserTask]:
     return found
 
 
-def tally(tasks: Iterable[UserTask]) -> str:
+def tally_tasks(tasks: Iterable[UserTask]) -> str:
     """Return the number of tasks with each status, such as "3 landed, 1 failed"."""
     return change_state.tally(Counter(task.status for task in tasks))
 
