@@ -12,12 +12,11 @@ from collections.abc import Container, Iterable
 from dataclasses import dataclass, replace
 from functools import cached_property
 
-from tessera.changes import state as change_state
 from tessera.changes import stored
 from tessera.changes.chains import UNFINISHED, Chain, Status
 from tessera.changes.lookups import chains_in
 from tessera.changes.names import LANDING_QUEUE_SUFFIX, original_id
-from tessera.changes.state import Facts, State, state_of
+from tessera.changes.state import Facts, State, state_of, tally
 from tessera.core.grouping import group_by
 from tessera.core.limits import PAGE_MAX
 from tessera.core.paging import all_items
@@ -118,7 +117,7 @@ def of_queue(store: Tessera, queue: str) -> list[UserTask]:
 
 def tally_tasks(tasks: Iterable[UserTask]) -> str:
     """Return the number of tasks with each status, such as "3 landed, 1 failed"."""
-    return change_state.tally(Counter(task.status for task in tasks))
+    return tally(Counter(task.status for task in tasks))
 
 
 def is_success(tasks: Iterable[UserTask], listed: Container[str], since: str) -> bool:
