@@ -29,10 +29,10 @@ from tessera.canonical import canonical
 from tessera.core.documents.plain_json import plain_json
 from tessera.durable import App, InvalidValue, register_codec
 from tessera.durable.costs.usage import Usage
+from tessera.durable.stored import classes as stored_classes
 from tessera.durable.stored import custom
 from tessera.durable.stored.codec import dump, load
 from tessera.durable.stored.results import pack, unpack
-from tessera.durable.validation import hints
 from tests.durable.round_trips import copies, stored
 from tests.durable.sample_values import (
     FAITHFUL,
@@ -272,7 +272,7 @@ def deploy(monkeypatch):
         for old in vars(sys.modules.get("deployed", module)).values():
             if isinstance(old, type) and old.__module__ == "deployed":
                 old.__module__ = "gone"
-        hints._seen_classes.clear()
+        stored_classes._seen_classes.clear()
         monkeypatch.setitem(sys.modules, "deployed", module)
         exec(f"from {__name__} import *\n{source}", vars(module))
         return module

@@ -10,8 +10,8 @@ from tests.system.agents.homes import Home
 def test_adapters_have_a_node_that_is_new_enough(home: Home) -> None:
     """The adapters run on Node.js 22 or later, even if the system's version is older."""
     code = (
-        "from tessera.team.agents.launching.programs import program\n"
-        "print(program('claude', print).command[0])"
+        "from tessera.team.agents.launching.programs import find_program\n"
+        "print(find_program('claude', print).command[0])"
     )
     version = home.run(home.run("python", "-c", code).strip(), "--version")
     assert int(version[1:].partition(".")[0]) >= 22

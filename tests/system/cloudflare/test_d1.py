@@ -63,7 +63,7 @@ def test_every_statement_is_prepared(databases: Iterator[str]) -> None:
             read = Read(name, tuple(nulls))
             checks = [
                 *guards.unchanged({read: []}),
-                *guards.small([bind_values(statement.size(), nulls)] * 30),
+                *guards.size_checks([bind_values(statement.size(), nulls)] * 30),
             ]
             if guards.compares_many(statement):
                 checks.append(guards.require(SqlExpression(statement.each_is_now(), ["[]"]), name))

@@ -105,7 +105,7 @@ def test_architecture_lists_every_package() -> None:
     assert set(tree) == {path.parent.name for path in ROOT.glob("src/tessera/*/__init__.py")}
     for path in ROOT.glob("src/tessera/team/*/__init__.py"):
         assert f"`{path.parent.name}`" in page
-    named = re.findall(r"`(\w+/[\w/.]*)`", page)
+    named = re.findall(r"`(?!src/)(\w+/[\w/.]*)`", page)
     assert [name for name in named if not (ROOT / "src/tessera" / name).exists()] == []
 
 

@@ -1,7 +1,7 @@
 -- A worker holds a permit until this time, even if the lease ends while the step's thread is still running.
 alter table permits add column held_until integer;
 
--- The places of the tasks whose steps wait for a shared limit (see limits/lines.py). `due_at` is when the task should ask
+-- The places of the tasks whose steps wait for a shared limit (see queue/limits/shared_usage.py). `due_at` is when the task should ask
 -- again. `is_waiting` is 0 while another limit blocks the step.
 create table places (
   resource text not null,

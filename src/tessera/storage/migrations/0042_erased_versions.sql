@@ -1,4 +1,4 @@
--- The last version of each erased record or object, by a hash of its name (see data/records/erased_versions.py).
+-- The last version of each erased record or object, by a hash of its name (see data/records/versions.py).
 create table erased_versions (
   name_hash text not null primary key,
   version integer not null

@@ -1,4 +1,4 @@
-"""Create the archive, with a checkout of the release:
+"""Create the archive, with a checkout of the release and the `scenario.py` of the archive's commit:
 
     PYTHONPATH=CHECKOUT/src python -m tests.system.released.questions.make
 

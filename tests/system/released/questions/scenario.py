@@ -1,4 +1,4 @@
-"""Requests that both the release and this version make, each with its own code."""
+"""Requests that the release made for the archive, and that this version repeats."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def landing_outcomes(store: Tessera, task_id: str, file: str = "swarm.toml") -> 
     with (
         mock.patch.object(approvals, "_cancelled_work", return_value=["b", "c"]),
         mock.patch.object(approvals, "_changed_settings", return_value=[file]),
-        mock.patch.object(approvals, "dropped", included_in=lambda *_: ["d"], unknown_in=lambda *_: ["d"]),
+        mock.patch.object(approvals.own_change, "possibly_dropped_branches", return_value=["d"]),
     ):
         return [
             approvals.hold_for_approval(repository, candidate, "base"),

@@ -1,4 +1,4 @@
--- Whom the remains of a removed task belong to, so that erasing still finds them (see retention/owners.py).
+-- Whom the remains of a removed task belong to, so that erasing still finds them (see retention/task_deletion.py).
 create table removed_owners (
   task_id text collate "C" not null,
   owner text collate "C" not null,
