@@ -1146,7 +1146,7 @@ create index permits_by_name on permits (permit);
 -- A step counts the running permits of its resource without reading all that were returned in the last minute.
 create index permits_by_end on permits (resource, ended_at);
 
--- The places of the tasks whose steps wait for a shared limit (see limits/lines.py). `due_at` is when the task should ask
+-- The places of the tasks whose steps wait for a shared limit (see queue/limits/shared_usage.py). `due_at` is when the task should ask
 -- again. `is_waiting` is 0 while another limit blocks the step.
 create table places (
   resource text collate "C" not null,
@@ -1219,13 +1219,13 @@ create table key_uses (
   used_at bigint not null
 );
 
--- The last version of each erased record or object, by a hash of its name (see data/records/erased_versions.py).
+-- The last version of each erased record or object, by a hash of its name (see data/records/versions.py).
 create table erased_versions (
   name_hash text collate "C" not null primary key,
   version bigint not null
 );
 
--- Whom the remains of a removed task belong to, so that erasing still finds them (see retention/owners.py).
+-- Whom the remains of a removed task belong to, so that erasing still finds them (see retention/task_deletion.py).
 create table removed_owners (
   task_id text collate "C" not null,
   owner text collate "C" not null,
