@@ -11,7 +11,6 @@ import pytest
 from tessera.changes.problems import Kind, kind_of
 from tessera.core.canonical_json import strict_json
 from tessera.landing.lifecycle import team_tasks
-from tessera.repository import blockers
 from tests.support.team.cli_runner import InProcess
 from tests.support.team.project import AGENT, Project
 from tests.system.agents.waiting import until

@@ -22,7 +22,6 @@ def document(text: str) -> Any:
     return decoder.decode(text)
 
 
-
 def json_value(text: str) -> Any:
     """Parse exactly one JSON document. Raises `ValueError` or `RecursionError` if it is invalid.
 

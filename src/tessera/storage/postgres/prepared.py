@@ -22,7 +22,6 @@ _UNNEST = re.compile(r"unnest\(((?:\$\d+::\w+\[\],? ?)+)\)( with ordinality)?")
 _CARDINALITY = re.compile(r"cardinality\(\$\d+::\w+\[\]\)")
 
 
-
 Execute = Callable[[str, Any], "psycopg.Cursor[tuple[Any, ...]]"]
 
 
@@ -85,7 +84,6 @@ def for_one_row(sql: str) -> str:
     return _UNNEST.sub(lambda found: f"(select {found[1].replace('[]', '')}{', 1' if found[2] else ''})", sql)
 
 
-
 def without_waiting(sql: str) -> str:
     """Return SQL that takes the locks of `sql` that are free, and returns 1 if all of them were.
 
@@ -134,5 +132,3 @@ def _texts(column: Sequence[str | None]) -> str:
         raise psycopg.DataError("PostgreSQL text fields cannot contain NUL (0x00) bytes")
     quoted = together.replace("\\", "\\\\").replace('"', '\\"').replace("\0", '","')
     return '{"' + quoted + '"}'
-
-
