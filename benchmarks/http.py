@@ -27,7 +27,7 @@ import tessera
 from benchmarks import plain
 from benchmarks.queue import TASKS, disk, fill, loop, median
 from benchmarks.waiting import crowd, wake_ms
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.server.http import request_parsing, responses
 
 SECONDS = 2
@@ -127,7 +127,7 @@ def service_store(service: RunningService) -> str:
 
 def codec_micros() -> dict[str, float]:
     """Return the microseconds spent decoding one submit request and encoding its response."""
-    row = SURFACE["submit"]
+    row = OPERATIONS["submit"]
     body = json.dumps({"task_id": "t" * 34, "fencing_token": 1, "output": json.loads(plain.OUTPUT)}).encode()
     headers = request_parsing.Headers(
         [(b"idempotency-key", b"k" * 36), (b"content-type", b"application/json")]

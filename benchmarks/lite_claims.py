@@ -16,7 +16,7 @@ from typing import Any
 
 import tessera
 from tessera.access.grants import OWNER
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.claims.claim_next import claim_next
 from tessera.claims.models import Claimed, ClaimNext
 from tessera.core.runtime import real_runtime
@@ -25,7 +25,7 @@ from tessera.storage.operations_async import run_steps_async
 from tessera.storage.sqlite.loop_engine import LoopEngine
 
 CALLERS = 16
-PLAIN = SURFACE["claim"].run()
+PLAIN = OPERATIONS["claim"].run()
 ClaimFunction = Callable[[LoopEngine, int, int], Awaitable[None]]
 
 

@@ -24,7 +24,7 @@ from typing import Any
 import tessera
 from benchmarks import plain
 from tessera.access.grants import OWNER
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.core.runtime import real_runtime
 from tessera.models import Raw
 from tessera.queue.models import Claim, Lease, Submit
@@ -36,8 +36,8 @@ SECONDS = 1.0
 TASKS = 60_000
 OUTPUT = Raw(plain.OUTPUT.encode())
 VALUE = json.loads(plain.OUTPUT)
-CLAIM = SURFACE["claim"].run()
-SUBMIT = SURFACE["submit"].run()
+CLAIM = OPERATIONS["claim"].run()
+SUBMIT = OPERATIONS["submit"].run()
 ADD = """insert into tasks (task_id, queue, lane, state, priority, created_at, updated_at)
   with recursive g (i) as (select 1 union all select i + 1 from g where i < ?1)
   select 't' || printf('%08d', i), 1, 1 + i % 3, 0, i % 5, ?2 + i, ?2 from g"""

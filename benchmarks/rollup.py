@@ -48,9 +48,9 @@ import asyncio, signal
 from tessera.access.grants import OWNER
 from tessera.core.models import Nothing
 from tessera.server import running
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 async def roll_up(engine, is_billed):
-    update, asked = SURFACE["update_statistics"].run(), asyncio.Event()
+    update, asked = OPERATIONS["update_statistics"].run(), asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGUSR1, asked.set)
     while await asked.wait():
         asked.clear()

@@ -17,7 +17,7 @@ from typing import Any
 
 from benchmarks.scale import store
 from tessera.access.grants import OWNER
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.core.canonical_json import strict_json
 from tessera.core.models import decode
 from tessera.core.runtime import real_runtime
@@ -34,7 +34,7 @@ class TimedStore:
 
     def run(self, operation: str, **fields: Any) -> tuple[float, Any]:
         """Run an operation. Return the milliseconds from begin to commit, and the result."""
-        row = SURFACE[operation]
+        row = OPERATIONS[operation]
         job = Job(row.run(), (OWNER, decode(strict_json(fields), row.request)))
         start = time.perf_counter()
         self.writer.begin()

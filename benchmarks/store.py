@@ -24,7 +24,7 @@ from statistics import median
 import tessera
 from benchmarks import plain
 from tessera.access.grants import OWNER
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.core.runtime import real_runtime
 from tessera.data.records.models import PutRecord, RecordVersion
 from tessera.data.records.records import put_record
@@ -37,7 +37,7 @@ CALLERS = 16
 VALUE = {"n": 1, "note": "x" * 300}
 TEXT = '{"n":1,"note":"' + "x" * 300 + '"}'
 RAW = Raw(TEXT.encode())
-PUT = SURFACE["put_record"].run()
+PUT = OPERATIONS["put_record"].run()
 SIZES = (1_000, 1_000_000)
 PUTS = 1_000
 

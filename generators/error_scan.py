@@ -14,7 +14,7 @@ from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
 from tessera.access.guard import Guarded
-from tessera.api.operations import SURFACE, Row
+from tessera.api.operations import OPERATIONS, Row
 from tessera.claims.settle_claim import settle_claim
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied, TesseraError
 from tessera.models import (
@@ -77,7 +77,7 @@ def table_entry(row: Row) -> str:
 
 def files() -> dict[Path, str]:
     """Return the generated module, by path."""
-    entries = {name: table_entry(row) for name, row in sorted(SURFACE.items())}
+    entries = {name: table_entry(row) for name, row in sorted(OPERATIONS.items())}
     lines = "".join(f'    "{name}": "{entry}",\n' for name, entry in entries.items() if entry)
     return {TABLE: HEADER + lines + "}\n"}
 

@@ -6,7 +6,7 @@ from collections import defaultdict
 from typing import Any
 
 from generators.writing import NOTE, table
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.server.openapi.document import document
 
 _TITLES = {"mcp": "MCP"}
@@ -84,7 +84,7 @@ def _text(described: dict[str, Any]) -> str:
 
 def _route(method: str, path: str, operation: dict[str, Any]) -> tuple[str, ...]:
     """Return a route's row. A query parameter can select between several operations on one route."""
-    names = [row.name for row in SURFACE.values() if (row.method, row.path) == (method, path)]
+    names = [row.name for row in OPERATIONS.values() if (row.method, row.path) == (method, path)]
     links = ", ".join(f"[`{name}`](verbs.md#{name})" for name in names)
     purpose = f"{operation['summary']}: {links}" if links else f"{operation['summary']}. {_text(operation)}"
     statuses = ", ".join(sorted(status for status in operation["responses"] if status < "400"))

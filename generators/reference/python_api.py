@@ -10,7 +10,7 @@ import tessera
 from generators.docstrings import parse, sections, signature
 from generators.writing import NOTE
 from tessera import durable, testing, worker
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 
 _SOURCE = tessera.__path__[0]
 _TESTING = (
@@ -70,7 +70,7 @@ def page() -> str:
         lines += _entry("##", name, thing)
         for member_name, member in members(thing):
             is_listed = issubclass(thing, tessera.Tessera | tessera.AsyncClient) and (
-                member_name in SURFACE or (thing is not tessera.Tessera and member_name not in vars(thing))
+                member_name in OPERATIONS or (thing is not tessera.Tessera and member_name not in vars(thing))
             )
             if not is_listed:
                 lines += _entry("###", f"{thing.__name__}.{member_name}", member)

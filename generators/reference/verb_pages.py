@@ -1,4 +1,4 @@
-"""Generate the reference pages on operations and responses from `SURFACE`, the models and docstrings."""
+"""Generate the reference pages on operations and responses from `OPERATIONS`, the models and docstrings."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import msgspec
 from generators.docstrings import parse, sections, signature
 from generators.writing import NOTE, table
 from tessera import models
-from tessera.api.operations import SURFACE, Row
+from tessera.api.operations import OPERATIONS, Row
 from tessera.core import names
 from tessera.core.models import initial_values
 from tessera.library import Tessera
@@ -57,12 +57,12 @@ def verbs() -> str:
             ("Operation", "Command", "HTTP", "Permission"),
             [
                 (f"[`{row.name}`](#{row.name})", f"`tessera {row.command}`", _http(row), row.needs)
-                for row in SURFACE.values()
+                for row in OPERATIONS.values()
             ],
         ),
         "",
     ]
-    for row in SURFACE.values():
+    for row in OPERATIONS.values():
         parts += _operation(row)
     return "\n".join(parts + _forms())
 
@@ -109,7 +109,7 @@ def _operation(row: Row) -> list[str]:
         lines += [_fields(row, row.request, fields, descriptions), ""]
     for field in fields:
         part = _listed_model(field.type)
-        if part is not None and part not in {other.request for other in SURFACE.values()}:
+        if part is not None and part not in {other.request for other in OPERATIONS.values()}:
             lines += [
                 f"Each {part.__name__} has:",
                 "",
@@ -136,7 +136,7 @@ def _response(row: Row) -> str:
 
 def answers() -> str:
     """Return the reference page of all response models, including nested ones."""
-    wanted = list(dict.fromkeys(row.response for row in SURFACE.values()))
+    wanted = list(dict.fromkeys(row.response for row in OPERATIONS.values()))
     models_of = {model.__name__: model for model in wanted}
     for model in wanted:  # the list grows during the loop
         for field in msgspec.structs.fields(model):

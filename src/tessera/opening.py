@@ -18,7 +18,7 @@ from tessera import models
 from tessera.access import sign_in
 from tessera.access.api_keys import caller_for, digest
 from tessera.access.grants import OWNER, Caller
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.claims.configured_log import lazy_log, open_local_log
 from tessera.core import key_files, trace_context
 from tessera.core.errors import InvalidRequest, ScopeDenied, Unauthorized, Unavailable
@@ -316,7 +316,7 @@ class LocalTransport:
         """
         if self.test_inbox is not None:
             self.test_inbox.before_request(ask)
-        row = SURFACE[verb]
+        row = OPERATIONS[verb]
         # authenticate before validating, so that a bad key learns nothing
         caller = self.caller()
         run, request = decode_operation(verb, ask)
@@ -456,13 +456,13 @@ def decode_operation(verb: str, ask: bytes) -> tuple[Verb, Model]:
 
     Raise `InvalidRequest` if `ask`, the request's JSON, is not valid.
     """
-    request = models.decode(ask, SURFACE[verb].request)
+    request = models.decode(ask, OPERATIONS[verb].request)
     return _guarded(verb), task_traces.of_tasks(request, trace_context.current())
 
 
 @cache
 def _guarded(operation: str) -> Verb:
-    return SURFACE[operation].run()
+    return OPERATIONS[operation].run()
 
 
 def _transport(url: str, runtime: Runtime, *, is_guarded: bool = False) -> LocalTransport:

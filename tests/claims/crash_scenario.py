@@ -60,7 +60,7 @@ def run_scenario(store: Tessera, world: World, report: Report) -> None:
 def main(path: str, responses_path: str) -> None:
     """Run the scenario, writing each response to disk before the next step."""
     world = World()
-    runtime = replace(world.runtime(), reach=real_runtime().reach, new_id=real_runtime().new_id)
+    runtime = replace(world.runtime(), crash_point=real_runtime().crash_point, new_id=real_runtime().new_id)
     with open(responses_path, "a", encoding="utf-8") as file, tessera.open(path, runtime=runtime) as store:
 
         def report(name: str, response: Any) -> None:

@@ -12,7 +12,7 @@ import msgspec
 import pytest
 
 import tessera
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.core import errors, guide
 from tests.cli.conftest import Cli
 from tests.server.running import serving
@@ -105,7 +105,9 @@ def _state_after(command: str) -> str:
 def test_guide_mentions_only_existing_fields_and_codes() -> None:
     """The fields and error codes that the guide mentions exist."""
     for _, command, fields in (row for row in ROWS if len(row) == 3 and "tessera" in row[1]):
-        request_fields = {field.name for field in msgspec.structs.fields(SURFACE[command.split()[1]].request)}
+        request_fields = {
+            field.name for field in msgspec.structs.fields(OPERATIONS[command.split()[1]].request)
+        }
         assert set(re.findall(r"`(\w+)`", fields)) <= request_fields
     codes = {code for row in ROWS if len(row) == 2 for code in re.findall(r"`(\w+)`", row[0])}
     known = {

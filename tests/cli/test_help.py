@@ -11,7 +11,7 @@ from pathlib import Path
 import click
 import pytest
 
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.cli.command_table import Table
 from tessera.cli.help_pages import AGENT_OPTIONS, COMMON_OPTIONS
 from tessera.cli.main import COMMANDS, MAIN_COMMANDS, SHOWN_AS, main
@@ -134,9 +134,9 @@ def test_the_table_sets_each_summary() -> None:
 
 
 def test_every_operation_has_a_command() -> None:
-    """Each operation's command and options, as listed in `SURFACE`, exist."""
+    """Each operation's command and options, as listed in `OPERATIONS`, exist."""
     known = dict(commands())
-    for row in SURFACE.values():
+    for row in OPERATIONS.values():
         words, *named = row.command.split(" --")
         options = {option for param in known[f"tessera {words}"].params for option in param.opts}
         assert {f"--{option}" for option in named} <= options, row.command
@@ -145,7 +145,7 @@ def test_every_operation_has_a_command() -> None:
 def test_every_list_is_paged_by_the_same_options() -> None:
     """Every paginated command has `--limit` and `--after` with the same help."""
     known = dict(commands())
-    lists = [row for row in SURFACE.values() if {"limit", "after"} <= set(row.request.__struct_fields__)]
+    lists = [row for row in OPERATIONS.values() if {"limit", "after"} <= set(row.request.__struct_fields__)]
     assert len(lists) > 12
     for row in lists:
         if row.name in ("topic_messages", "export_entries", "transcript", "steps", "group_results"):

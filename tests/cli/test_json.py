@@ -10,7 +10,7 @@ import msgspec
 import pytest
 from click.testing import CliRunner
 
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.claims.models import ClaimAnswer, Claimed
 from tessera.cli.main import main
 from tessera.data.files.models import Content
@@ -198,7 +198,7 @@ def test_json_matches_the_http_response(outputs: Outputs, index: int) -> None:
     """A command prints one JSON value with exactly the fields of the HTTP response."""
     operation, text = outputs[index]
     printed = json.loads(text)
-    row = SURFACE[operation]
+    row = OPERATIONS[operation]
     if row.response is Content:  # for bytes, the metadata that HTTP sends in headers
         assert printed.keys() == set(Content.__struct_fields__) - {"pieces"}
         return
@@ -221,4 +221,6 @@ def _round_trip(text: str, kind: Any) -> object:
 
 def test_every_operation_is_covered() -> None:
     """The script covers every operation with a command, apart from those that their records exempt."""
-    assert {operation for operation, _ in SCRIPT} == {name for name in SURFACE if RECORDS[name].in_cli_script}
+    assert {operation for operation, _ in SCRIPT} == {
+        name for name in OPERATIONS if RECORDS[name].in_cli_script
+    }

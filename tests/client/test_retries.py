@@ -14,7 +14,7 @@ import pytest
 from msgspec.inspect import type_info
 
 import tessera
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.client.retries import RetryPolicy
 from tessera.core.errors import Forbidden, InvalidRequest, RateLimited, StaleLease, TesseraError, Unavailable
 from tessera.core.limits import BLOB_BYTES_MAX
@@ -227,7 +227,7 @@ def test_backoff_is_capped_and_retries_are_limited() -> None:
 
 def test_idempotency_fields_exist() -> None:
     """A row's `idempotent_with` names a field of the request, or of the items of one of its lists."""
-    for row in SURFACE.values():
+    for row in OPERATIONS.values():
         kind = type_info(row.request) if row.idempotent_with else None
         for name in filter(None, row.idempotent_with.split(".")):
             fields = {field.name: field.type for field in getattr(kind, "item_type", kind).fields}

@@ -12,7 +12,7 @@ import pytest
 import tessera
 from tessera import models
 from tessera.api.maintenance import MaintenanceMethods
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.client.async_verbs import AsyncVerbs
 from tessera.core.errors import Forbidden, InvalidRequest, StaleLease, Unauthorized
 from tessera.library import Tessera
@@ -32,7 +32,7 @@ def test_async_operations_match_the_library() -> None:
     """The async client has exactly the operations of `Tessera`, as coroutines with the same signatures."""
     assert operations(AsyncVerbs) == operations(Tessera)
     assert all(inspect.iscoroutinefunction(getattr(AsyncVerbs, name)) for name in operations(Tessera))
-    assert SURFACE.keys() <= operations(Tessera).keys()
+    assert OPERATIONS.keys() <= operations(Tessera).keys()
 
 
 def test_a_client_is_a_store() -> None:

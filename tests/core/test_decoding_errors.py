@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tessera import models
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.core.documents.decoding_errors import FIELD_CHARS_SHOWN_MAX, lone_surrogate
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DETAIL_CHARS_MAX
@@ -100,7 +100,7 @@ def test_no_place_is_made_up_of_a_name(end: str) -> None:
 
 def test_no_request_has_so_many_fields_that_a_refusal_is_cut() -> None:
     """Every request's field list, plus the longest repeated name, fits in an error message."""
-    for row in SURFACE.values():
+    for row in OPERATIONS.values():
         said = refusal({"~" * FIELD_CHARS_SHOWN_MAX: 1}, row.request)
         assert said.endswith(")")
         assert len(said) < DETAIL_CHARS_MAX - len("tasks[999]: ")

@@ -136,7 +136,9 @@ def test_an_erasure_includes_every_copy_although_each_page_crashes(harness, smal
             raise RuntimeError("crashed")
 
     for _ in range(total + 1):
-        with tessera.open(str(harness.path), runtime=replace(harness.world.runtime(), reach=crash)) as store:
+        with tessera.open(
+            str(harness.path), runtime=replace(harness.world.runtime(), crash_point=crash)
+        ) as store:
             try:
                 store.erase_tasks(**selection)
                 break

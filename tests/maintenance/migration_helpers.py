@@ -49,7 +49,7 @@ def crash_at(point: str, source: str, target: str) -> None:
             raise SimulatedCrash
 
     with pytest.raises(SimulatedCrash):
-        tessera.migrate_store(source, target, runtime=replace(real_runtime(), reach=reach))
+        tessera.migrate_store(source, target, runtime=replace(real_runtime(), crash_point=reach))
 
 
 def contents(path: str) -> dict[str, list[tuple[Any, ...]]]:

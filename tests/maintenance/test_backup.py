@@ -206,7 +206,7 @@ def test_a_bad_copy_is_discarded(sample: SampleStore, corrupt: Callable[[bytes],
             (made,) = sample.directory.glob("*.partial")
             made.write_bytes(corrupt(made.read_bytes()))
 
-    runtime = replace(sample.world.runtime(), reach=reach)
+    runtime = replace(sample.world.runtime(), crash_point=reach)
     with pytest.raises(Unavailable):
         backup(sample.path, str(sample.directory / "b.db"), runtime)
 

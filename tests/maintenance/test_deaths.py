@@ -170,7 +170,7 @@ def test_a_power_cut_after_a_backup(trace: DiskTrace, tmp_path: Path) -> None:
             trace.write_files_at_cut(len(trace.entries), left, random.Random(1))
 
     kept: dict[str, bytes] = {}
-    runtime = replace(World().runtime(), reach=reach)
+    runtime = replace(World().runtime(), crash_point=reach)
     backup(sample.path, str(sample.directory / "b.db"), runtime)
 
     ((name, content),) = kept.items()

@@ -216,7 +216,7 @@ def killed(url: str, original: Original, point: str, nth: int) -> bool:
             os._exit(DEATH)
 
     def run() -> None:
-        with tessera.open(url, runtime=replace(original.world(nth).runtime(), reach=reach)) as store:
+        with tessera.open(url, runtime=replace(original.world(nth).runtime(), crash_point=reach)) as store:
             reached.clear()
             store.import_lines(original.lines)
 

@@ -9,7 +9,7 @@ import jsonschema_rs
 import pytest
 
 import tessera
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.core.errors import REGISTRY, InvalidRequest, StaleLease, TesseraError
 from tessera.mcp import tool_server, tool_texts
 from tessera.mcp.short_tools import short_catalog
@@ -51,9 +51,9 @@ def nodes(schema: Any) -> list[dict[str, Any]]:
 
 
 def test_tool_sets_match_the_surface() -> None:
-    """The core set has seven tools, the wide set adds those marked in `SURFACE`, and all are described."""
+    """The core set has seven tools, the wide set adds those marked in `OPERATIONS`, and all are described."""
     assert list(catalog(False)) == CORE_TOOLS
-    assert set(catalog(True)) == {row.name for row in SURFACE.values() if row.tool} == set(VALID_ARGUMENTS)
+    assert set(catalog(True)) == {row.name for row in OPERATIONS.values() if row.tool} == set(VALID_ARGUMENTS)
     assert set(catalog(True)) == set(tool_texts.DESCRIPTIONS) == set(tool_texts.TITLES)
 
 

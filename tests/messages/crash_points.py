@@ -21,4 +21,4 @@ def crashing_runtime(world: World, point: str) -> Runtime:
         if name == point:
             raise SimulatedCrash
 
-    return replace(real, reach=reach)
+    return replace(real, crash_point=reach)

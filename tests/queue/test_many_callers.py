@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.core.errors import TesseraError
 from tessera.core.models import decode
 from tessera.library import Tessera
@@ -24,8 +24,8 @@ Asks = list[tuple[Tessera, dict[str, Any]]]
 def answers(store: Tessera, verb: str, asks: Asks, together: bool) -> list[Any]:
     """Run requests in order, in one shared transaction or separately, and return the responses."""
     engine = store._transport._engine
-    run = SURFACE[verb].run()
-    model = SURFACE[verb].request
+    run = OPERATIONS[verb].run()
+    model = OPERATIONS[verb].request
     asked = [(holder._transport.caller(), decode(msgspec.json.encode(ask), model)) for holder, ask in asks]
     if together:
         found = engine.submit(lambda tx, runtime: run.for_many(tx, runtime, asked)).result()

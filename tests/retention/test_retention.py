@@ -179,7 +179,7 @@ def test_removal_survives_a_crash_at_any_point(tmp_path: Path) -> None:
                 if not file.name.endswith("-shm"):
                     shutil.copy(file, left / f"{point}{file.name[4:]}")
 
-    store = tessera.open(str(tmp_path / "s.db"), runtime=replace(world.runtime(), reach=reach))
+    store = tessera.open(str(tmp_path / "s.db"), runtime=replace(world.runtime(), crash_point=reach))
     store.define_queue("q")
     for version in range(2):
         store.put_record("facts", "k", version, version or None)

@@ -10,13 +10,13 @@ from typing import Any
 from urllib.parse import urlencode
 
 import tessera
-from tessera.api.operations import SURFACE, Row
+from tessera.api.operations import OPERATIONS, Row
 from tessera.core.runtime import real_runtime
 from tests.monitoring.alerts.rules import poll_once
 from tests.server.running import Reply, RunningService
 from tests.support.operation_records import RECORDS
 
-ROWS = {name: row for name, row in SURFACE.items() if row.path is not None}
+ROWS = {name: row for name, row in OPERATIONS.items() if row.path is not None}
 _numbers = count(1)
 
 

@@ -13,7 +13,7 @@ import pytest
 
 import tessera
 from tessera.access.grants import OWNER
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.claims.local_log import LOCAL
 from tessera.core.runtime import real_runtime
 from tessera.core.settings import Settings
@@ -27,7 +27,7 @@ from tessera.server.throttling import CONCURRENT_CLAIMS
 from tessera.storage.sqlite.loop_engine import LoopEngine
 from tests.server.running import RunningService, read_reply, serving
 
-TARGETS = Routes(SURFACE.values()).by_verb()
+TARGETS = Routes(OPERATIONS.values()).by_verb()
 
 
 @pytest.fixture

@@ -10,11 +10,11 @@ from http import HTTPStatus
 
 import pytest
 
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.server.http.routes import Routes
 from tests.server.running import RunningService, read_reply
 
-TEMPLATES = {route.template: route for route in Routes(SURFACE.values())}
+TEMPLATES = {route.template: route for route in Routes(OPERATIONS.values())}
 
 
 def test_an_unknown_path_is_not_found(service: RunningService) -> None:

@@ -17,7 +17,7 @@ import pytest
 
 import tessera
 from tessera import models
-from tessera.api.operations import SURFACE, Row
+from tessera.api.operations import OPERATIONS, Row
 from tessera.core.errors import Forbidden, InvalidRequest
 from tests.server.operation_data import ROWS, OperationData, path_and_fields, request_fields, send_operation
 from tests.server.pages import every_page
@@ -105,7 +105,7 @@ def test_every_tool(service, key):
 
 def test_every_operation_of_the_library(service, key):
     with tessera.open(str(service.store)) as store, no_table_changes(service):
-        for row in filter(is_refused, SURFACE.values()):
+        for row in filter(is_refused, OPERATIONS.values()):
             with pytest.raises(Forbidden, match=REFUSAL):
                 store.as_key(key)._transport.call(row.name, json.dumps(RECORDS[row.name].example).encode())
 
@@ -183,7 +183,7 @@ def test_no_route_or_page_has_a_steps_values(service, key, ui):
 
 @pytest.mark.costly
 def test_every_response_with_a_step_is_marked():
-    for row in SURFACE.values():
+    for row in OPERATIONS.values():
         if row.reads and repr(models.Step) in repr(msgspec.inspect.type_info(row.response)):
             assert row.shows_steps, row.name
 

@@ -13,7 +13,7 @@ import pytest
 
 import tessera
 from tessera.access.grants import OWNER
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.runtime import real_runtime
 from tessera.models import Raw
@@ -79,7 +79,7 @@ def test_operations_of_a_turn_share_a_commit(
 
 def test_claims_go_last(tmp_path: Path, world: World) -> None:
     """Other operations run and return before claims, and each turn runs only a few claims."""
-    run = SURFACE["claim"].run()
+    run = OPERATIONS["claim"].run()
 
     async def scenario(engine: LoopEngine) -> list[str]:
         await asyncio.gather(*(engine.submit(enqueue, OWNER, SPEC) for _ in range(100)))

@@ -93,7 +93,7 @@ def test_a_lost_response_does_not_lose_the_commit(dsn: str, store: tessera.Tesse
                         "where datname = current_database() and pid <> pg_backend_pid()"
                     )
 
-        with tessera.open(dsn, runtime=replace(real, reach=reach)) as other:
+        with tessera.open(dsn, runtime=replace(real, crash_point=reach)) as other:
             before = len(store.events(limit=1_000))
             other.enqueue(queue="q", kind="k", brief={})
             other.enqueue(queue="q", kind="k", brief={})

@@ -10,7 +10,7 @@ import pytest
 
 import tessera
 from tessera.access.grants import OWNER
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.core.runtime import real_runtime
 from tessera.queue.claim import claim
 from tessera.queue.models import Claim, Empty, Lease
@@ -73,7 +73,7 @@ def test_a_claim_retries_after_skipping_a_locked_task(dsn: str, store: tessera.T
                     attempts.append(point)
                     other.rollback()
 
-            with tessera.open(dsn, runtime=replace(real, reach=reach)) as claimer:
+            with tessera.open(dsn, runtime=replace(real, crash_point=reach)) as claimer:
                 lease = claimer.claim("q", "w", **filters)
             assert lease is not None
             assert lease.task_id == f"t{number}"
@@ -99,7 +99,7 @@ def test_locked_tasks_shorten_the_retry_hint(dsn: str, store: tessera.Tessera) -
     engine.close()
     database = Database(Dsn(dsn), real_runtime())
     writer = Writer(database)
-    run = SURFACE["claim"].run()  # batched, as an engine would run them
+    run = OPERATIONS["claim"].run()  # batched, as an engine would run them
     jobs = [Job(run, (OWNER, request)), Job(run, (OWNER, request))]
     writer.run(jobs)
 

@@ -314,7 +314,7 @@ def test_a_step_that_waits_for_a_cancellation_is_rejected(dsn, store):
             wait_for_lock_waiter(dsn)
 
     with (
-        tessera.open(dsn, runtime=replace(real_runtime(), reach=reach)) as other,
+        tessera.open(dsn, runtime=replace(real_runtime(), crash_point=reach)) as other,
         ThreadPoolExecutor() as threads,
     ):
         threads.submit(other.cancel, lease.task_id, "obsolete")

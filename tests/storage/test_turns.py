@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from tessera.access.grants import OWNER
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.core.errors import NotFound, StaleLease
 from tessera.models import Raw
 from tessera.queue.claim import claim
@@ -32,7 +32,7 @@ def test_a_heartbeat_runs_immediately(tmp_path: Path, world: World) -> None:
 
     A second heartbeat before the next turn is queued, as is every heartbeat on a slow disk.
     """
-    run = SURFACE["heartbeat"].run()
+    run = OPERATIONS["heartbeat"].run()
 
     async def scenario(engine: LoopEngine) -> None:
         await engine.submit(enqueue, OWNER, SPEC)
@@ -63,8 +63,8 @@ def test_a_heartbeat_runs_immediately(tmp_path: Path, world: World) -> None:
 
 def test_a_queued_heartbeat_waits_only_one_turn(tmp_path: Path, world: World) -> None:
     """A queued heartbeat returns after one turn, which runs only a few claims."""
-    beat = SURFACE["heartbeat"].run()
-    take = SURFACE["claim"].run()
+    beat = OPERATIONS["heartbeat"].run()
+    take = OPERATIONS["claim"].run()
 
     async def scenario(engine: LoopEngine) -> None:
         await asyncio.gather(*(engine.submit(enqueue, OWNER, SPEC) for _ in range(50)))
@@ -104,8 +104,8 @@ def test_the_loop_runs_between_the_halves_of_a_turn(
 
 def test_claims_are_not_starved(tmp_path: Path, world: World) -> None:
     """A claim runs even under a constant stream of other operations that write nothing."""
-    stale = SURFACE["submit"].run(), OWNER, Submit("t_none", 1, output=Raw(b"1"), idempotency_key="k")
-    run = SURFACE["claim"].run()
+    stale = OPERATIONS["submit"].run(), OWNER, Submit("t_none", 1, output=Raw(b"1"), idempotency_key="k")
+    run = OPERATIONS["claim"].run()
 
     async def scenario(engine: LoopEngine) -> None:
         await engine.submit(enqueue, OWNER, SPEC)
@@ -135,7 +135,7 @@ def test_a_failing_callback_does_not_affect_others(
 
         engine.call(fails, enqueue, OWNER, SPEC)
         futures = [engine.submit(enqueue, OWNER, SPEC) for _ in range(4)]
-        engine.call(fails, SURFACE["claim"].run(), OWNER, Claim(queue="q", worker="w"))
+        engine.call(fails, OPERATIONS["claim"].run(), OWNER, Claim(queue="q", worker="w"))
         assert len({result.task_id for result in await asyncio.gather(*futures)}) == 4
         assert (await engine.submit(claim, OWNER, Claim(queue="q", worker="w"))).attempts == 1
 

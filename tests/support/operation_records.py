@@ -1,4 +1,4 @@
-"""One record for each operation in `SURFACE`, for the tests that cover all operations."""
+"""One record for each operation in `OPERATIONS`, for the tests that cover all operations."""
 
 from dataclasses import dataclass
 from typing import Any

@@ -40,7 +40,7 @@ MODULES = (
 def preload() -> None:
     for name in MODULES:
         import_module(name)
-    for row in import_module("tessera.api.operations").SURFACE.values():
+    for row in import_module("tessera.api.operations").OPERATIONS.values():
         assert row.function
     dict(import_module("tessera.storage.catalogue").stores())
     templates = import_module("tessera.server.pages.rendering")._environment()

@@ -19,7 +19,7 @@ class CrashingWorld(World):
     """A scripted world whose crash points terminate the process."""
 
     def runtime(self) -> Any:
-        return replace(super().runtime(), reach=real_runtime().reach)
+        return replace(super().runtime(), crash_point=real_runtime().crash_point)
 
 
 def main(directory: str, scenario: str, pane: str = "") -> None:

@@ -51,7 +51,7 @@ def issue_key(tx: Transaction, runtime: Runtime, caller: Caller, request: IssueK
         revoked_at=None,
         is_view=int(VIEW in grant.scopes),
     )
-    runtime.reach("issue_key.read")
+    runtime.crash_point("issue_key.read")
 
     if approval is not None:
         tx.write("consume_approval", approval_sha256=approval, key_id=key.key_id)
@@ -65,7 +65,7 @@ def issue_key(tx: Transaction, runtime: Runtime, caller: Caller, request: IssueK
         expires_at=key.expires_at,
     )
     caller.record(tx, "key_issued", key_id=key.key_id)
-    runtime.reach("issue_key.written")
+    runtime.crash_point("issue_key.written")
     return IssuedKey(key=secret, grant=to_model(key))
 
 
@@ -81,7 +81,7 @@ def issue_approval(tx: Transaction, runtime: Runtime, caller: Caller, request: A
     grants.require_owner(caller)
     token = f"approval_{runtime.token()}"
     expires_at = tx.now + APPROVAL_SECONDS * SECOND_US
-    runtime.reach("issue_approval.read")
+    runtime.crash_point("issue_approval.read")
 
     tx.write(
         "add_approval",
@@ -91,7 +91,7 @@ def issue_approval(tx: Transaction, runtime: Runtime, caller: Caller, request: A
         expires_at=expires_at,
     )
     tx.event("approval_issued")
-    runtime.reach("issue_approval.written")
+    runtime.crash_point("issue_approval.written")
     return Approval(approval=token, expires_at=rfc3339(expires_at))
 
 
@@ -101,13 +101,13 @@ def revoke_key(tx: Transaction, runtime: Runtime, caller: Caller, request: KeyRe
     key: KeyRow | None = tx.one("key_named", key_id=request.key_id)
     if key is None:
         raise NotFound("the API key does not exist")
-    runtime.reach("revoke_key.read")
+    runtime.crash_point("revoke_key.read")
     if key.revoked_at is not None:
         return to_model(key)
 
     tx.write("revoke_key", key_id=key.key_id, now=tx.now)
     caller.record(tx, "key_revoked", key_id=key.key_id)
-    runtime.reach("revoke_key.written")
+    runtime.crash_point("revoke_key.written")
     return to_model(msgspec.structs.replace(key, revoked_at=tx.now))
 
 

@@ -741,4 +741,4 @@ _ROWS: tuple[Row, ...] = (
     ),
 )  # fmt: skip
 
-SURFACE: dict[str, Row] = {row.name: row for row in _ROWS}
+OPERATIONS: dict[str, Row] = {row.name: row for row in _ROWS}

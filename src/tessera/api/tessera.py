@@ -45,7 +45,7 @@ class Door(Protocol):
         """Run an operation.
 
         Args:
-            verb: The operation's name, as listed in `tessera.api.operations.SURFACE`.
+            verb: The operation's name, as listed in `tessera.api.operations.OPERATIONS`.
             ask: The request, encoded as JSON.
             body: The content, for operations that upload bytes.
 

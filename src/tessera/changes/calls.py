@@ -1,7 +1,7 @@
-"""The stored formats of a call: an agent's task that a durable workflow has started. Do not rename fields.
+"""The stored options of an agent's task that a lead or a durable workflow has started. Do not rename fields.
 
-The worker of a call enqueues no landing, and its lander no further round. The workflow creates those as its
-own children.
+They are kept in the task's input as a `Call`. For a workflow's call, the worker enqueues no landing, and the
+lander no further round. The workflow creates those as its own children.
 
 Why: docs/decisions/coding-agents.md#a-workflow-owns-the-tasks-of-its-calls
 """

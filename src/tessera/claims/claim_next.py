@@ -236,7 +236,7 @@ def reserve_claim(
     decided = _decide(tx, runtime, caller, target, reserve)
     if isinstance(decided, Reserved) and not (reserve.is_local or decided.claim.topic_id in reserve.checked):
         return Unchecked(decided.claim.topic_id, decided.claim.after_sequence)
-    runtime.reach("reserve_claim.read")
+    runtime.crash_point("reserve_claim.read")
 
     if isinstance(decided, Reserved):
         until = tx.now + CLAIM_STEPS_SECONDS * SECOND_US
@@ -244,7 +244,7 @@ def reserve_claim(
         tx.save("reserve_claim", decided.claim)
     else:
         _save_response(tx, target, reserve.request, decided)
-    runtime.reach("reserve_claim.written")
+    runtime.crash_point("reserve_claim.written")
     return decided
 
 

@@ -112,12 +112,12 @@ def append_messages(
         (_proof(row), tails[row.topic_id].since(request.after, row.sequence_number))
         for row, (_, request) in zip(placed, requests, strict=True)
     ]
-    runtime.reach("append_message.read")
+    runtime.crash_point("append_message.read")
 
     for tail in tails.values():
         tail.save(tx)
     tx.save_all("add_topic_message", placed)
-    runtime.reach("append_message.written")
+    runtime.crash_point("append_message.written")
     return results
 
 

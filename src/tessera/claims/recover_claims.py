@@ -113,10 +113,10 @@ def forget_requests(tx: Transaction, runtime: Runtime, caller: Caller, request: 
     """Delete a batch of expired idempotency records."""
     require_admin(caller)
     any_expired = tx.one("request_to_forget", now=tx.now) is not None
-    runtime.reach("forget_requests.read")
+    runtime.crash_point("forget_requests.read")
     if any_expired:
         tx.write("forget_requests", now=tx.now, limit=REQUESTS_PER_SWEEP_MAX)
-    runtime.reach("forget_requests.written")
+    runtime.crash_point("forget_requests.written")
 
 
 def _interrupted(tx: Transaction, claim: ClaimRow) -> InterruptedClaim:
@@ -320,7 +320,7 @@ def note_verified(tx: Transaction, runtime: Runtime, caller: Caller, request: li
     new = [
         proof for proof in request if tx.one("claim_named", claim_id=proof.claim_id).proof_status == "pending"
     ]
-    runtime.reach("note_verified.read")
+    runtime.crash_point("note_verified.read")
     if new:
         tx.save_all("verify_proof", new)
-    runtime.reach("note_verified.written")
+    runtime.crash_point("note_verified.written")

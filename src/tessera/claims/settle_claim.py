@@ -86,7 +86,7 @@ def settle_claim(tx: Transaction, runtime: Runtime, caller: Caller, settle: Sett
     after = _settled(claim, state, tx.now, settle.proof, runtime)
     won = transitions.won(task, tx.now, claim.agent_id, claim.key_id, claim.lease_seconds)
     answer = None if brief is None else claimed_response(tx, won, after, brief)
-    runtime.reach("settle_claim.read")
+    runtime.crash_point("settle_claim.read")
 
     tx.save("settle_claim", after)
     if settle.proof is not None:
@@ -106,7 +106,7 @@ def settle_claim(tx: Transaction, runtime: Runtime, caller: Caller, settle: Sett
     elif voids:
         tasks.save(tx, transitions.voided(task, tx.now))
         tx.event("contest_voided", task.queue, task.task_id, fencing_token=claim.fencing_token)
-    runtime.reach("settle_claim.written")
+    runtime.crash_point("settle_claim.written")
     return Settled(state, answer, why)
 
 

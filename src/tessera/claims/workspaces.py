@@ -72,7 +72,7 @@ def define_workspace(
     new_secret = digest(runtime.token())
     secret = new_secret if before is None else before.secret
     created_at = tx.now if before is None else before.created_at
-    runtime.reach("define_workspace.read")
+    runtime.crash_point("define_workspace.read")
 
     tx.write(
         "define_workspace",
@@ -82,7 +82,7 @@ def define_workspace(
         now=created_at,
     )
     caller.record(tx, "workspace_defined", workspace_id=request.workspace_id)
-    runtime.reach("define_workspace.written")
+    runtime.crash_point("define_workspace.written")
     return _workspace_model(WorkspaceRow(request.workspace_id, request.name, secret, created_at))
 
 
@@ -111,11 +111,11 @@ def define_role_at(tx: Transaction, runtime: Runtime, caller: Caller, definition
     """Validate and save an agent role, such as `reviewer`, within the transaction `tx`."""
     require_admin(caller)
     role = _role_row(tx, caller, definition)
-    runtime.reach("define_role.read")
+    runtime.crash_point("define_role.read")
 
     tx.save("define_role", role)
     caller.record(tx, "role_defined", workspace_id=role.workspace_id, role_id=role.role_id)
-    runtime.reach("define_role.written")
+    runtime.crash_point("define_role.written")
     return _role_model(role)
 
 
@@ -166,13 +166,13 @@ def assign_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Ass
         raise InvalidState(
             "only a queue that has never had tasks can be assigned to a workspace: define a new queue"
         )
-    runtime.reach("assign_queue.read")
+    runtime.crash_point("assign_queue.read")
     if queue.workspace_id == request.workspace_id:
         return assignment
 
     tx.write("assign_queue", queue=queue.queue, workspace_id=request.workspace_id)
     caller.record(tx, "queue_assigned", queue.queue, workspace_id=request.workspace_id)
-    runtime.reach("assign_queue.written")
+    runtime.crash_point("assign_queue.written")
     return assignment
 
 
@@ -200,11 +200,11 @@ def define_agent(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
         capabilities=json_text(sorted(set(capabilities))),
         active=int(before.active if request.active is UNSET else request.active),
     )
-    runtime.reach("define_agent.read")
+    runtime.crash_point("define_agent.read")
 
     tx.save("define_agent", agent)
     caller.record(tx, "agent_defined", workspace_id=request.workspace_id, agent_id=request.agent_id)
-    runtime.reach("define_agent.written")
+    runtime.crash_point("define_agent.written")
     return _agent_model(agent)
 
 
@@ -243,12 +243,12 @@ def define_lite_task(tx: Transaction, runtime: Runtime, caller: Caller, request:
         requirement=numbers[requirement_key],
     )
     lanes = tasks.missing_lanes(tx, {(queue.queue, LITE, READ)})
-    runtime.reach("define_lite_task.read")
+    runtime.crash_point("define_lite_task.read")
 
     tasks.add_lanes(tx, lanes)
     split.add_requirements(tx, missing)
     tasks.add_all(tx, [task], "enqueued", caller.key_id, {})
-    runtime.reach("define_lite_task.written")
+    runtime.crash_point("define_lite_task.written")
     return Enqueued(task_id=task.task_id)
 
 

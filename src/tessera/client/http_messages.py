@@ -1,7 +1,6 @@
 """Build the HTTP request for an operation and parse its response, without doing any I/O.
 
-Requests and responses are both derived from the table of operations, `SURFACE`, so a new operation needs no
-change here.
+Requests and responses are both derived from the table of operations, so a new one needs no change here.
 
 Why: docs/decisions/clients-and-workers.md#one-interface-for-every-store
 """
@@ -23,7 +22,7 @@ from msgspec import Raw, Struct
 from msgspec.structs import astuple
 
 from tessera import models
-from tessera.api.operations import SURFACE, Row
+from tessera.api.operations import OPERATIONS, Row
 from tessera.client.retries import foreign_error, repeatable, service_error, unexpected_response
 from tessera.core import key_files, retries, trace_context
 from tessera.core.errors import InvalidRequest, TesseraError, Unauthorized, Unavailable
@@ -239,7 +238,7 @@ class Wire:
 
     def request(self, operation: str, document: bytes, body: bytes | BinaryIO = b"") -> Sent:
         """Build the request for an operation. Raise `InvalidRequest` if it cannot be expressed in HTTP."""
-        row = SURFACE[operation]
+        row = OPERATIONS[operation]
         if row.path is None:
             raise InvalidRequest(
                 f"{operation} is not available over HTTP; open the store directly on its machine"

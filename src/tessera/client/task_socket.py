@@ -12,7 +12,7 @@ from typing import Any, BinaryIO
 import msgspec
 from msgspec import Raw, Struct
 
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.core.errors import Unavailable, from_problem
 from tessera.core.system.socket_paths import socket_address
 
@@ -44,7 +44,7 @@ class TaskTransport:
             raise Unavailable(detail, definite=False) from error
         if outcome.problem is not None:
             raise from_problem(outcome.problem)
-        return msgspec.json.decode(outcome.response, type=SURFACE[verb].response)
+        return msgspec.json.decode(outcome.response, type=OPERATIONS[verb].response)
 
     def as_key(self, secret: str) -> TaskTransport:
         """Return this transport unchanged, and ignore `secret`.

@@ -28,7 +28,7 @@ class Runtime:
     uniform: Callable[[float, float], float]
     token: Callable[[], str]  # returns a new bearer secret with 32 random bytes
     new_id: Callable[[str], str]  # takes a prefix and returns an id that sorts by creation time
-    reach: Callable[[str], object]  # marks a named crash point; a no-op in production
+    crash_point: Callable[[str], object]  # marks a named crash point; a no-op in production
     scripted: bool = False  # use `now_us` even if the database has its own clock
 
 
@@ -36,7 +36,7 @@ def real_runtime() -> Runtime:
     """Return the runtime that uses the real clock and real randomness.
 
     To simulate a crash, set the environment variable TESSERA_CRASH_AT to a name that the code passes to
-    `runtime.reach()`, such as `alerts.written`. The process then exits at that call.
+    `runtime.crash_point()`, such as `alerts.written`. The process then exits at that call.
     """
     at = os.environ.get("TESSERA_CRASH_AT")
     return Runtime(
@@ -46,7 +46,7 @@ def real_runtime() -> Runtime:
         uniform=random.SystemRandom().uniform,
         token=_token,
         new_id=_id_generator(),
-        reach=_crash_at(at) if at else len,  # `len` is a no-op that costs a tenth of a Python function call
+        crash_point=_crash_at(at) if at else len,  # `len` does nothing, at a tenth of a function's cost
     )
 
 

@@ -70,13 +70,13 @@ def _remove_page(tx: Transaction, runtime: Runtime, caller: Caller, request: Rem
     contents = _contents(tx, queue)
     # The settings go with the queue itself, so that a removal that fails leaves them in force.
     large = [kind for kind, number in contents.items() if number > REMOVED_ROWS_PAGE]
-    runtime.reach("remove_queue.read")
+    runtime.crash_point("remove_queue.read")
 
     for kind in large or contents:
         tx.write(f"clear_{kind}", queue=queue.queue, name=queue.name, limit=REMOVED_ROWS_PAGE)
     if not large:
         _retire(tx, caller, queue)
-    runtime.reach("remove_queue.written")
+    runtime.crash_point("remove_queue.written")
     return not large
 
 

@@ -101,14 +101,14 @@ def _erase_record_page(tx: Transaction, runtime: Runtime, caller: Caller, keys: 
     heads = versions.latest_numbers(tx, [(store, key) for key in last])
     complete = [key for key, version in last.items() if heads.get((store, key)) == version]
     is_indexing = index.lacks_entries(tx)
-    runtime.reach("erase_records.read")
+    runtime.crash_point("erase_records.read")
 
     if complete:
         versions.remove(tx, store, complete)
     for key in last.keys() - complete:
         tx.write("remove_record_versions", store=store, key=key, version=last[key] + 1)
     _record_erasure(tx, caller, keys, page, is_indexing=is_indexing)
-    runtime.reach("erase_records.written")
+    runtime.crash_point("erase_records.written")
     return ErasedKeys(len(complete), len(page))
 
 
@@ -155,7 +155,7 @@ def _erase_object_page(tx: Transaction, runtime: Runtime, caller: Caller, keys: 
     )
     unused = [blob for blob in uses if not blob.is_shared and blob.versions == in_page[blob.sha256]]
     is_indexing = index.lacks_entries(tx)
-    runtime.reach("erase_objects.read")
+    runtime.crash_point("erase_objects.read")
 
     if complete:
         _remove_objects(tx, bucket, keys.place, complete)
@@ -164,7 +164,7 @@ def _erase_object_page(tx: Transaction, runtime: Runtime, caller: Caller, keys: 
     if unused:
         _remove_blobs(tx, unused)
     _record_erasure(tx, caller, keys, page, is_indexing=is_indexing)
-    runtime.reach("erase_objects.written")
+    runtime.crash_point("erase_objects.written")
     return ErasedKeys(len(complete), len(page), [blob.sha256 for blob in uses if blob.is_shared])
 
 
@@ -218,14 +218,14 @@ def _erase_blob(tx: Transaction, runtime: Runtime, caller: Caller, request: Eras
     response = ErasedBlob(blob is not None, [row.value for row in objects], [row.task_id for row in tasks])
     if request.dry_run or blob is None or (objects and not blob.stands_alone):
         return response
-    runtime.reach("erase_blob.read")
+    runtime.crash_point("erase_blob.read")
 
     if objects:
         tx.write("release_blob", sha256=blob.sha256)
     else:
         _remove_blobs(tx, [blob])
     caller.record(tx, "removed", what="blobs", number=1, erased=True)
-    runtime.reach("erase_blob.written")
+    runtime.crash_point("erase_blob.written")
     return response
 
 
@@ -295,11 +295,11 @@ def _rewrite_events(tx: Transaction, runtime: Runtime, caller: Caller, scan: _Ev
         SimpleNamespace(seq=event.seq, before=event.data, data=_blanked(event.data, scan.keys))
         for event in _candidate_events(tx, scan)
     ]
-    runtime.reach("blank_event_keys.read")
+    runtime.crash_point("blank_event_keys.read")
 
     if rows:
         tx.save_all("replace_event_keys", rows)
-    runtime.reach("blank_event_keys.written")
+    runtime.crash_point("blank_event_keys.written")
 
 
 def _candidate_events(tx: Transaction, scan: _EventScan) -> list[EventWithKeys]:

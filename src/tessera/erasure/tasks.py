@@ -121,7 +121,7 @@ def _delete_tasks(
     tombstones = dead_ends.find(tx, page)
     # Only its clean-up task shows whether a crashed task can be retried.
     unretriable = set(crashed_originals(tx, rows).values()) - serials
-    runtime.reach("erase_tasks.read")
+    runtime.crash_point("erase_tasks.read")
 
     if deletion is not None:
         deletion.write(tx, may_be_newest=True)
@@ -135,7 +135,7 @@ def _delete_tasks(
     queues = Counter(walk.rows[task_id].queue if task_id in walk.rows else None for task_id in page)
     for queue, number in queues.items():
         caller.record(tx, "removed", queue, what="tasks", number=number, erased=True, **receipts)
-    runtime.reach("erase_tasks.written")
+    runtime.crash_point("erase_tasks.written")
 
 
 def _validate(caller: Caller, request: EraseTasks) -> None:
@@ -413,7 +413,7 @@ def _erase_unlinked(tx: Transaction, runtime: Runtime, request: EraseTasks) -> b
     """
     stuck = _undeliverable(tx, request)[:REMOVED_TASKS_PAGE]
     quoting = tx.all("alerts_of_removed_tasks", removed=REMOVED_TEXT, limit=REMOVED_TASKS_PAGE)
-    runtime.reach("erase_tasks.read")
+    runtime.crash_point("erase_tasks.read")
 
     if stuck:
         tx.save_all("remove_inbox_row", stuck)
@@ -421,5 +421,5 @@ def _erase_unlinked(tx: Transaction, runtime: Runtime, request: EraseTasks) -> b
     ui_changes.delete_all(tx)
     for statement in ("remove_permits_of_removed", "remove_places_of_removed", "remove_sent_of_removed"):
         tx.save_any(statement, [SimpleNamespace(since=tx.now - MINUTE_US)])
-    runtime.reach("erase_tasks.written")
+    runtime.crash_point("erase_tasks.written")
     return bool(stuck or quoting)

@@ -143,14 +143,14 @@ def backup(
     _check_backup_paths(path, file, force)
     with backup_copy.translate_errors(), store_files.partial(file, runtime, 0o600) as temporary:
         backup_copy.copy(path, temporary, on_progress)
-        runtime.reach("backup.copied")
+        runtime.crash_point("backup.copied")
         store_files.sync(temporary)
         verified, numbers = query_file(temporary, runtime, _verify_copy, on_progress)
         require_sound(verified, "no backup was made because the store failed verification", unsound=unsound)
         size = os.stat(temporary).st_size
-        runtime.reach("backup.checked")
+        runtime.crash_point("backup.checked")
         store_files.move_into_place(temporary, file, replace=force)
-        runtime.reach("backup.placed")
+        runtime.crash_point("backup.placed")
     return BackedUp(file, size, numbers.last_seq, rfc3339_or_none(numbers.last_event_at), verified)
 
 
@@ -179,12 +179,12 @@ def restore(
     ):
         with backup_copy.reading(file):
             backup_copy.copy(file, temporary, on_progress)
-            runtime.reach("restore.copied")
+            runtime.crash_point("restore.copied")
             epoch = _begin_epoch(temporary, runtime, target.previous, unsound, on_progress)
         store_files.sync(temporary)
-        runtime.reach("restore.synced")
+        runtime.crash_point("restore.synced")
         replaced = os.path.lexists(path)
-        target.put(temporary, runtime.reach)
+        target.put(temporary, runtime.crash_point)
     return Restored(path, file, replaced, target.moved_aside, epoch)
 
 
@@ -272,7 +272,7 @@ def store_restored(tx: Transaction, runtime: Runtime, at_least: int, revoked: st
     leased: list[TaskRow] = tx.all("leased_tasks")
     running = stored_jobs.running(tx, [task.serial for task in leased])
     epoch = 1 + max(tx.now, numbers.highest, at_least)
-    runtime.reach("restore.read")
+    runtime.crash_point("restore.read")
 
     event_data = {"epoch": epoch, "last_seq": numbers.last_seq, "leases_ended": len(leased)}
     tx.write(
@@ -293,7 +293,7 @@ def store_restored(tx: Transaction, runtime: Runtime, at_least: int, revoked: st
     if sizes.approvals:
         tx.write("end_approvals", now=tx.now)
     sign_in.end_all_sessions(tx)  # their users may have signed out after the backup
-    runtime.reach("restore.written")
+    runtime.crash_point("restore.written")
     return Epoch(
         epoch=epoch,
         restored_at=rfc3339(tx.now),

@@ -82,7 +82,7 @@ def import_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: I
         raise Overdue(partial(_add_lanes, lanes))  # rows refer to lanes by number, so these come first
     batch = _Batch(plan, entries)
     needs_another_call = request.finish and _plan_finish(plan, batch, request.queues)
-    runtime.reach("import_entries.read")
+    runtime.crash_point("import_entries.read")
 
     batch.parts.receipts.write(tx)
     for queue in sorted(batch.tasks.to_hold, key=lambda row: row.queue):
@@ -90,7 +90,7 @@ def import_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: I
         if not queue.paused:
             caller.record(tx, "queue_paused", queue.queue)
     plan.write()
-    runtime.reach("import_entries.written")
+    runtime.crash_point("import_entries.written")
     conflicts = sorted(plan.conflicts.difference(request.conflicts))
     return Imported(batch.imported, batch.known, plan.passed_over, needs_another_call, conflicts)
 

@@ -41,9 +41,9 @@ def move(
     all_tables = tables()
     sizes = {table.name: source.count(table) for table in all_tables}
     resumed = target.begin(source.identity)
-    runtime.reach("move.begun")
+    runtime.crash_point("move.begun")
     _copy(source, target, runtime, _Progress(on_progress, "move", sizes))
-    runtime.reach("move.copied")
+    runtime.crash_point("move.copied")
     difference = _first_difference(source, target, _Progress(on_progress, "compare", sizes))
     if difference and resumed:  # the source has changed since the interrupted attempt
         target.clear()
@@ -53,12 +53,12 @@ def move(
         raise Unavailable(
             f"after copying, the stores differ in {difference}: run the migration again", definite=True
         )
-    runtime.reach("move.compared")
+    runtime.crash_point("move.compared")
     verified: Verified = target.read(verify, on_progress)
     require_sound(verified, "the store was not migrated because it failed verification", unsound=unsound)
-    runtime.reach("move.verified")
+    runtime.crash_point("move.verified")
     target.finish()
-    runtime.reach("move.finished")
+    runtime.crash_point("move.finished")
     return Moved(source.shown, target.shown, sum(sizes.values()), resumed, verified)
 
 
@@ -95,7 +95,7 @@ def _copy(source: Source, target: Target, runtime: Runtime, progress: _Progress)
             target.put(table, page)
             done += len(page)
             progress.advance(done)
-            runtime.reach("move.page")
+            runtime.crash_point("move.page")
     rebuild_search_index(target)
 
 

@@ -35,8 +35,8 @@ def reap(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) ->
         raise Overdue(index.catch_up)
     if removal.is_due(tx):
         raise Overdue(removal.remove_next)
-    runtime.reach("reap.read")
+    runtime.crash_point("reap.read")
 
     tx.write("set_meta", name="reaper_last_run", value=tx.now)
-    runtime.reach("reap.written")
+    runtime.crash_point("reap.written")
     return Reaped(reaped=tx.overdue_processed)

@@ -22,7 +22,7 @@ import msgspec
 from msgspec import UNSET, Raw, Struct, UnsetType, structs
 
 from tessera import models
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.core.errors import TesseraError
 from tessera.mcp import tool_catalog
 from tessera.mcp.declarations import Declaration, Result, by_name
@@ -184,7 +184,7 @@ def short_tool(
         shown = present(response)
         return Result(shown) if isinstance(shown, str) else tool_catalog.structured_only(_encode(shown))
 
-    row = SURFACE[operation]
+    row = OPERATIONS[operation]
     return Tool(
         row=row,
         name=name or operation,

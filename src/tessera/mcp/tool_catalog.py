@@ -13,7 +13,7 @@ from typing import Any, Final, get_args
 import msgspec
 from msgspec import Raw, structs
 
-from tessera.api.operations import SURFACE, Row
+from tessera.api.operations import OPERATIONS, Row
 from tessera.core.canonical_json import request_json
 from tessera.core.errors import (
     Forbidden,
@@ -126,14 +126,14 @@ def catalog(wide: bool) -> dict[str, Tool]:
     With `wide`, also include all other tools, such as those for enqueuing tasks, searching, and reading or
     writing records and feeds.
     """
-    rows = (row for row in SURFACE.values() if row.tool == "core" or (wide and row.tool))
+    rows = (row for row in OPERATIONS.values() if row.tool == "core" or (wide and row.tool))
     return {row.name: _tool_of(row) for row in rows}
 
 
 @cache
 def internal(operation: str) -> Tool:
     """Return an unlisted tool, with which the server runs an operation on the agent's behalf."""
-    row = SURFACE[operation]
+    row = OPERATIONS[operation]
     return Tool(
         row=row,
         name=operation,

@@ -100,7 +100,7 @@ def migrate_ids(catalog: Catalog) -> list[Subject]:
         if known != contested:
             with root.make_sub(legacy_identities.CONTROL, sync=True) as control:
                 control.replace(legacy_identities.COLLISIONS, legacy_identities.encode(known))
-            catalog.runtime.reach("message.collisions")
+            catalog.runtime.crash_point("message.collisions")
         return [
             _declare(catalog, subject, msgspec.structs.replace(subject.agent, id=new_id))
             for subject, new_id in fresh.items()

@@ -70,7 +70,7 @@ def open_coverage(ledger: Ledger, runtime: Runtime) -> ledger_documents.Index:
     ledger.require_empty()
     index = ledger_documents.Index(1, runtime.now_us() // 1_000, 0, None)
     ledger.sent.create(INDEX, ledger_documents.canonical_bytes(index))
-    runtime.reach("message.coverage")
+    runtime.crash_point("message.coverage")
     return index
 
 
@@ -83,7 +83,7 @@ def run_steps(publication: Publication, runtime: Runtime, state: str | None = NE
     while state != PUBLISHED:
         step, after = STEPS[state]
         step(publication)
-        runtime.reach(PUBLICATION[state, after])
+        runtime.crash_point(PUBLICATION[state, after])
         state = after
 
 

@@ -332,7 +332,7 @@ def abandon(catalog: Catalog, sender: Subject, *, dry_run: bool = False) -> Aban
             delivered = _delivered(catalog, record)
             if not dry_run:
                 _move_to_abandoned(ledger, record)
-                catalog.runtime.reach("message.abandoned")
+                catalog.runtime.crash_point("message.abandoned")
             return AbandonedMessage(record.filename, record.to, record.subject, record.body, delivered)
     except FileNotFoundError as error:
         raise NotFound(f"nothing to abandon: agent {sender.agent.shown} has never sent anything") from error

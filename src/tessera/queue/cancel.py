@@ -47,10 +47,10 @@ def cancel(tx: Transaction, runtime: Runtime, caller: Caller, request: Cancel) -
     require_not_moving(tx, task)
     planned = plan_cancellation(tx, [task])
     view = tasks.view(tx, caller, transitions.cancelled(task, tx.now, request.reason))
-    runtime.reach("cancel.read")
+    runtime.crash_point("cancel.read")
 
     write_cancellation(tx, planned, request.reason, caller.key_id)
-    runtime.reach("cancel.written")
+    runtime.crash_point("cancel.written")
     return view
 
 

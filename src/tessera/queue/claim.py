@@ -87,7 +87,7 @@ def plan(tx: Transaction, runtime: Runtime, requests: Sequence[tuple[Caller, Cla
     assignments = Assignments()
     group = _ClaimGroup(CandidateTasks(tx, requests, capacity), assignments)
     outcomes = [result_or_error(_decide, tx, runtime, caller, request, group) for caller, request in requests]
-    runtime.reach("claim.read")
+    runtime.crash_point("claim.read")
     return PlannedClaims(requests, outcomes, assignments, capacity)
 
 
@@ -117,10 +117,10 @@ def claimable(tx: Transaction, runtime: Runtime, caller: Caller, request: ListCl
         first = [] if queue.paused else candidates.first(queue, filters, caller, as_claim)
         _require_needed_work(tx, first, request.runner)
         found += (ClaimableTask(queue.name, task.task_id, task.attempts) for task in first)
-    runtime.reach("claimable.read")
+    runtime.crash_point("claimable.read")
 
     candidates.capacity.write()  # keeps the queue's place in line for shared resources
-    runtime.reach("claimable.written")
+    runtime.crash_point("claimable.written")
     return ClaimableTasks(found)
 
 
@@ -182,7 +182,7 @@ class PlannedClaims(Struct, frozen=True):
         if self.assignments.all:
             _write(tx, self.assignments.all)
         self.capacity.write()
-        runtime.reach("claim.written")
+        runtime.crash_point("claim.written")
 
     def responses(self) -> list[Lease | Leases | Empty | TesseraError]:
         """Return the result or error of each claim."""

@@ -39,7 +39,7 @@ def define_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
         if queue and after["paused"] and not queue.paused
         else []
     )
-    runtime.reach("define_queue.read")
+    runtime.crash_point("define_queue.read")
 
     queue_settings.save(tx, number, after)
     if after["turns_by"] and after["turns_by"] != before["turns_by"]:
@@ -50,7 +50,7 @@ def define_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
     if after["paused"] != before["paused"]:
         _note_pause(tx, caller, number, after["paused"])
     shared_usage.call_from_lines(tx, calls)
-    runtime.reach("define_queue.written")
+    runtime.crash_point("define_queue.written")
     return _config(after)
 
 
@@ -93,14 +93,14 @@ def _set_paused(tx: Transaction, runtime: Runtime, caller: Caller, name: str, *,
     (before,) = queue_settings.read(tx, [queue])
     after = {**before, "paused": paused}
     calls = shared_usage.lines_affected_by_pause(tx, [queue.queue]) if paused and not queue.paused else []
-    runtime.reach("pause_queue.read")
+    runtime.crash_point("pause_queue.read")
     if paused == queue.paused:
         return _config(after)
 
     queue_settings.save(tx, queue.queue, after)
     _note_pause(tx, caller, queue.queue, paused)
     shared_usage.call_from_lines(tx, calls)
-    runtime.reach("pause_queue.written")
+    runtime.crash_point("pause_queue.written")
     return _config(after)
 
 

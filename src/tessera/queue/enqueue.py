@@ -48,10 +48,10 @@ def enqueue(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskSpec
     the existing task and reports whether its input (`brief`) differs from the one in the request.
     """
     planned = plan(tx, runtime, caller, [request])
-    runtime.reach("enqueue.read")
+    runtime.crash_point("enqueue.read")
 
     add(tx, caller, planned)
-    runtime.reach("enqueue.written")
+    runtime.crash_point("enqueue.written")
     _park_blocked(tx, planned)
     (task_id,) = planned.task_ids
     if planned.other_briefs:
@@ -70,10 +70,10 @@ def enqueue_batch(tx: Transaction, runtime: Runtime, caller: Caller, request: Ta
     identify an entry by its zero-based index.
     """
     planned = plan(tx, runtime, caller, request.tasks, is_batch=True)
-    runtime.reach("enqueue.read")
+    runtime.crash_point("enqueue.read")
 
     add(tx, caller, planned)
-    runtime.reach("enqueue.written")
+    runtime.crash_point("enqueue.written")
     _park_blocked(tx, planned)
     if planned.other_briefs:
         return EnqueuedBatchElsewise(task_ids=planned.task_ids, other_briefs=planned.other_briefs)

@@ -71,10 +71,10 @@ def _heartbeat_loaded(
 ) -> Lease:
     """Apply a heartbeat to a task that is already loaded."""
     planned = _plan(tx, caller, request, task, {})
-    runtime.reach("heartbeat.read")
+    runtime.crash_point("heartbeat.read")
 
     lease = _write(tx, caller, planned)
-    runtime.reach("heartbeat.written")
+    runtime.crash_point("heartbeat.written")
     return lease
 
 
@@ -98,10 +98,10 @@ def heartbeat_batch(tx: Transaction, runtime: Runtime, caller: Caller, request: 
             accepted.add(entry.task_id)
     if lapsed:
         raise Overdue(*lapsed)
-    runtime.reach("heartbeat.read")
+    runtime.crash_point("heartbeat.read")
 
     results = [_write(tx, caller, each) if isinstance(each, _Planned) else each for each in outcomes]
-    runtime.reach("heartbeat.written")
+    runtime.crash_point("heartbeat.written")
     return Extended(results=with_problems(results))
 
 
@@ -151,13 +151,13 @@ def reclaim(tx: Transaction, runtime: Runtime, caller: Caller, request: Reclaim)
     is_excused = request.after_pause and after.failures == 1 and (has_timed_out or not queue.max_crashes)
     after = replace(after, failures=0) if is_excused else after
     contents = leases.heartbeat_contents(tx, task)
-    runtime.reach("reclaim.read")
+    runtime.crash_point("reclaim.read")
 
     tasks.move(tx, replace(task, not_before=None), after, "claimed", caller.key_id)
     if is_excused:
         event_log.note(tx, "failures_reset", after, caller.key_id)
     capacity.write()
-    runtime.reach("reclaim.written")
+    runtime.crash_point("reclaim.written")
     return leases.to_model(queue, after, contents)
 
 

@@ -68,11 +68,11 @@ def register_job(tx: Transaction, runtime: Runtime, caller: Caller, request: Reg
         task_id=task.task_id,
         queue=task.queue,
     )
-    runtime.reach("register_job.read")
+    runtime.crash_point("register_job.read")
 
     tx.save("insert_job", job)
     _note(tx, caller, "job_registered", job, task, job.status)
-    runtime.reach("register_job.written")
+    runtime.crash_point("register_job.written")
     return _to_model(job, tx.now)
 
 
@@ -101,7 +101,7 @@ def update_job(tx: Transaction, runtime: Runtime, caller: Caller, request: Updat
         failure = failures.plan(tx, runtime, task, CANCELLED)
         others = stored_jobs.running_beside(tx, job)
     ended = endings.plan(tx, [failure.after] if failure else [])
-    runtime.reach("update_job.read")
+    runtime.crash_point("update_job.read")
 
     after = dict(
         status=status,
@@ -119,7 +119,7 @@ def update_job(tx: Transaction, runtime: Runtime, caller: Caller, request: Updat
         failures.write(tx, failure, caller.key_id)
         stored_jobs.request_stop(tx, others, {task.serial: task}, caller.key_id)
         endings.write(tx, ended)
-    runtime.reach("update_job.written")
+    runtime.crash_point("update_job.written")
     return _to_model(structs.replace(job, updated_at=tx.now, **after), tx.now)
 
 

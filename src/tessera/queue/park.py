@@ -33,7 +33,7 @@ def park(tx: Transaction, runtime: Runtime, caller: Caller, request: Park) -> Ta
     running = stored_jobs.running(tx, [task.serial])
     asked = None if schema is None else _open_question(tx, caller, task, request, schema)
     question_id = asked or runtime.new_id("q_")
-    runtime.reach("park.read")
+    runtime.crash_point("park.read")
 
     if schema is not None:
         tx.write("insert_park_schema", serial=task.serial, park=parked.parks, input_schema=schema)
@@ -46,7 +46,7 @@ def park(tx: Transaction, runtime: Runtime, caller: Caller, request: Park) -> Ta
         tx.write("insert_question", question_id=question_id, now=tx.now, **values)
     tasks.move(tx, task, parked, "parked", caller.key_id, park=parked.parks)
     stored_jobs.request_stop(tx, running, {task.serial: task}, caller.key_id)
-    runtime.reach("park.written")
+    runtime.crash_point("park.written")
     return view
 
 

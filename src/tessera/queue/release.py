@@ -34,11 +34,11 @@ def release(tx: Transaction, runtime: Runtime, caller: Caller, request: Release)
     if request.pause_seconds:
         targets = queue_limits.pause_targets(task, request.resource)
         pauses = queue_limits.plan_pauses(tx, queue, targets, request.pause_seconds, None, may_shorten=False)
-    runtime.reach("release.read")
+    runtime.crash_point("release.read")
 
     tasks.move(tx, task, released, "released", caller.key_id)
     if pauses:
         queue_limits.write_pauses(tx, caller, queue, pauses)
     stored_jobs.request_stop(tx, running, {task.serial: task}, caller.key_id)
-    runtime.reach("release.written")
+    runtime.crash_point("release.written")
     return view

@@ -38,10 +38,10 @@ def resume(tx: Transaction, runtime: Runtime, caller: Caller, request: Resume) -
         )
     resumption = stored_questions.resumption(tx, runtime, caller, task, document)
     view = tasks.view(tx, caller, resumption.after)
-    runtime.reach("resume.read")
+    runtime.crash_point("resume.read")
 
     stored_questions.write_resumption(tx, caller, resumption, None)
-    runtime.reach("resume.written")
+    runtime.crash_point("resume.written")
     return view
 
 
@@ -52,10 +52,10 @@ def _answer(
         input_schema.validate_input(document, question.answer_schema, "input")
     after = questions.after_answer(tx, task)
     view = tasks.view(tx, caller, after)
-    runtime.reach("resume.read")
+    runtime.crash_point("resume.read")
 
     questions.write_answer(tx, caller, task, after, question, document, None)
-    runtime.reach("resume.written")
+    runtime.crash_point("resume.written")
     return view
 
 

@@ -55,12 +55,12 @@ def _create_children(tx: Transaction, runtime: Runtime, caller: Caller, request:
     new = NewChildren(tx, runtime, caller, parent, request.children, documents, {})
     if isinstance(request, Split):
         _check_descendant_limit(tx, parent, len(documents))
-    runtime.reach("split.read")
+    runtime.crash_point("split.read")
 
     new.write(tx, caller.key_id)
     after = transitions.split(parent, tx.now, len(documents))
     tasks.move(tx, parent, after, "split", caller.key_id, children=len(documents))
-    runtime.reach("split.written")
+    runtime.crash_point("split.written")
     return Children(children=[child.task_id for child in new.tasks])
 
 

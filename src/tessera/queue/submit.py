@@ -74,7 +74,7 @@ class SubmitGroup:
         if self.ended:
             _write(tx, self.ended)
             endings.write(tx, self.endings)
-        runtime.reach("submit.written")
+        runtime.crash_point("submit.written")
 
 
 def submits(
@@ -98,7 +98,7 @@ def plan(tx: Transaction, runtime: Runtime, requests: Sequence[tuple[Caller, Sub
     if lapsed:
         raise Overdue(*lapsed)
     group.endings = endings.plan(tx, [planned.after for planned in group.ended])
-    runtime.reach("submit.read")
+    runtime.crash_point("submit.read")
     return group
 
 

@@ -39,7 +39,7 @@ def set_retention(tx: Transaction, runtime: Runtime, caller: Caller, request: Se
     keep_seconds = forever if request.days is None else round(request.days * DAY_SECONDS)
     progress: list[SweepRow] = tx.all("retention_progress")
     removed = _removed_by_period(progress, RetentionPeriods(rows)).get((request.what, request.name), 0)
-    runtime.reach("set_retention.read")
+    runtime.crash_point("set_retention.read")
 
     if keep_seconds != (None if before is None else before.keep_seconds):
         if keep_seconds is None:
@@ -51,7 +51,7 @@ def set_retention(tx: Transaction, runtime: Runtime, caller: Caller, request: Se
             tx.write("restart_retention")
         caller.record(tx, "retention_set", what=request.what, name=request.name, days=request.days)
         before = None if keep_seconds is None else TermRow(request.what, request.name, keep_seconds, tx.now)
-    runtime.reach("set_retention.written")
+    runtime.crash_point("set_retention.written")
     if before is None:
         return Term(what=request.what, name=request.name, days=None, set_at=None, removed=removed)
     return _to_model(before, removed)

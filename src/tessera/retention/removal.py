@@ -86,11 +86,11 @@ def _restart_sweeps(tx: Transaction, runtime: Runtime, caller: Caller, request: 
     """Reset every scan for expired data, so that it starts again from the oldest data."""
     require_admin(caller)
     progress = tx.all("retention_progress")
-    runtime.reach("remove_expired.read")
+    runtime.crash_point("remove_expired.read")
 
     if progress:
         tx.write("restart_retention")
-    runtime.reach("remove_expired.written")
+    runtime.crash_point("remove_expired.written")
 
 
 def _remove_requested_page(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> int | None:
@@ -157,7 +157,7 @@ def remove_tasks(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
     deletion = TaskDeletion(tx, to_remove, needs.lineages) if to_remove else None
     kept_owners = task_deletion.owners_to_keep(tx, to_remove, needs.lineages)
     tombstones = dead_ends.find_inputs(tx, [task.task_id for task in to_remove if task.state == DEAD])
-    runtime.reach("remove_tasks.read")
+    runtime.crash_point("remove_tasks.read")
 
     if deletion is not None:
         deletion.write(tx)
@@ -166,7 +166,7 @@ def remove_tasks(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
             tx.save_all("add_owner", kept_owners)
         sweeps.log_removal(tx, sweep, len(to_remove), **deletion.receipts.event_data)
     sweeps.save_progress(tx, sweep, place, len(to_remove), is_finished=is_finished)
-    runtime.reach("remove_tasks.written")
+    runtime.crash_point("remove_tasks.written")
     return len(to_remove)
 
 
@@ -185,14 +185,14 @@ def remove_outputs(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> in
     receipts = ReceiptWriter(tx)
     for result in results:
         add_receipt(receipts, removable[result.serial], result)
-    runtime.reach("remove_outputs.read")
+    runtime.crash_point("remove_outputs.read")
 
     if results:
         receipts.write(tx)
         tx.write("empty_results", results=json_text([result.result for result in results]))
         sweeps.log_removal(tx, sweep, len(results), **receipts.event_data)
     sweeps.save_progress(tx, sweep, place, len(results), is_finished=is_finished)
-    runtime.reach("remove_outputs.written")
+    runtime.crash_point("remove_outputs.written")
     return len(results)
 
 
@@ -267,13 +267,13 @@ def remove_transcripts(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -
         serials = serials[:REMOVED_TRANSCRIPTS_PAGE]
         place = str(serials[-1])
         is_finished = False
-    runtime.reach("remove_transcripts.read")
+    runtime.crash_point("remove_transcripts.read")
 
     if serials:
         tx.write("remove_transcripts", serials=json_text(serials))
         sweeps.log_removal(tx, sweep, len(serials))
     sweeps.save_progress(tx, sweep, place, len(serials), is_finished=is_finished)
-    runtime.reach("remove_transcripts.written")
+    runtime.crash_point("remove_transcripts.written")
     return len(serials)
 
 
@@ -292,14 +292,14 @@ def remove_events(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int
     if expired and rollup.is_behind(tx, max(event.at for event in old)):
         rollup.count_page(tx, runtime)  # the sweep stays due, and tries again
         return 0
-    runtime.reach("remove_events.read")
+    runtime.crash_point("remove_events.read")
 
     if expired:
         tx.write("remove_events", seqs=json_text(expired))
         sweeps.log_removal(tx, sweep, len(expired))
     place = str(old[-1].seq) if old else sweep.place
     sweeps.save_progress(tx, sweep, place, len(expired), is_finished=len(old) < REMOVED_ROWS_PAGE)
-    runtime.reach("remove_events.written")
+    runtime.crash_point("remove_events.written")
     return len(expired)
 
 
@@ -322,7 +322,7 @@ def remove_items(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
         if rows:
             cursors = [row.value for row in rows]
             break
-    runtime.reach("remove_items.read")
+    runtime.crash_point("remove_items.read")
 
     if cursors:
         tx.write("remove_items", feed=place, cursor=cursors[-1])
@@ -333,7 +333,7 @@ def remove_items(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
     sweeps.save_progress(
         tx, sweep, sweeps.START if is_finished else str(place), len(cursors), is_finished=is_finished
     )
-    runtime.reach("remove_items.written")
+    runtime.crash_point("remove_items.written")
     return len(cursors)
 
 
@@ -347,12 +347,12 @@ def remove_records(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> in
         limit=REMOVED_TASKS_PAGE,
     )
     selected = _select_removable(page)
-    runtime.reach("remove_records.read")
+    runtime.crash_point("remove_records.read")
 
     for entry in selected:
         tx.write("remove_record_versions", store=sweep.name, key=entry.key, version=entry.latest)
     number = _save_version_progress(tx, sweep, page, selected)
-    runtime.reach("remove_records.written")
+    runtime.crash_point("remove_records.written")
     return number
 
 
@@ -375,7 +375,7 @@ def remove_objects(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> in
         params = dict(bucket=sweep.number, key=entry.key, version=entry.latest)
         unreferenced: list[UnreferencedBlob] = tx.all("blobs_of_versions_only", **params)
         blobs += [blob for blob in unreferenced if tx.one("blob_named", sha256=blob.sha256) is not None]
-    runtime.reach("remove_objects.read")
+    runtime.crash_point("remove_objects.read")
 
     for entry in selected:
         tx.write("remove_object_versions", bucket=sweep.number, key=entry.key, version=entry.latest)
@@ -384,7 +384,7 @@ def remove_objects(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> in
         if blob.upload is not None:
             tx.write("begin_upload", upload=blob.upload, chunks=0, size=0, expires_at=tx.now)
     number = _save_version_progress(tx, sweep, page, selected)
-    runtime.reach("remove_objects.written")
+    runtime.crash_point("remove_objects.written")
     return number
 
 

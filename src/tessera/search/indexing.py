@@ -173,7 +173,7 @@ def index_items(tx: Transaction, runtime: Runtime, *_: object) -> int:
             room -= len(entry.text)
         if room < 0:
             break
-    runtime.reach("index_items.read")
+    runtime.crash_point("index_items.read")
 
     # The marks come first: they conflict with a concurrent erasure, which the old text must not undo.
     for row in indexed:
@@ -183,7 +183,7 @@ def index_items(tx: Transaction, runtime: Runtime, *_: object) -> int:
     if entries:
         tx.save_all("add_search_entry", entries)
         tx.save_all("index_search_entry", entries)
-    runtime.reach("index_items.written")
+    runtime.crash_point("index_items.written")
     return len(indexed)
 
 

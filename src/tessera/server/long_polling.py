@@ -18,7 +18,7 @@ from weakref import WeakValueDictionary
 from msgspec import Struct, structs
 
 from tessera.access.grants import Caller, may_claim
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.claims.ordered_log import OrderedLog
 from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.limits import D1_CHANGE_POLL_SECONDS, SECOND_US, WAITERS_TICK_SECONDS
@@ -101,7 +101,7 @@ class LongPolling:
         tick_seconds = D1_CHANGE_POLL_SECONDS if is_d1(settings.store) else WAITERS_TICK_SECONDS
         self._waiters = WaitingClaims(self.release_unseen, tick_seconds)
         self._open_claims = OpenClaims()
-        self._release = SURFACE["release"].run()
+        self._release = OPERATIONS["release"].run()
         self._releases: set[asyncio.Future[Any]] = set()
         self._stopping = False
 

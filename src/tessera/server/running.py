@@ -9,7 +9,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Any, Final
 
 from tessera.access.grants import OWNER
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.core.locations.store_urls import is_d1
@@ -83,11 +83,11 @@ async def running_service(parts: ServiceParts, engine: AsyncEngine, spans: Any) 
 def _timers(parts: ServiceParts, engine: AsyncEngine, service: Service) -> Iterator[Timer]:
     is_billed = is_d1(parts.settings.store)
     rest_seconds = BILLED_SCHEDULE_POLL_SECONDS if is_billed else SCHEDULE_POLL_SECONDS
-    reap = SURFACE["reap"].run()
+    reap = OPERATIONS["reap"].run()
 
     def finish_interrupted_lite_claims() -> Awaitable[Any]:
         return run_steps_async(
-            SURFACE["recover_claims"].function(Nothing(), parts.ordered_log), engine, OWNER
+            OPERATIONS["recover_claims"].function(Nothing(), parts.ordered_log), engine, OWNER
         )
 
     def index_for_search() -> Awaitable[None]:
@@ -136,7 +136,7 @@ async def _run_schedule_timer(
 
     Without this timer, the periodic `reap` operation would still enqueue them, but seconds late.
     """
-    reap = SURFACE["reap"].run()
+    reap = OPERATIONS["reap"].run()
     with service.listening() as changed:
         while True:
             changed.clear()
@@ -177,7 +177,7 @@ async def run_rollup_timer(engine: AsyncEngine, *, is_billed: bool) -> None:
 
     With `is_billed`, updates are less frequent, because the database charges for each request.
     """
-    update = SURFACE["update_statistics"].run()
+    update = OPERATIONS["update_statistics"].run()
     clock = asyncio.get_running_loop().time
     rest, idle = (
         (BILLED_ROLLUP_SECONDS, BILLED_IDLE_SECONDS) if is_billed else (ROLLUP_SECONDS, ROLLUP_SECONDS)

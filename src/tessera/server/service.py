@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 from msgspec import Struct
 
 from tessera.access.grants import Caller, require_admin
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.claims.ordered_log import OrderedLog
 from tessera.core.errors import MethodNotAllowed, NotFound
 from tessera.core.runtime import Runtime
@@ -91,7 +91,7 @@ class Service:
         self._engine = engine
         self._runtime = runtime
         self._edge = Edge(settings.edge_secret)
-        self._routes = Routes(SURFACE.values())
+        self._routes = Routes(OPERATIONS.values())
         self._keys = KeyCache(engine, runtime)
         self._readiness = Readiness(engine)
         self._cors = Cors(settings.cors_origins)

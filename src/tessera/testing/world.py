@@ -55,7 +55,7 @@ class World:
             uniform=lambda low, high: low + (high - low) * self.u,
             token=lambda: f"secret-{next(self._numbers):08d}",
             new_id=lambda prefix: f"{prefix}{next(self._numbers):08d}",
-            reach=self.reached.append,
+            crash_point=self.reached.append,
             scripted=True,
         )
 

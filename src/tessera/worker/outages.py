@@ -7,7 +7,7 @@ from typing import Any, BinaryIO, Final, TypeVar
 
 import msgspec
 
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.client.retries import UploadRefused, repeatable
 from tessera.core.runtime import Runtime
 from tessera.library import Door, Tessera
@@ -89,7 +89,7 @@ class _PatientTransport:
 def _is_repeatable(verb: str, ask: bytes) -> bool:
     fields = msgspec.json.decode(ask, type=dict[str, msgspec.Raw])
     return repeatable(
-        SURFACE[verb], {name: value for name, value in fields.items() if bytes(value) != b"null"}
+        OPERATIONS[verb], {name: value for name, value in fields.items() if bytes(value) != b"null"}
     )
 
 

@@ -16,7 +16,7 @@ from typing import Any, BinaryIO, Final
 from msgspec import structs
 
 from tessera.access.grants import Caller
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.client import AsyncTessera
 from tessera.client.asynchronous import async_transport
 from tessera.client.synchronous import HttpTransport
@@ -81,7 +81,7 @@ class LoopTransport(ThreadedTransport):
 
     async def call(self, verb: str, ask: bytes, body: bytes | BinaryIO = b"") -> Any:
         """Run an operation and return its response once the changes are durable."""
-        row = SURFACE[verb]
+        row = OPERATIONS[verb]
         if row.reads or row.body == "bytes" or row.is_multi_transaction:
             return await super().call(verb, ask, body)
         if self._caller is None:

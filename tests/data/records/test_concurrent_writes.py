@@ -11,7 +11,7 @@ from msgspec.json import encode
 
 import tessera
 from tessera.access.grants import OWNER
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.core.errors import TesseraError, VersionConflict
 from tessera.core.models import decode
 from tessera.library import Tessera
@@ -76,16 +76,16 @@ def test_invalid_batches_are_rejected(harness: StoreHarness) -> None:
 
 def test_concurrent_writes_behave_as_if_serial(harness: StoreHarness) -> None:
     """Concurrent writes behave as if serial: the first for each key wins and the others see its version."""
-    run = SURFACE["put_record"].run()
-    ask = SURFACE["put_record"].request
-    batch = SURFACE["put_records"].request
+    run = OPERATIONS["put_record"].run()
+    ask = OPERATIONS["put_record"].request
+    batch = OPERATIONS["put_records"].request
     engine = harness.store._transport._engine
     documents = [b'{"store": "s", "key": "k%d", "value": %d}' % (n % 3, n) for n in range(9)]
     jobs = [Job(run, (OWNER, decode(document, ask))) for document in documents]
     losing = (
         b'{"writes": [{"store": "s", "key": "new", "value": 1}, {"store": "s", "key": "k0", "value": 1}]}'
     )
-    jobs.append(Job(SURFACE["put_records"].run(), (OWNER, decode(losing, batch))))
+    jobs.append(Job(OPERATIONS["put_records"].run(), (OWNER, decode(losing, batch))))
     writer = engine._writer
     writer.begin()
     writer.attempt(jobs)
@@ -98,8 +98,8 @@ def test_concurrent_writes_behave_as_if_serial(harness: StoreHarness) -> None:
 def test_failed_batch_writes_nothing_in_a_shared_transaction(harness: StoreHarness) -> None:
     """A batch that fails partway writes nothing, even when it shares a transaction with other batches."""
     harness.store.put_record("s", "taken", 0)
-    run = SURFACE["put_records"].run()
-    ask = SURFACE["put_records"].request
+    run = OPERATIONS["put_records"].run()
+    ask = OPERATIONS["put_records"].request
     batches = [
         [write("s", "new", "lost"), write("s", "taken", "lost")],
         [write("s", "new", "won")],

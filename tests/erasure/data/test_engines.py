@@ -124,7 +124,7 @@ def test_a_queue_stays_while_an_enqueue_is_in_flight(dsn: str, world: World) -> 
             with pytest.raises(Unavailable):
                 admin.remove_queue("q")
 
-    runtime = replace(world.runtime(), reach=remove)
+    runtime = replace(world.runtime(), crash_point=remove)
     with (
         tessera.open(dsn, runtime=world.runtime()) as admin,
         tessera.open(dsn, runtime=runtime) as store,

@@ -144,7 +144,9 @@ def test_a_rerun_finishes_after_a_crash_at_any_commit(
             for suffix in ("", "-wal"):
                 shutil.copy(f"{harness.path}{suffix}", f"{crashed[-1]}{suffix}")
 
-    with tessera.open(harness.path, runtime=replace(harness.world.runtime(), reach=copy_files)) as watched:
+    with tessera.open(
+        harness.path, runtime=replace(harness.world.runtime(), crash_point=copy_files)
+    ) as watched:
         erase(watched)
 
     assert len(crashed) > 10

@@ -74,7 +74,7 @@ def test_an_interrupted_rollup_counts_everything_once(tmp_path: Path, point: str
         workload.run(90)
         more = True
         while more:
-            with tessera.open(path, runtime=replace(world.runtime(), reach=reach)) as crashing:
+            with tessera.open(path, runtime=replace(world.runtime(), crash_point=reach)) as crashing:
                 more = crashing.update_statistics().more
                 if more:
                     with pytest.raises(SimulatedCrash):

@@ -13,7 +13,7 @@ from click.testing import CliRunner
 
 import tessera
 from tessera.access.grants import OWNER
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.cli.main import main
 from tessera.cli.monitoring.dashboard import read_dashboard
 from tessera.maintenance.doctor import content_advice
@@ -36,7 +36,7 @@ def on_the_overview(scene: Scene) -> list[str]:
     """Return the queues that the web UI lists as stalled."""
 
     async def read(_request: object, what: Any, ask: object) -> Any:
-        run = SURFACE[what].run() if isinstance(what, str) else what
+        run = OPERATIONS[what].run() if isinstance(what, str) else what
         return scene.store._transport._engine.read(run, OWNER, ask)
 
     actions: Any = SimpleNamespace(read=read, runtime=scene.world.runtime())

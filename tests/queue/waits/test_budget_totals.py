@@ -60,7 +60,7 @@ def test_a_charge_counts_while_its_budget_is_created(url, family, scope, through
             charges.append(threads.submit(charge))
             until(lambda: charges[0].done() or is_blocked(url))
 
-    runtime = replace(family.world.runtime(), reach=reach)
+    runtime = replace(family.world.runtime(), crash_point=reach)
     with ThreadPoolExecutor() as threads, tessera.open(url, runtime=runtime) as other:
         spent(other, asking, scope)
     charges[0].result()

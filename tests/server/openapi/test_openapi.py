@@ -18,7 +18,7 @@ import pytest
 import tessera.server
 from generators.error_scan import raised_by
 from tessera import models
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.core.errors import KINDS, RateLimited, UnsupportedMedia
 from tessera.queue.models import Claim
 from tessera.server.http.routes import BUILTIN_ROUTES
@@ -29,7 +29,7 @@ from tests.server.running import Reply, RunningService, serving
 from tests.support.operation_records import RECORDS
 from tests.support.refusals import EVERY_VERB
 
-OPERATIONS = {
+DOCUMENTED = {
     operation["operationId"]: (path, method, operation)
     for path, methods in document()["paths"].items()
     for method, operation in methods.items()
@@ -97,15 +97,15 @@ def test_every_route_is_documented(service: RunningService) -> None:
         assert service.call("OPTIONS", path.replace("{", "").replace("}", "")).status == 204, path
 
 
-@pytest.mark.parametrize("name", SURFACE)
+@pytest.mark.parametrize("name", OPERATIONS)
 def test_scanned_errors_match_those_raised_in_tests(name: str) -> None:
     """The errors found by the scan are exactly those that the operation's tests provoke.
 
     For an operation that returns some errors as results, the scan may find more, since it cannot see catches.
     """
-    found = {kind.code for kind in raised_by(SURFACE[name])}
+    found = {kind.code for kind in raised_by(OPERATIONS[name])}
     common_errors = EVERY_VERB | {"invalid_request"}  # raised by validation, before any operation runs
-    if SURFACE[name].response.__struct_config__.tag is not None:
+    if OPERATIONS[name].response.__struct_config__.tag is not None:
         assert RECORDS[name].refusals - common_errors <= found
         return
     assert found - common_errors == RECORDS[name].refusals - common_errors
@@ -113,11 +113,11 @@ def test_scanned_errors_match_those_raised_in_tests(name: str) -> None:
 
 def test_the_http_layer_adds_its_errors() -> None:
     """The HTTP layer adds 429 where a key is needed and 415 where there is a body. Batches add no more."""
-    assert RateLimited in http_errors(SURFACE["queues"])
-    assert RateLimited not in http_errors(SURFACE["health"])
-    assert UnsupportedMedia in http_errors(SURFACE["put_blob"])
-    assert UnsupportedMedia not in http_errors(SURFACE["get_blob"])
-    assert {kind.status for kind in http_errors(SURFACE["submit_batch"])} == {
+    assert RateLimited in http_errors(OPERATIONS["queues"])
+    assert RateLimited not in http_errors(OPERATIONS["health"])
+    assert UnsupportedMedia in http_errors(OPERATIONS["put_blob"])
+    assert UnsupportedMedia not in http_errors(OPERATIONS["get_blob"])
+    assert {kind.status for kind in http_errors(OPERATIONS["submit_batch"])} == {
         400,
         401,
         403,
@@ -130,10 +130,10 @@ def test_the_http_layer_adds_its_errors() -> None:
     }
 
 
-@pytest.mark.parametrize("name", OPERATIONS)
+@pytest.mark.parametrize("name", DOCUMENTED)
 def test_every_error_is_a_problem_document(name: str) -> None:
     """Each documented 4xx and 5xx response is a problem document with matching codes and an example."""
-    _, _, operation = OPERATIONS[name]
+    _, _, operation = DOCUMENTED[name]
     for status, response in operation["responses"].items():
         if int(status) < 400:
             continue
@@ -145,7 +145,7 @@ def test_every_error_is_a_problem_document(name: str) -> None:
 
 def _contents() -> Iterator[tuple[str, dict[str, Any]]]:
     """Yield every request and response body in the document, with its location."""
-    for name, (_, _, operation) in OPERATIONS.items():
+    for name, (_, _, operation) in DOCUMENTED.items():
         bodies = [operation["requestBody"]] if "requestBody" in operation else []
         for body in [*bodies, *map(resolve, operation["responses"].values())]:
             for media_type, content in body.get("content", {}).items():
@@ -154,7 +154,7 @@ def _contents() -> Iterator[tuple[str, dict[str, Any]]]:
 
 def test_every_example_matches_its_schema() -> None:
     """Every JSON body and required parameter has an example that matches its schema."""
-    for _, _, operation in OPERATIONS.values():
+    for _, _, operation in DOCUMENTED.values():
         for parameter in operation["parameters"]:
             if parameter.get("required"):
                 validator(parameter["schema"]).validate(parameter["example"])
@@ -170,7 +170,7 @@ def test_every_parameter_has_a_description() -> None:
     """Every path, query and header parameter has a description."""
     silent = {
         (name, parameter["name"])
-        for name, (_, _, operation) in OPERATIONS.items()
+        for name, (_, _, operation) in DOCUMENTED.items()
         for parameter in operation["parameters"]
         if not parameter["description"]
     }
@@ -180,7 +180,7 @@ def test_every_parameter_has_a_description() -> None:
 def test_request_examples_are_valid() -> None:
     """The request models accept their examples."""
     for name, row in ROWS.items():
-        _, _, operation = OPERATIONS.get(name, ("", "", {}))
+        _, _, operation = DOCUMENTED.get(name, ("", "", {}))
         content = operation.get("requestBody", {}).get("content", {}).get("application/json")
         if content is not None:
             path_values = {
@@ -280,7 +280,7 @@ def test_the_document_requires_the_edge_secret(tmp_path: Path) -> None:
 
 def test_operations_are_the_http_rows_and_built_in_routes() -> None:
     """The document has exactly one operation per HTTP row without a flag, plus the built-in routes."""
-    assert set(OPERATIONS) == {name for name, row in ROWS.items() if row.flag is None} | {
+    assert set(DOCUMENTED) == {name for name, row in ROWS.items() if row.flag is None} | {
         own_service.name for own_service in BUILTIN_ROUTES
     }
 
@@ -288,20 +288,20 @@ def test_operations_are_the_http_rows_and_built_in_routes() -> None:
 def test_every_error_status_is_documented() -> None:
     """Every error status is in the document and the error reference. All routes list the common errors."""
     page = (Path(__file__).parents[3] / "docs" / "reference" / "errors.md").read_text(encoding="utf-8")
-    statuses = {status for _, _, operation in OPERATIONS.values() for status in operation["responses"]}
+    statuses = {status for _, _, operation in DOCUMENTED.values() for status in operation["responses"]}
     for kind in KINDS:
         assert f"| `{kind.code}` | {kind.status} |" in page
         assert (
             str(kind.status) in statuses
             or f"{kind.status} with an `Allow`" in document()["info"]["description"]
         )
-    for _, _, operation in OPERATIONS.values():
+    for _, _, operation in DOCUMENTED.values():
         assert {"400", "401", "414", "431", "500"} <= operation["responses"].keys()
 
 
 def test_an_error_narrows_its_status_with_an_enum() -> None:
     """openapi-python-client drops a response whose `allOf` narrows a field with `const`."""
-    for _, _, operation in OPERATIONS.values():
+    for _, _, operation in DOCUMENTED.values():
         for status, response in operation["responses"].items():
             if problem := resolve(response).get("content", {}).get("application/problem+json"):
                 _, narrowed = problem["schema"]["allOf"]

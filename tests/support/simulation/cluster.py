@@ -57,7 +57,7 @@ class Cluster:
             uniform=self.random.uniform,
             token=lambda: f"secret-{next(numbers):08d}",
             new_id=lambda prefix: f"{prefix}{next(numbers):08d}",
-            reach=len,
+            crash_point=len,
             scripted=True,
         )
         self._open = partial(tessera.open, url, runtime=self.runtime)

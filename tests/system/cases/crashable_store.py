@@ -43,7 +43,7 @@ class CrashableStore:
         return True
 
     def _open(self) -> None:
-        runtime = replace(self.harness.world.runtime(), reach=self._reach)
+        runtime = replace(self.harness.world.runtime(), crash_point=self._reach)
         self.harness.store = tessera.open(str(self.harness.path), runtime=runtime)
 
     def _reach(self, _point: str) -> None:

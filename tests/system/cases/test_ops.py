@@ -14,7 +14,7 @@ import pytest
 
 import tessera
 from tessera.access.grants import OWNER
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.core.errors import StaleLease, TesseraError, Unavailable
 from tessera.core.runtime import real_runtime
 from tessera.models import Raw
@@ -31,7 +31,7 @@ from tests.system.crash import upgrade
 pytestmark = pytest.mark.costly
 
 
-OPERATIONS = {name: row.run() for name, row in SURFACE.items()}
+GUARDED = {name: row.run() for name, row in OPERATIONS.items()}
 
 
 def test_o01_no_lock_errors_under_contention(harness: StoreHarness) -> None:
@@ -200,16 +200,16 @@ def test_o08_cancelled_calls_are_atomic(tmp_path: Path) -> None:
     async def run_callers() -> Any:
         engine = LoopEngine(str(tmp_path / "s.db"), real_runtime(), asyncio.get_running_loop())
         try:
-            await engine.submit(OPERATIONS["define_queue"], OWNER, DefineQueue(name="q"))
+            await engine.submit(GUARDED["define_queue"], OWNER, DefineQueue(name="q"))
 
             async def work(number: int) -> None:
                 spec = TaskSpec(queue="q", kind="k", brief=Raw(b"{}"))
-                await engine.submit(OPERATIONS["enqueue"], OWNER, spec)
-                lease = await engine.submit(OPERATIONS["claim"], OWNER, Claim(queue="q", worker="w"))
+                await engine.submit(GUARDED["enqueue"], OWNER, spec)
+                lease = await engine.submit(GUARDED["claim"], OWNER, Claim(queue="q", worker="w"))
                 if hasattr(lease, "task_id"):
                     held = {"task_id": lease.task_id, "fencing_token": lease.fencing_token}
                     request = Submit(**held, output=Raw(b"1"), idempotency_key=f"k{number}")
-                    await engine.submit(OPERATIONS["submit"], OWNER, request)
+                    await engine.submit(GUARDED["submit"], OWNER, request)
 
             for number in rounds(150, 1_000):
                 caller = asyncio.ensure_future(work(number))
@@ -217,7 +217,7 @@ def test_o08_cancelled_calls_are_atomic(tmp_path: Path) -> None:
                     await asyncio.sleep(0)
                 caller.cancel()
                 await asyncio.gather(caller, return_exceptions=True)
-            return await engine.read(OPERATIONS["counts"], OWNER, AskCounts(recount=True))
+            return await engine.read(GUARDED["counts"], OWNER, AskCounts(recount=True))
         finally:
             engine.close()
 

@@ -32,7 +32,7 @@ def baseline_run(engine: str) -> tuple[Counter[str], dict[str, Any], list[tuple[
 
     with tempfile.TemporaryDirectory() as directory:
         path = f"{directory}/store.db"
-        scenario = Scenario(path, f"{directory}/responses", engine, reach=reach)
+        scenario = Scenario(path, f"{directory}/responses", engine, crash_point=reach)
         scenario.run()
         scenario.store.close()
         assert_consistent(path, damaged=DAMAGED)

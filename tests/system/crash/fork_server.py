@@ -48,14 +48,14 @@ def crashing_scenarios() -> Iterator[Callable[..., None]]:
 
 def _run_until(point: str, arguments: list[str]) -> None:
     os.environ["TESSERA_CRASH_AT"], _, step = point.partition("@")
-    crash = real_runtime().reach
+    crash = real_runtime().crash_point
     scenario = None
 
     def reach(name: str) -> None:
         if not step or int(step) == (len(scenario.responses) if scenario else 0):
             crash(name)
 
-    scenario = Scenario(*arguments, reach=reach)
+    scenario = Scenario(*arguments, crash_point=reach)
     scenario.run()
 
 

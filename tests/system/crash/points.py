@@ -1,4 +1,4 @@
-"""Find the crash points in the source, which are the names passed to `reach`."""
+"""Find the crash points in the source, which are the names passed to `crash_point`."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def named_in(directory: Path = SOURCE) -> set[str]:
         if directory == SOURCE and str(path.relative_to(SOURCE)).startswith(SEPARATELY_TESTED_PACKAGES):
             continue  # these packages test their own crash points
         text = path.read_text(encoding="utf-8")
-        for node in ast.walk(ast.parse(text)) if "reach(" in text else ():
+        for node in ast.walk(ast.parse(text)) if "crash_point(" in text else ():
             if not isinstance(node, ast.Call) or not _is_reach(node.func):
                 continue
             (name,) = node.args
@@ -34,4 +34,4 @@ def named_in(directory: Path = SOURCE) -> set[str]:
 
 
 def _is_reach(called: ast.expr) -> bool:
-    return getattr(called, "attr", getattr(called, "id", "")).lstrip("_") == "reach"
+    return getattr(called, "attr", getattr(called, "id", "")).lstrip("_") == "crash_point"

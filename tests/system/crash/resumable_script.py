@@ -36,7 +36,7 @@ class ResumableScript:
         engine: str = "direct",
         *,
         later_us: int = 0,
-        reach: Callable[[str], None] | None = None,
+        crash_point: Callable[[str], None] | None = None,
     ) -> None:
         self.path = store
         self._responses = Path(responses)
@@ -54,7 +54,7 @@ class ResumableScript:
                 now_us=lambda: self.now_us,
                 elapsed_us=lambda: self.now_us,
                 uniform=lambda low, high: high,
-                reach=reach or runtime.reach,
+                crash_point=crash_point or runtime.crash_point,
                 scripted=True,
             ),
         )

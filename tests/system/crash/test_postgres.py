@@ -46,7 +46,7 @@ def crash_points() -> list[str]:
 def test_postgres_scenario_ends_as_on_sqlite(dsn: str, tmp_path: Path) -> None:
     """The scenario reaches the same crash points and the same final state on both databases."""
     passed: Counter[str] = Counter()
-    scenario = Scenario(dsn, str(tmp_path / "responses"), reach=lambda point: passed.update([point]))
+    scenario = Scenario(dsn, str(tmp_path / "responses"), crash_point=lambda point: passed.update([point]))
     scenario.run()
     scenario.store.close()
 

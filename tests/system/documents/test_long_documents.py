@@ -6,7 +6,7 @@ from functools import partial
 
 import pytest
 
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.core.canonical_json import canonical
 from tessera.core.errors import InvalidRequest
 from tessera.server.http.request_parsing import Headers, params_from_body
@@ -56,7 +56,7 @@ def test_an_oversized_document_is_not_decoded(filling: bytes) -> None:
 def test_the_duplicate_key_scan_does_not_decode_documents(filling: bytes) -> None:
     """No other request is served during the scan."""
     body = b'{"queue": "q", "kind": "k", "brief": %s}' % long_list(filling, b"{}", MIB)
-    scan = partial(params_from_body, SURFACE["enqueue"], {}, {}, Headers(()), body)
+    scan = partial(params_from_body, OPERATIONS["enqueue"], {}, {}, Headers(()), body)
     scan()  # builds the operation's decoder
 
     assert python_steps(scan) < STEPS_MAX

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import pytest
 
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tests.support.operation_records import RECORDS
 from tests.system.model.coverage import MODELLED, OTHER, WORKFLOW
 from tests.system.model.engines import Sqlite
@@ -39,6 +39,6 @@ def test_a_rate_limit_counts_only_the_starts_made_while_it_applies() -> None:
 
 def test_every_mutating_operation_is_modelled_or_exempt() -> None:
     """A new operation needs an `@operation` in `model.spec`, or a reason in its record's `not_modelled`."""
-    mutating = {name for name, row in SURFACE.items() if not row.reads}
+    mutating = {name for name, row in OPERATIONS.items() if not row.reads}
 
     assert mutating - MODELLED == {name for name, record in RECORDS.items() if record.not_modelled}

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.core.errors import REGISTRY
 from tests.support.operation_records import RECORDS
 from tests.support.refusals import ELSEWHERE, EVERY_VERB
@@ -48,7 +48,7 @@ def triggered_errors() -> set[tuple[str, str]]:
 @pytest.mark.costly
 def test_every_error_of_every_operation_is_triggered() -> None:
     """The tests trigger exactly the codes that `RECORDS` lists for each operation."""
-    for operation in SURFACE:
+    for operation in OPERATIONS:
         triggered = {code for name, code in triggered_errors() if name == operation}
         assert triggered - EVERY_VERB == RECORDS[operation].refusals, operation
 

@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.core.errors import TesseraError
 from tessera.core.limits import DAY_SECONDS
 from tessera.storage.sqlite import purge
@@ -20,7 +20,7 @@ from tests.support.operation_records import RECORDS
 from tests.support.raw_sql import open_sqlite
 from tests.support.refusals import EVERY_VERB, all_refused, refusals_store_nothing, refused
 
-VERBS = sorted(SURFACE)
+VERBS = sorted(OPERATIONS)
 MALFORMED_BODIES = [
     b"", b" ", b"null", b"[]", b"1", b'"x"', b"{", b"{}{}", b"{} x", b"\xef\xbb\xbf{}", b"{'a':1}",
     b'{"\xff":1}', "{}".encode("utf-16"), b"[" * 100_000, b'{"unknown":' + b"[" * 100_000,
@@ -101,7 +101,7 @@ def test_unknown_and_missing_fields_are_rejected(populated: StoreHarness, operat
     """An unknown field is rejected, and so is a missing required field."""
     error = refused(populated, "invalid_request", populated.raw, operation, body(operation, spare=None))
     assert "'spare'" in error.detail
-    for field in msgspec.structs.fields(SURFACE[operation].request):
+    for field in msgspec.structs.fields(OPERATIONS[operation].request):
         if field.required:
             request = {
                 name: value for name, value in RECORDS[operation].example.items() if name != field.name
@@ -116,7 +116,7 @@ def test_unknown_and_missing_fields_are_rejected(populated: StoreHarness, operat
 @pytest.mark.parametrize("operation", VERBS)
 def test_fields_of_any_type(populated: StoreHarness, operation: str) -> None:
     """Any JSON value in any field gives a result or one of the operation's listed error codes."""
-    for field in SURFACE[operation].request.__struct_fields__:
+    for field in OPERATIONS[operation].request.__struct_fields__:
         for value in JSON_VALUES:
             try:
                 with refusals_store_nothing(populated.path):
@@ -150,6 +150,6 @@ def test_an_unexpected_error_is_internal(
 
 
 def test_every_operation_has_a_sample_and_error_codes() -> None:
-    """The records cover exactly the operations in `SURFACE`."""
-    assert RECORDS.keys() == SURFACE.keys(), "update tests/support/operation_records.py"
+    """The records cover exactly the operations in `OPERATIONS`."""
+    assert RECORDS.keys() == OPERATIONS.keys(), "update tests/support/operation_records.py"
     assert not EVERY_VERB & set().union(*(record.refusals for record in RECORDS.values()))

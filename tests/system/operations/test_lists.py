@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import PAGE_MAX
 from tessera.core.models import ListNames
@@ -59,7 +59,7 @@ def _names(operation: str, items: Any) -> list[str]:
 
 def test_every_list_operation_is_covered() -> None:
     """`MAKERS` has a factory for every operation that lists names."""
-    assert {row.name for row in SURFACE.values() if row.request is ListNames} == MAKERS.keys()
+    assert {row.name for row in OPERATIONS.values() if row.request is ListNames} == MAKERS.keys()
 
 
 def test_page_limits_out_of_range_are_rejected(harness: StoreHarness) -> None:

@@ -16,7 +16,7 @@ import pytest
 
 import tessera
 from tessera.access.grants import OWNER
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.core.errors import TesseraError
 from tessera.core.runtime import real_runtime
 from tessera.models import Raw
@@ -31,7 +31,7 @@ from tests.system.powercut.disk import DiskTrace
 
 LONG = "TESSERA_LONG" in os.environ
 CUTS = 2_000 if LONG else 30
-OPERATIONS = {name: row.run() for name, row in SURFACE.items()}
+GUARDED = {name: row.run() for name, row in OPERATIONS.items()}
 
 
 def cut_everywhere(trace: DiskTrace, directory: Path) -> None:
@@ -117,7 +117,7 @@ async def call_concurrently(engine: LoopEngine | LoopWrites, trace: DiskTrace, c
     """Run callers on an event loop, including operations that fail with an exception."""
 
     async def run_operation(operation: str, model: Any) -> Any:
-        response = await engine.submit(OPERATIONS[operation], OWNER, model)
+        response = await engine.submit(GUARDED[operation], OWNER, model)
         trace.acknowledge((operation, response))
         return response
 
@@ -125,7 +125,7 @@ async def call_concurrently(engine: LoopEngine | LoopWrites, trace: DiskTrace, c
         for number in range(5):
             brief = Raw(b'{"x":"' + b"y" * 700 + b'"}')
             await run_operation("enqueue", TaskSpec(queue="q", kind="k", brief=brief, priority=number))
-            lease = await engine.submit(OPERATIONS["claim"], OWNER, Claim(queue="q", worker=name))
+            lease = await engine.submit(GUARDED["claim"], OWNER, Claim(queue="q", worker=name))
             if isinstance(lease, Lease):
                 trace.acknowledge(("claim", lease))
                 key = f"{lease.task_id}:{lease.fencing_token}"

@@ -16,7 +16,7 @@ import pytest
 
 import tessera
 from tessera.access.grants import OWNER
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.core.canonical_json import receipt_hash, strict_json
 from tessera.core.errors import InvalidState, StaleLease, TesseraError
 from tessera.core.models import decode
@@ -27,7 +27,7 @@ from tests.support.raw_sql import open_sqlite
 
 CALLERS = 300
 ACTIONS = 60 if "TESSERA_LONG" in os.environ else 16
-OPERATIONS = {name: row.run() for name, row in SURFACE.items()}
+GUARDED = {name: row.run() for name, row in OPERATIONS.items()}
 NEIGHBOUR = """
 import sys, tessera
 with tessera.open(sys.argv[1]) as store:
@@ -54,7 +54,7 @@ class Caller:
     async def call(self, operation: str, **fields: Any) -> Any:
         """Run an operation on the event loop engine."""
         return await self.engine.submit(
-            OPERATIONS[operation], OWNER, decode(strict_json(fields), SURFACE[operation].request)
+            GUARDED[operation], OWNER, decode(strict_json(fields), OPERATIONS[operation].request)
         )
 
     async def run(self) -> None:
@@ -89,7 +89,7 @@ class Caller:
     async def claim(self) -> None:
         if self.rng.random() < 0.7:
             lease = await self.call("claim", queue="q", worker=self.name)
-            self.leases += [lease] if isinstance(lease, SURFACE["claim"].response) else []
+            self.leases += [lease] if isinstance(lease, OPERATIONS["claim"].response) else []
         else:
             response = await self.call("claim_batch", queue="q", worker=self.name, limit=3)
             self.leases += getattr(response, "leases", [])
@@ -161,9 +161,9 @@ async def run_callers(path: str, receipts: dict[str, str]) -> None:
     """Run all callers concurrently while another process uses the same store."""
     engine = LoopEngine(path, real_runtime(), asyncio.get_running_loop())
     request = decode(
-        b'{"name":"q","backoff_base_seconds":0,"max_attempts":2}', SURFACE["define_queue"].request
+        b'{"name":"q","backoff_base_seconds":0,"max_attempts":2}', OPERATIONS["define_queue"].request
     )
-    await engine.submit(OPERATIONS["define_queue"], OWNER, request)
+    await engine.submit(GUARDED["define_queue"], OWNER, request)
     neighbour = subprocess.Popen(
         [sys.executable, "-c", NEIGHBOUR, path, str(ACTIONS * 5)], stdout=subprocess.PIPE, text=True
     )

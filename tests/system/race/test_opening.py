@@ -11,7 +11,7 @@ import pytest
 
 import tessera
 from tessera.access.grants import OWNER
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.core.errors import Unavailable
 from tessera.core.runtime import real_runtime
 from tessera.queue.models import AskCounts
@@ -89,10 +89,10 @@ def test_closed_loop_engine_rejects_calls(path: str) -> None:
 
     async def call_after_close() -> None:
         engine = LoopEngine(path, real_runtime(), asyncio.get_running_loop())
-        assert (await engine.read(SURFACE["counts"].run(), OWNER, AskCounts())).queues.keys() == {"q"}
+        assert (await engine.read(OPERATIONS["counts"].run(), OWNER, AskCounts())).queues.keys() == {"q"}
         engine.close()
         for call in (engine.read, engine.submit):
             with pytest.raises(Unavailable, match="closed"):
-                await call(SURFACE["counts"].run(), OWNER, AskCounts())
+                await call(OPERATIONS["counts"].run(), OWNER, AskCounts())
 
     asyncio.run(call_after_close())

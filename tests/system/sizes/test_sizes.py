@@ -8,7 +8,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.errors import InvalidRequest
 from tests.system.sizes import bulk_cases, data_cases, task_cases  # noqa: F401 - importing them registers their cases
 from tests.system.sizes.queue_fixture import QueueFixture
@@ -40,7 +40,7 @@ def test_every_operation_that_takes_a_list_has_a_case() -> None:
     covered = {operation for case in CASES for operation in case.operations}
     take_lists = {
         name
-        for name, row in SURFACE.items()
+        for name, row in OPERATIONS.items()
         if any("list[" in str(field.type) for field in msgspec.structs.fields(row.request))
     }
-    assert take_lists <= covered <= SURFACE.keys()
+    assert take_lists <= covered <= OPERATIONS.keys()

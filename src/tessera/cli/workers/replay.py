@@ -106,7 +106,7 @@ def _read_only(where: Any, key: str | None, runtime: Runtime) -> Iterator[Tesser
     url = resolve_store_url(where)
     if not is_service(url):
         existing(url)
-    with open_for_command(url, key=key, runtime=replace(runtime, reach=refuse_upgrade)) as store:
+    with open_for_command(url, key=key, runtime=replace(runtime, crash_point=refuse_upgrade)) as store:
         yield Tessera(ReadOnlyTransport(store.door))
 
 

@@ -103,14 +103,14 @@ def add_chunk(tx: Transaction, runtime: Runtime, request: Chunk) -> str:
     upload = runtime.new_id("u_") if known is None else known.upload
     size = len(request.bytes)
     expires_at = tx.now + UPLOAD_SECONDS * SECOND_US
-    runtime.reach("stage_chunk.read")
+    runtime.crash_point("stage_chunk.read")
 
     if known is None:
         tx.write("begin_upload", upload=upload, chunks=1, size=size, expires_at=expires_at)
     else:
         tx.write("extend_upload", upload=upload, chunk=request.number, size=size, expires_at=expires_at)
     tx.write("add_chunk", upload=upload, chunk=request.number, bytes=request.bytes)
-    runtime.reach("stage_chunk.written")
+    runtime.crash_point("stage_chunk.written")
     return upload
 
 
@@ -118,20 +118,20 @@ def publish_blob(tx: Transaction, runtime: Runtime, caller: Caller, request: Sta
     """Atomically turn the chunks of a finished upload into a readable blob."""
     require_store_scope(caller)
     publication = prepare(tx, request.staged)
-    runtime.reach("publish_blob.read")
+    runtime.crash_point("publish_blob.read")
 
     publish(tx, caller, publication, stands_alone=not request.blob.for_object)
-    runtime.reach("publish_blob.written")
+    runtime.crash_point("publish_blob.written")
     return Blob(sha256=request.staged.sha256, size=request.staged.size)
 
 
 def discard_upload(tx: Transaction, runtime: Runtime, caller: Caller, upload: str) -> None:
     """Mark a failed upload as expired, so that the background cleanup deletes its chunks."""
     known: UploadRow | None = tx.one("upload_named", upload=upload)
-    runtime.reach("discard_upload.read")
+    runtime.crash_point("discard_upload.read")
     if known is not None:
         tx.write("expire_upload", upload=upload, now=tx.now)
-        runtime.reach("discard_upload.written")
+        runtime.crash_point("discard_upload.written")
 
 
 def blob_status(tx: Transaction, runtime: Runtime, caller: Caller, request: BlobRef) -> BlobStatus:
@@ -270,14 +270,14 @@ def sweep(tx: Transaction, runtime: Runtime) -> int:
     if upload is None:
         return 0
     last = tx.all("last_chunks", upload=upload.upload, limit=CHUNKS_PER_SWEEP_MAX)
-    runtime.reach("sweep.read")
+    runtime.crash_point("sweep.read")
 
     if last:
         tx.write("shrink_upload", upload=upload.upload, chunks=last[-1].value)
         tx.write("drop_chunks", upload=upload.upload, chunk=last[-1].value)
     if not last or last[-1].value == 0:
         tx.write("end_upload", upload=upload.upload)
-    runtime.reach("sweep.written")
+    runtime.crash_point("sweep.written")
     return 0
 
 

@@ -51,7 +51,7 @@ def define_bucket(tx: Transaction, runtime: Runtime, caller: Caller, request: Bu
     require_store_scope(caller)
     check_text_size(request.description, "description", DESCRIPTION_BYTES_MAX)
     bucket: BucketRow | None = tx.one("bucket_named", name=request.name)
-    runtime.reach("define_bucket.read")
+    runtime.crash_point("define_bucket.read")
     if bucket is not None and request.description in (None, bucket.description):
         return _bucket_model(bucket)
 
@@ -62,7 +62,7 @@ def define_bucket(tx: Transaction, runtime: Runtime, caller: Caller, request: Bu
         tx.write("describe_bucket", bucket=bucket.bucket, description=request.description)
         bucket = replace(bucket, description=request.description)
     caller.record(tx, "bucket_defined", bucket=request.name)
-    runtime.reach("define_bucket.written")
+    runtime.crash_point("define_bucket.written")
     return _bucket_model(bucket)
 
 
@@ -100,7 +100,7 @@ def publish_object(tx: Transaction, runtime: Runtime, caller: Caller, request: S
         content_type=put.content_type,
         created_at=tx.now,
     )
-    runtime.reach("publish_object.read")
+    runtime.crash_point("publish_object.read")
 
     blobs.publish(tx, caller, publication, stands_alone=False)
     _add_version(tx, bucket.bucket, head, version)
@@ -108,7 +108,7 @@ def publish_object(tx: Transaction, runtime: Runtime, caller: Caller, request: S
     caller.record(
         tx, "object_stored", bucket=bucket.name, key=put.key, version=version.version, sha256=staged.sha256
     )
-    runtime.reach("publish_object.written")
+    runtime.crash_point("publish_object.written")
     return _object_model(bucket.name, version)
 
 

@@ -263,11 +263,11 @@ def catch_up(tx: Transaction, runtime: Runtime) -> int:
     """
     position = tx.one("catch_up_from")
     writes = _complete(tx) if position is None else _add_missing(tx, position.value)
-    runtime.reach("catch_up.read")
+    runtime.crash_point("catch_up.read")
 
     for write in writes:
         write()
-    runtime.reach("catch_up.written")
+    runtime.crash_point("catch_up.written")
     return 0
 
 

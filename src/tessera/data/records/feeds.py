@@ -27,7 +27,7 @@ def publish_feed(tx: Transaction, runtime: Runtime, caller: Caller, request: Pub
     payload = canonical(request.payload, "payload", PAYLOAD_BYTES_MAX)
     feed: FeedRow | None = tx.one("feed_named", name=request.feed)
     cursor = 1 + (tx.one("epoch").value if feed is None else feed.head)
-    runtime.reach("publish_feed.read")
+    runtime.crash_point("publish_feed.read")
 
     if feed is None:
         tx.write("add_feed", name=request.feed, head=cursor, now=tx.now)
@@ -35,7 +35,7 @@ def publish_feed(tx: Transaction, runtime: Runtime, caller: Caller, request: Pub
         tx.write("move_feed", feed=feed.feed, head=feed.head, now=tx.now)
     tx.write("add_feed_item", name=request.feed, cursor=cursor, payload=payload, now=tx.now)
     caller.record(tx, "feed_published", feed=request.feed, cursor=cursor)
-    runtime.reach("publish_feed.written")
+    runtime.crash_point("publish_feed.written")
     return Published(feed=request.feed, cursor=cursor, published_at=rfc3339(tx.now))
 
 

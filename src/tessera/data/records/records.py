@@ -48,7 +48,7 @@ def puts(
     )
     decided = [result_or_error(_prepare, tx, caller, request, heads) for caller, request in requests]
     written = [rows for rows in decided if isinstance(rows, list)]
-    runtime.reach("put_record.read")
+    runtime.crash_point("put_record.read")
 
     if written:
         versions.write(tx, written, heads)
@@ -56,7 +56,7 @@ def puts(
         if isinstance(rows, list):
             named = [{"store": row.store, "key": row.key, "version": row.version} for row in rows]
             caller.record(tx, "records_written", records=named)
-    runtime.reach("put_record.written")
+    runtime.crash_point("put_record.written")
     return [
         _response(request, outcome) if isinstance(outcome, list) else outcome
         for (_, request), outcome in zip(requests, decided, strict=True)

@@ -13,7 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from tessera.access.grants import OWNER, Caller
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.core.canonical_json import encode_with_models
 from tessera.core.errors import Unauthorized
 from tessera.core.names import APP_SIGNATURES
@@ -76,7 +76,7 @@ class AppTransaction:
         visibility = yield from self._inbox.locate(lambda: self._transport().engine)
         facts = yield from self._facts(wanted, visibility)
         caller = self._caller(facts) if wanted.key_sha256 else OWNER
-        SURFACE["enqueue_batch"].authorize(caller)
+        OPERATIONS["enqueue_batch"].authorize(caller)
         columns = self._set_up(facts, visibility, caller, first)
         entries.authorize(facts, caller, first)
         if existing := entries.existing(facts, first):

@@ -17,7 +17,7 @@ from msgspec import Struct, structs
 
 from tessera import models
 from tessera.api.durable_tasks import visible_doubts
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.core.documents.plain_json import InvalidValue
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
@@ -91,7 +91,7 @@ class ReadOnlyTransport:
 
     def call(self, verb: str, ask: bytes, body: bytes | BinaryIO = b"") -> Any:
         """Run a read-only operation, or raise `WriteRefused`."""
-        if not SURFACE[verb].reads:
+        if not OPERATIONS[verb].reads:
             raise WriteRefused(f"the function calls `{verb}` outside a step, and a dry run cannot write")
         return self._transport.call(verb, ask, body)
 

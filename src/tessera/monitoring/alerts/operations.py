@@ -56,10 +56,10 @@ def dismiss_alert(tx: Transaction, runtime: Runtime, caller: Caller, request: Al
     if alert.closed_at is not None:
         return _to_model(alert, messages, tx.now)
     outcome = f"dismissed by {caller.key_id or 'the owner of the store'}"
-    runtime.reach("dismiss_alert.read")
+    runtime.crash_point("dismiss_alert.read")
 
     close_alerts(tx, {alert.alert_id: outcome}, messages)
-    runtime.reach("dismiss_alert.written")
+    runtime.crash_point("dismiss_alert.written")
     return _to_model(replace(alert, closed_at=tx.now, outcome=outcome), messages, tx.now)
 
 

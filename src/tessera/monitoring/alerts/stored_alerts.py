@@ -61,7 +61,7 @@ def save_poll(tx: Transaction, runtime: Runtime, holder: str, found: PollResult)
     if any(closed_at is not None for closed_at in operations.closing_times(tx, alert_ids).values()):
         return False
     messages = operations.deliveries(tx, found.closed)
-    runtime.reach("alerts.read")
+    runtime.crash_point("alerts.read")
 
     added: list[AlertRow] = []
     changed: list[AlertRow] = []
@@ -76,7 +76,7 @@ def save_poll(tx: Transaction, runtime: Runtime, holder: str, found: PollResult)
             tx.save_all(statement, rows)
     operations.close_alerts(tx, found.closed, messages)
     tx.write("set_meta", name="alerts_place", value=found.place)
-    runtime.reach("alerts.written")
+    runtime.crash_point("alerts.written")
     return True
 
 

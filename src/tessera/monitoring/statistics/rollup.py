@@ -130,7 +130,7 @@ def count_page(tx: Transaction, runtime: Runtime) -> StatisticsUpdated:
     if not counted:
         return StatisticsUpdated(counted=0, more=False)
     buckets = _merge_with_stored(tx, _by_bucket(counting.tallies, tx.now))
-    runtime.reach("update_statistics.read")
+    runtime.crash_point("update_statistics.read")
 
     tx.write(
         "move_rollup_cursor",
@@ -150,7 +150,7 @@ def count_page(tx: Transaction, runtime: Runtime) -> StatisticsUpdated:
             for span in STATISTICS_KEPT_SECONDS
         ]
         tx.save_any("prune_statistics", old)
-    runtime.reach("update_statistics.written")
+    runtime.crash_point("update_statistics.written")
     more = page.events == STATISTICS_EVENTS_PAGE or STATISTICS_JOBS_PAGE in (len(jobs), len(changes))
     return StatisticsUpdated(counted=counted, more=more)
 

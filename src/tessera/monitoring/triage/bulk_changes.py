@@ -79,10 +79,10 @@ def requeue_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: Re
     selection.add_needed_children()
     succession = Succession(tx, selection, request.on_change)
     warnings = selection.warnings()
-    runtime.reach("requeue_tasks.read")
+    runtime.crash_point("requeue_tasks.read")
 
     succession.write(tx, caller.key_id, change=change_id)
-    runtime.reach("requeue_tasks.written")
+    runtime.crash_point("requeue_tasks.written")
     new_ids = selection.new_ids
     named = {row.task_id: new_ids[row.task_id] for row in rows if row.task_id in new_ids}
     return Requeued(change_id, named | new_ids, passed_over | selection.refused, warnings or msgspec.UNSET)
@@ -109,10 +109,10 @@ def cancel_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: Can
         passed_over |= _started(tx, rows)
         rows = [row for row in rows if row.task_id not in passed_over]
     planned = plan_cancellation(tx, rows)
-    runtime.reach("cancel_tasks.read")
+    runtime.crash_point("cancel_tasks.read")
 
     write_cancellation(tx, planned, request.reason, caller.key_id, change=change_id)
-    runtime.reach("cancel_tasks.written")
+    runtime.crash_point("cancel_tasks.written")
     return CancelledTasks(
         change_id=change_id,
         cancelled=[row.task_id for row in rows],
@@ -131,12 +131,12 @@ def dismiss_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: Di
     change_id = request.change_id or new_id(tx, runtime)
     rows, passed_over = each_allowed(tx, caller, request.task_ids, _may_dismiss)
     data = json_text({"change": change_id, "dismissed": request.dismissed})
-    runtime.reach("dismiss_tasks.read")
+    runtime.crash_point("dismiss_tasks.read")
 
     for row in rows:
         tasks.save(tx, transitions.dismissed(row, DISMISSED if request.dismissed else None))
         event_log.note(tx, "dismissed", row, caller.key_id, data)
-    runtime.reach("dismiss_tasks.written")
+    runtime.crash_point("dismiss_tasks.written")
     return Dismissed(change_id=change_id, dismissed=[row.task_id for row in rows], passed_over=passed_over)
 
 

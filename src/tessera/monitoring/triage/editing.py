@@ -84,7 +84,7 @@ def edit_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: EditT
     )
     unlimited = task_groups.missing_checks(tx, [edit.after for edit in edits])
     moves = {edit.before.serial: _move_statements(tx, edit) for edit in edits}
-    runtime.reach("edit_tasks.read")
+    runtime.crash_point("edit_tasks.read")
 
     tasks.add_lanes(tx, lanes)
     task_groups.enable_checks(tx, unlimited)
@@ -95,7 +95,7 @@ def edit_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: EditT
     for key in keys:
         key.write(tx)
     _move_statistics(tx, [edit for edit in edits if edit.after.queue != edit.before.queue])
-    runtime.reach("edit_tasks.written")
+    runtime.crash_point("edit_tasks.written")
     return Edited(change_id=change_id, edited=[edit.after.task_id for edit in edits], passed_over=passed_over)
 
 

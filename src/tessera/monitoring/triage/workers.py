@@ -75,7 +75,7 @@ def announce_worker(tx: Transaction, runtime: Runtime, caller: Caller, request: 
     queues = {tasks.accessible_queue(tx, caller, name).queue for name in request.queues}
     warning = key_expiry.warning_for(tx, caller)
     kinds = json_text(request.kinds) if request.kinds else None
-    runtime.reach("announce_worker.read")
+    runtime.crash_point("announce_worker.read")
 
     tx.save_any("forget_workers", [SimpleNamespace(before=tx.now - WORKER_KEPT_SECONDS * SECOND_US)])
     for queue in sorted(queues):
@@ -93,7 +93,7 @@ def announce_worker(tx: Transaction, runtime: Runtime, caller: Caller, request: 
         _save_addresses(tx, request.worker, request.queues, request.addresses)
     if warning:
         tx.write("note_key_use", key_id=caller.key_id, now=tx.now)
-    runtime.reach("announce_worker.written")
+    runtime.crash_point("announce_worker.written")
     return Announced(ANNOUNCE_SECONDS, warning)
 
 
@@ -206,12 +206,12 @@ def announce_agent(tx: Transaction, runtime: Runtime, caller: Caller, request: A
     """
     fields = asdict(request) | {"takes_tasks": int(request.takes_tasks)}
     queues = {tasks.accessible_queue(tx, caller, name).queue for name in fields.pop("queues")}
-    runtime.reach("announce_agent.read")
+    runtime.crash_point("announce_agent.read")
 
     tx.save_any("forget_agents", [SimpleNamespace(before=tx.now - AGENT_KEPT_SECONDS * SECOND_US)])
     for queue in sorted(queues):
         tx.write("announce_agent", **fields, queue=queue, now=tx.now)
-    runtime.reach("announce_agent.written")
+    runtime.crash_point("announce_agent.written")
     return Announced(AGENT_KEEP_ALIVE_SECONDS)
 
 

@@ -156,7 +156,7 @@ def _hold(serial: int, has_landings: bool, tx: Transaction, runtime: Runtime) ->
     found = _examine(tx, task, has_landings)
     relinked = [*found.replaced, *(row.task_id for row in found.replaced.values())]
     tasks.named(tx, relinked)  # locks them
-    runtime.reach("settle.read")
+    runtime.crash_point("settle.read")
 
     if found.blockers:
         blocked_tasks.park(tx, task, task, found.blockers[0])
@@ -171,5 +171,5 @@ def _hold(serial: int, has_landings: bool, tx: Transaction, runtime: Runtime) ->
         )
         tasks.link(tx, task.task_id, [*found.replaced])
         tx.write("count_links", task_ids=json_text(sorted(relinked)))
-    runtime.reach("settle.written")
+    runtime.crash_point("settle.written")
     return 1

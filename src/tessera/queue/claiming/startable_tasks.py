@@ -726,15 +726,15 @@ def _add_usage_rows(queue: int, names: list[str], tx: Transaction, runtime: Runt
 
     A counter can be missing after a task has moved from one queue to another.
     """
-    runtime.reach("settle.read")
+    runtime.crash_point("settle.read")
     tx.save_any("add_limit_state", [UsageKey(queue, name) for name in names])
-    runtime.reach("settle.written")
+    runtime.crash_point("settle.written")
     return len(names)
 
 
 def _reopen(reopenings: Sequence[Reopening], tx: Transaction, runtime: Runtime) -> int:
-    runtime.reach("settle.read")
+    runtime.crash_point("settle.read")
     for reopening in reopenings:
         reopening.write(tx)
-    runtime.reach("settle.written")
+    runtime.crash_point("settle.written")
     return sum(reopening.limit for reopening in reopenings)

@@ -52,13 +52,13 @@ def note(tx: Transaction, runtime: Runtime, caller: Caller, request: AddNote) ->
         name = (request.worker or caller.name or "somebody").removesuffix(PERSON_LABEL)
         worker = name[: WORKER_CHARS_MAX - len(PERSON_LABEL)] + PERSON_LABEL
     note_id = runtime.new_id("n_")
-    runtime.reach("note.read")
+    runtime.crash_point("note.read")
 
     values = dict(queue=queue.queue, serial=serial, worker=worker, key_id=caller.key_id, text=request.text)
     tx.write("insert_note", note_id=note_id, now=tx.now, kind=kind, subject=request.subject, **values)
     data = json_text({"note_id": note_id})
     tx.event("noted", queue.queue, request.task_id, worker, key_id=caller.key_id, data=data)
-    runtime.reach("note.written")
+    runtime.crash_point("note.written")
     return handover.note(
         NoteRow(
             note=0,
@@ -117,14 +117,14 @@ def set_instructions(
     rows: list[InstructionsRow] = tx.all("instructions_of", queue=queue.queue, kind=kind)
     before = next((row for row in rows if row.kind == kind), None)
     version = 1 if before is None else before.version + 1
-    runtime.reach("set_instructions.read")
+    runtime.crash_point("set_instructions.read")
     if before is not None and before.text == request.text:
         return handover.instructions(queue, before)
 
     values = dict(queue=queue.queue, kind=kind, version=version, text=request.text, key_id=caller.key_id)
     tx.write("insert_instructions", now=tx.now, **values)
     caller.record(tx, "instructions_set", queue.queue, kind=request.kind, version=version)
-    runtime.reach("set_instructions.written")
+    runtime.crash_point("set_instructions.written")
     return handover.instructions(queue, InstructionsRow(kind, version, request.text, caller.key_id, tx.now))
 
 

@@ -122,14 +122,14 @@ def mark_sent_tasks(
     else:
         changed = [task for task in sent if task.serial in listed and task.state in ENDED]
     task_ids = sorted(task.task_id for task in changed)
-    runtime.reach("mark_sent_tasks.read")
+    runtime.crash_point("mark_sent_tasks.read")
 
     label_index.remove_from_sent_lists(tx, [task.serial for task in changed])
     if request.unread:
         label_index.add_to_sent_lists(tx, dict.fromkeys(task_ids, request.sender))
         for queue in sorted({task.queue for task in changed if task.state == READY}):
             tx.ready(queue)  # the former sender may be waiting in a claim
-    runtime.reach("mark_sent_tasks.written")
+    runtime.crash_point("mark_sent_tasks.written")
     return MarkedSentTasks(task_ids)
 
 

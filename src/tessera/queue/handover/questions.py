@@ -44,7 +44,7 @@ def ask(tx: Transaction, runtime: Runtime, caller: Caller, request: AskQuestion)
             if (asked.question, asked.purpose, asked.subject) == (request.question, purpose, subject):
                 return asked
     question_id = runtime.new_id("q_")
-    runtime.reach("ask.read")
+    runtime.crash_point("ask.read")
 
     values = stored_questions.question_values(
         task, caller.key_id, request.question, schema, None, request.purpose, request.subject
@@ -52,7 +52,7 @@ def ask(tx: Transaction, runtime: Runtime, caller: Caller, request: AskQuestion)
     tx.write("insert_question", question_id=question_id, now=tx.now, **values)
     data = json_text({"question_id": question_id})
     tx.event("asked", task.queue, task.task_id, task.worker, task.fencing_token, caller.key_id, data)
-    runtime.reach("ask.written")
+    runtime.crash_point("ask.written")
     return Question(
         question_id=question_id,
         task_id=task.task_id,
@@ -118,14 +118,14 @@ def answer(tx: Transaction, runtime: Runtime, caller: Caller, request: AnswerQue
         input_schema.validate_input(document, row.answer_schema, "answer")
     approval = budgets.Approval(tx, task, question)
     author = worker or _name_of(tx, caller)
-    runtime.reach("answer.read")
+    runtime.crash_point("answer.read")
 
     if resumption is not None:
         stored_questions.write_resumption(tx, caller, resumption, worker, withdraws)
     else:
         write_answer(tx, caller, task, after, row, document, worker, withdraws)
     approval.write(tx, caller.key_id, withdraws)
-    runtime.reach("answer.written")
+    runtime.crash_point("answer.written")
     return structs.replace(
         question,
         answer=raw(document),

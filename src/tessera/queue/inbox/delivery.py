@@ -68,13 +68,13 @@ def _deliver_page(tx: Transaction, runtime: Runtime) -> int:
         _end_substitutes(tx, runtime, rows)
     elif not _create_prerequisite(tx, runtime, rows):
         _enqueue(tx, runtime, rows)
-    runtime.reach("settle.written")
+    runtime.crash_point("settle.written")
     return len(rows)
 
 
 def _enqueue(tx: Transaction, runtime: Runtime, rows: Sequence[InboxRow]) -> None:
     planned, rejected = _plan_tasks(tx, runtime, rows)
-    runtime.reach("settle.read")
+    runtime.crash_point("settle.read")
 
     enqueue.add(tx, replace(OWNER, key_id=rows[0].key_id), planned)
     tx.save_all("remove_inbox_row", [row for row in rows if row.number not in rejected])
@@ -92,12 +92,12 @@ def _end_substitutes(tx: Transaction, runtime: Runtime, rows: Sequence[InboxRow]
     problems = {row.task_id: str(row.problem) for row in rows}
     if rows[0].action == CANCEL:
         cancellation = endings.plan_cancellation(tx, substitutes)
-        runtime.reach("settle.read")
+        runtime.crash_point("settle.read")
         endings.write_cancellation(tx, replace(cancellation, reasons=problems), "", rows[0].key_id)
     else:
         failed = [failures.unreadable(tx, task, problems[task.task_id]) for task in substitutes]
         ended = endings.plan(tx, [failure.after for failure in failed])
-        runtime.reach("settle.read")
+        runtime.crash_point("settle.read")
         for failure in failed:
             failures.write(tx, failure, rows[0].key_id, unreadable=True)
         endings.write(tx, ended)

@@ -87,30 +87,30 @@ def dead_letter_unreadable(serial: int, tx: Transaction, runtime: Runtime) -> in
     """Dead-letter a ready task whose stored input is corrupt."""
     failure = failures.unreadable(tx, tx.one("task_numbered", serial=serial), UNREADABLE)
     ended = endings.plan(tx, [failure.after])
-    runtime.reach("settle.read")
+    runtime.crash_point("settle.read")
 
     failures.write(tx, failure, None, unreadable=True)
     endings.write(tx, ended)
-    runtime.reach("settle.written")
+    runtime.crash_point("settle.written")
     return 1
 
 
 def _expire(tx: Transaction, runtime: Runtime, expired: list[TaskRow]) -> int:
     """Cancel tasks whose `cancel_at` time has passed. Also cancel their unfinished descendants."""
     planned = endings.plan_cancellation(tx, expired)
-    runtime.reach("settle.read")
+    runtime.crash_point("settle.read")
 
     endings.write_cancellation(tx, planned, EXPIRED, None, expired=True)
-    runtime.reach("settle.written")
+    runtime.crash_point("settle.written")
     return len(expired)
 
 
 def _save_grace_periods(tx: Transaction, runtime: Runtime, extended: list[TaskRow]) -> int:
-    runtime.reach("settle.read")
+    runtime.crash_point("settle.read")
     tx.save_all("save_task", extended)
     tx.save_all("extend_lease", extended)
     tx.alarm(extended[0].queue, extended[0].expires_at or tx.now)
-    runtime.reach("settle.written")
+    runtime.crash_point("settle.written")
     return len(extended)
 
 
@@ -132,7 +132,7 @@ def _process(tx: Transaction, runtime: Runtime, due: list[TaskRow]) -> int:
     startable = [task for task in timed if task.state == READY]
     parked = [task for task in timed if task.state == WAITING]
     suspended = suspensions.suspended(tx, (task.serial for task in parked))
-    runtime.reach("settle.read")
+    runtime.crash_point("settle.read")
 
     if startable:
         tx.write("promote_tasks", serials=json_text([task.serial for task in startable]))
@@ -155,7 +155,7 @@ def _process(tx: Transaction, runtime: Runtime, due: list[TaskRow]) -> int:
         tasks.move(tx, task, transitions.started(task, tx.now), "park_expired", None, park=task.parks)
     endings.write(tx, ended)
     endings.write_cleanups(tx, cleanups, {}, None)
-    runtime.reach("settle.written")
+    runtime.crash_point("settle.written")
     return len(held) + len(startable) + len(parked)
 
 

@@ -322,7 +322,7 @@ def _suspend(serial: int, tx: Transaction, runtime: Runtime) -> int:
             if (task.budget, task.labels) == (first.budget, first.labels) and not _is_exempt(tx, task):
                 held[task.serial] = task
     waits = suspensions.of_tasks(tx, held)
-    runtime.reach("settle.read")
+    runtime.crash_point("settle.read")
 
     shortage.write(tx, runtime)
     for task in held.values():
@@ -336,5 +336,5 @@ def _suspend(serial: int, tx: Transaction, runtime: Runtime) -> int:
             needs_cleanup=waits[task.serial].needs_cleanup if task.serial in waits else 0,
             awaited=suspensions.FOR_BUDGET,
         )
-    runtime.reach("settle.written")
+    runtime.crash_point("settle.written")
     return len(held) or 1

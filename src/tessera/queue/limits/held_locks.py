@@ -55,10 +55,10 @@ def _free_task(task_id: str, tx: Transaction, runtime: Runtime) -> int:
 
 def free(tx: Transaction, runtime: Runtime, held: Sequence[HeldLocks]) -> int:
     """Free the locks of cancelled tasks, and return the number of those tasks."""
-    runtime.reach("settle.read")
+    runtime.crash_point("settle.read")
     for row in held:
         tx.save("delete_held_locks", row)
         tx.ready(row.queue)
     task_groups.freed(tx, held)
-    runtime.reach("settle.written")
+    runtime.crash_point("settle.written")
     return len(held)

@@ -66,13 +66,13 @@ def define_budget(tx: Transaction, runtime: Runtime, caller: Caller, request: De
     # This takes a lock, so that no task starts to wait under the old rule.
     tx.all("label_budgets_to_change", names=json_text([rule.name]))
     waiting = waiting_tasks(tx, rule.name)
-    runtime.reach("define_budget.read")
+    runtime.crash_point("define_budget.read")
 
     tx.save_any("save_budget_rule" if rule.usd or rule.tokens else "remove_budget_rule", [rule])
     for task in waiting:
         suspensions.wake(tx, task, caller.key_id)
     caller.record(tx, "limit_defined", None, **asdict(request))
-    runtime.reach("define_budget.written")
+    runtime.crash_point("define_budget.written")
     return rule_model(rule)
 
 
@@ -120,12 +120,12 @@ def check_budget(tx: Transaction, runtime: Runtime, caller: Caller, request: Che
     ):
         budget = budget.granted(*current.exhausted)
     budget = budget.granted(usd, tokens)
-    runtime.reach("check_budget.read")
+    runtime.crash_point("check_budget.read")
 
     if budget != stored:
         tx.save("save_budget" if stored else "insert_named_budget", budget)
         tx.save_any("flag_budgets", [budget])
-    runtime.reach("check_budget.written")
+    runtime.crash_point("check_budget.written")
     return _combined(budget, others, request).to_model()
 
 

@@ -81,7 +81,7 @@ def define_limit(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
     known = any(
         row.kind == kind and row.resource == resource for row in tx.all("limits_page", queue=queue.queue)
     )
-    runtime.reach("define_limit.read")
+    runtime.crash_point("define_limit.read")
 
     limit = QueueLimit(queue.name, request.kind, request.resource, request.at_once, request.per_minute)
     if not removes:
@@ -113,7 +113,7 @@ def define_limit(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
         at_once=request.at_once,
         per_minute=request.per_minute,
     )
-    runtime.reach("define_limit.written")
+    runtime.crash_point("define_limit.written")
     return limit
 
 
@@ -153,11 +153,11 @@ def pause_starts(tx: Transaction, runtime: Runtime, caller: Caller, request: Pau
                     by_queue[queues[row.queue]] = [shortened]
                 else:
                     until = max(until, row.paused_until or 0)
-    runtime.reach("pause_starts.read")
+    runtime.crash_point("pause_starts.read")
 
     for each in sorted(by_queue, key=lambda row: row.queue):
         write_pauses(tx, caller, each, by_queue[each])
-    runtime.reach("pause_starts.written")
+    runtime.crash_point("pause_starts.written")
     paused_until = rfc3339(until) if until > tx.now else None
     return PausedStarts(queue.name, request.kind, request.resource, paused_until, bool(shared.usages))
 
@@ -205,11 +205,11 @@ def define_shared_limit(
     if row in tx.all("shared_limits_page"):
         return _shared_limit_model(row)
     queues = _affected_queues(tx)
-    runtime.reach("define_shared_limit.read")
+    runtime.crash_point("define_shared_limit.read")
 
     tx.save("define_shared_limit", row)
     _shared_limit_changed(tx, caller, queues, row, shared=True)
-    runtime.reach("define_shared_limit.written")
+    runtime.crash_point("define_shared_limit.written")
     return _shared_limit_model(row)
 
 
@@ -225,11 +225,11 @@ def remove_shared_limit(
     if row is None:
         raise NotFound("no shared limit has this name: list them with `tessera limits show --all-queues`")
     queues = _affected_queues(tx)
-    runtime.reach("remove_shared_limit.read")
+    runtime.crash_point("remove_shared_limit.read")
 
     tx.write("remove_shared_limit", resource=row.resource)
     _shared_limit_changed(tx, caller, queues, SharedLimitRow(row.resource, None, None, None), shared=False)
-    runtime.reach("remove_shared_limit.written")
+    runtime.crash_point("remove_shared_limit.written")
     return RemovedSharedLimit(row.resource)
 
 

@@ -64,10 +64,10 @@ def requeue(tx: Transaction, runtime: Runtime, caller: Caller, request: Requeue)
         )
     succession = Succession(tx, selection, request.on_change)
     warnings = selection.warnings()
-    runtime.reach("requeue.read")
+    runtime.crash_point("requeue.read")
 
     succession.write(tx, caller.key_id)
-    runtime.reach("requeue.written")
+    runtime.crash_point("requeue.written")
     return Successor(current.task_id if is_requeued else selection.new_ids[dead.task_id], warnings or UNSET)
 
 

@@ -60,11 +60,11 @@ def define_schedule(tx: Transaction, runtime: Runtime, caller: Caller, request: 
     after = _changed(before, request, runtime.now_us())
     spec = validated_spec(after.task)
     after = replace(after, queue=queue_for(tx, caller, spec).queue)
-    runtime.reach("define_schedule.read")
+    runtime.crash_point("define_schedule.read")
 
     tx.save("save_schedule", after)
     caller.record(tx, "schedule_defined", after.queue, schedule=after.name)
-    runtime.reach("define_schedule.written")
+    runtime.crash_point("define_schedule.written")
     return _to_model(after)
 
 
@@ -87,12 +87,12 @@ def run_schedule(tx: Transaction, runtime: Runtime, caller: Caller, request: Sch
     planned = plan(tx, runtime, caller, [Slots(row, [runtime.new_id(f"{row.name}:now_")])])
     if planned.refusal is not None:
         raise planned.refusal
-    runtime.reach("run_schedule.read")
+    runtime.crash_point("run_schedule.read")
     if not planned.new.tasks:
         return EnqueuedBefore(task_id=planned.outcomes[0].row.last_task_id or "")
 
     planned.write(tx, caller)
-    runtime.reach("run_schedule.written")
+    runtime.crash_point("run_schedule.written")
     return Enqueued(task_id=planned.new.task_ids[-1])
 
 
@@ -100,11 +100,11 @@ def remove_schedule(tx: Transaction, runtime: Runtime, caller: Caller, request: 
     """Delete a schedule. The tasks that it has created are kept."""
     require_admin(caller)
     row = _get_schedule(tx, caller, request)
-    runtime.reach("remove_schedule.read")
+    runtime.crash_point("remove_schedule.read")
 
     tx.write("remove_schedule", name=row.name, revision=row.revision)
     caller.record(tx, "schedule_removed", row.queue, schedule=row.name)
-    runtime.reach("remove_schedule.written")
+    runtime.crash_point("remove_schedule.written")
     return _to_model(replace(row, next_at=None))
 
 
@@ -226,14 +226,14 @@ def process_due_schedules(queue: int, tx: Transaction, runtime: Runtime) -> int:
         Slots(entry.row, [task_id for task_id in entry.task_ids if task_id not in existing]) for entry in page
     ]
     planned = plan(tx, runtime, OWNER, page)
-    runtime.reach("settle_schedule.read")
+    runtime.crash_point("settle_schedule.read")
 
     for row, error in invalid:
         tx.save("save_schedule", replace(row, revision=row.revision + 1, paused=1))
         data = {"schedule": row.name, "slots": [], "refusal": error.code}
         tx.event("slots_skipped", row.queue, data=json_text(data))
     planned.write(tx, OWNER)
-    runtime.reach("settle_schedule.written")
+    runtime.crash_point("settle_schedule.written")
     return len(planned.new.tasks)
 
 

@@ -107,10 +107,10 @@ def dismiss_doubts(
     until = parse_time(request.until, "until")
     found = (row for rows in _open_doubts(tx, list(ids), request.cause).values() for row in rows)
     doubts = [row for row in found if until is None or row.recorded_at <= until]
-    runtime.reach("dismiss_doubts.read")
+    runtime.crash_point("dismiss_doubts.read")
 
     tx.save_any("dismiss_doubt", [SimpleNamespace(serial=row.serial, number=row.number) for row in doubts])
-    runtime.reach("dismiss_doubts.written")
+    runtime.crash_point("dismiss_doubts.written")
     return DismissedDoubts(sorted({ids[row.serial] for row in doubts}))
 
 

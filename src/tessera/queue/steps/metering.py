@@ -56,10 +56,10 @@ def start_many(
     """Process `start_step` requests in order, with one read of each limit. A rejection affects no other."""
     admissions = _Admissions(StepLimits(tx, (request.uses for _, request in requests)))
     outcomes = [result_or_error(admissions.decide, tx, caller, request) for caller, request in requests]
-    runtime.reach("start_step.read")
+    runtime.crash_point("start_step.read")
 
     admissions.write(tx, runtime)
-    runtime.reach("start_step.written")
+    runtime.crash_point("start_step.written")
     return outcomes
 
 
@@ -77,7 +77,7 @@ def record_costs(tx: Transaction, runtime: Runtime, caller: Caller, request: Rec
     charges = Charges()
     existing = charges.add(tx, caller.key_id, task, request.fencing_token, request.costs)
     returns = charges.next_in_line(tx)
-    runtime.reach("record_costs.read")
+    runtime.crash_point("record_costs.read")
 
     charges.write(tx, returns)
     if request.hold is not None:
@@ -85,7 +85,7 @@ def record_costs(tx: Transaction, runtime: Runtime, caller: Caller, request: Rec
         tx.save_any(
             "hold_permit", [SimpleNamespace(permit=request.hold, serial=task.serial, held_until=held_until)]
         )
-    runtime.reach("record_costs.written")
+    runtime.crash_point("record_costs.written")
     return StepsRecorded(existing)
 
 

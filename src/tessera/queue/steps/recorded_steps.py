@@ -68,13 +68,13 @@ def record_many(
     outcomes = [result_or_error(new.add, tx, caller, request) for caller, request in requests]
     returns = new.charges.next_in_line(tx)
     marks = _marks(tx, new.marked) if new.marked else None
-    runtime.reach("record_steps.read")
+    runtime.crash_point("record_steps.read")
 
     if marks:
         marks.write()
     new.write(tx)
     new.charges.write(tx, returns)
-    runtime.reach("record_steps.written")
+    runtime.crash_point("record_steps.written")
     return outcomes
 
 
@@ -354,13 +354,13 @@ def publish_step_blob(tx: Transaction, runtime: Runtime, caller: Caller, request
     staged = request.staged
     blobs.require_complete(tx, staged)
     known: StepBlobRow | None = tx.one("step_blob_named", serial=task.serial, sha256=staged.sha256)
-    runtime.reach("publish_step_blob.read")
+    runtime.crash_point("publish_step_blob.read")
 
     if known is None or not known.is_used:
         tx.save("save_step_blob", StepBlobRow(task.serial, staged.sha256, staged.size, staged.upload, 0))
     elif staged.upload is not None:
         tx.write("expire_upload", upload=staged.upload, now=tx.now)
-    runtime.reach("publish_step_blob.written")
+    runtime.crash_point("publish_step_blob.written")
     return Blob(staged.sha256, staged.size)
 
 

@@ -45,7 +45,7 @@ def rerun(tx: Transaction, runtime: Runtime, caller: Caller, request: Rerun) -> 
     data = json_text({"rerun_of": task.task_id, "from_step": request.from_step})
     marker = step and _marker(task.task_id, step, runtime.new_id(""))
     stream = _reused_stream(tx, task, step.number) if step else {}
-    runtime.reach("rerun.read")
+    runtime.crash_point("rerun.read")
 
     enqueue.add(tx, caller, replace(planned, event_data={new_id: data}))
     if planned.tasks:
@@ -56,7 +56,7 @@ def rerun(tx: Transaction, runtime: Runtime, caller: Caller, request: Rerun) -> 
             tx.save_any("copy_step_blobs", [copy])
             tx.save_any("copy_stream", [SimpleNamespace(task_id=new_id, **stream)])
             tx.write("insert_rerun_step", task_id=new_id, number=copy.before, now=tx.now, **marker)
-    runtime.reach("rerun.written")
+    runtime.crash_point("rerun.written")
     return Enqueued(new_id)
 
 

@@ -59,10 +59,10 @@ def append_transcript(
     appender.add(task, new)
     if workflow:
         appender.add(workflow, _as_chunks(tx, task, appender.last_key(workflow.serial), new))
-    runtime.reach("append_transcript.read")
+    runtime.crash_point("append_transcript.read")
 
     appender.write()
-    runtime.reach("append_transcript.written")
+    runtime.crash_point("append_transcript.written")
     return TranscriptAppended(task.attempts, appender.count(task))
 
 

@@ -80,10 +80,10 @@ def append_streams(
         if not _is_repeat(append.key, appender.last_key(task.serial)):
             appender.add(task, [_entry(append.key, part) for part in append.parts])
             stored += len(append.parts)
-    runtime.reach("append_streams.read")
+    runtime.crash_point("append_streams.read")
 
     appender.write()
-    runtime.reach("append_streams.written")
+    runtime.crash_point("append_streams.written")
     return StreamsAppended(stored)
 
 

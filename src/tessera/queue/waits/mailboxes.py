@@ -68,7 +68,7 @@ def send_message(tx: Transaction, runtime: Runtime, caller: Caller, request: Sen
         input_schema.validate_input(value, schema, "value")
     key = request.key or runtime.new_id("m_")
     number = counts.last + 1
-    runtime.reach("send_message.read")
+    runtime.crash_point("send_message.read")
 
     place = dict(serial=task.serial, number=number, mailbox=request.mailbox, key=key)
     tx.write("insert_message", **place, sent_at=tx.now, value=value)
@@ -76,7 +76,7 @@ def send_message(tx: Transaction, runtime: Runtime, caller: Caller, request: Sen
     tx.event("message_sent", task.queue, task.task_id, key_id=caller.key_id, data=data)
     if request.mailbox in awaited:
         suspensions.wake(tx, task, caller.key_id)
-    runtime.reach("send_message.written")
+    runtime.crash_point("send_message.written")
     return MessageSent(number, rfc3339(tx.now))
 
 

@@ -69,7 +69,7 @@ def update_waits(tx: Transaction, runtime: Runtime, caller: Caller, request: Upd
     question = (
         next(unexpired, None) if request.suspend and not (shortage or _is_over(request, waits)) else None
     )
-    runtime.reach("update_waits.read")
+    runtime.crash_point("update_waits.read")
 
     if limit is not None:
         shared_usage.confirm_uncalled(tx, task, seconds)
@@ -91,7 +91,7 @@ def update_waits(tx: Transaction, runtime: Runtime, caller: Caller, request: Upd
         stored_jobs.request_stop(tx, running, {task.serial: task}, caller.key_id)
     elif after != task:
         tasks.save(tx, transitions.revised(after))
-    runtime.reach("update_waits.written")
+    runtime.crash_point("update_waits.written")
     return waits
 
 

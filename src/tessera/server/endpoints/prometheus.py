@@ -20,7 +20,7 @@ from msgspec import Struct
 from tessera.access import key_expiry
 from tessera.access.grants import Caller
 from tessera.access.guard import Guarded
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.core.errors import MethodNotAllowed, NotFound, TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.core.loggers import get_logger
@@ -48,13 +48,13 @@ GaugeSource = Callable[[], Iterable[Gauge]]
 ALERTING: Final = (
     *(
         (name, outcome)
-        for name, row in SURFACE.items()
+        for name, row in OPERATIONS.items()
         if row.path
         for outcome in ("internal", "unavailable")
     ),
     *(
         (name, "stale_lease")
-        for name, row in SURFACE.items()
+        for name, row in OPERATIONS.items()
         if "fencing_token" in row.request.__struct_fields__
     ),
 )
@@ -90,7 +90,7 @@ class PrometheusExporter:
         self._admission = admission
         self._streams = streams
         self._gauge_sources = list(gauge_sources)
-        self._health = SURFACE["health"].run()
+        self._health = OPERATIONS["health"].run()
         self._queues = Guarded(every_queue, None)
 
     async def page(self, caller: Caller, accept: str) -> tuple[str, bytes]:

@@ -8,7 +8,7 @@ from typing import Any, Final
 import msgspec
 from msgspec import structs
 
-from tessera.api.operations import SURFACE, Row
+from tessera.api.operations import OPERATIONS, Row
 from tessera.core.names import VERSION
 from tessera.data.files.models import OCTETS
 from tessera.server.endpoints.event_streams import Followed
@@ -67,8 +67,8 @@ def document() -> dict[str, Any]:
     schemas.definitions[PROBLEM] = problem_schema()
     responses = Responses(schemas)
     operations = Operations(schemas, responses)
-    routes = {route.template: route for route in Routes(SURFACE.values())}
-    templates = dict.fromkeys(row.path for row in SURFACE.values() if row.path is not None)
+    routes = {route.template: route for route in Routes(OPERATIONS.values())}
+    templates = dict.fromkeys(row.path for row in OPERATIONS.values() if row.path is not None)
     paths: dict[str, Any] = {template: _path(routes[template], operations) for template in templates}
     for builtin in BUILTIN_ROUTES:
         paths.setdefault(builtin.path, {})[builtin.method.lower()] = _builtin_operation(builtin, responses)

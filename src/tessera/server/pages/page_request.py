@@ -17,7 +17,7 @@ from tessera.access.api_keys import digest
 from tessera.access.grants import Caller
 from tessera.access.guard import Guarded
 from tessera.access.rows import KeyRow
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.api.tessera import Door, Tessera
 from tessera.changes.git_history.reader import Reader
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, UnsupportedMedia
@@ -128,11 +128,11 @@ class PageActions:
         self.sessions = Sessions(engine, runtime)
         self.bodies = bodies
         self.key_name_query = Guarded(_key_name, None)  # checks that the key is valid, and returns its name
-        self._operations = {name: SURFACE[name].run() for name in SURFACE}
+        self._operations = {name: OPERATIONS[name].run() for name in OPERATIONS}
 
     async def read(self, request: PageRequest, operation: str | Guarded, params: Any) -> Any:
         """Run a read-only operation as the signed-in caller."""
-        if isinstance(operation, str) and (row := SURFACE[operation]).is_multi_transaction:
+        if isinstance(operation, str) and (row := OPERATIONS[operation]).is_multi_transaction:
             return await run_steps_async(row.start(request.caller, params), self.engine, request.caller)
         run = self._operations[operation] if isinstance(operation, str) else operation
         return await self.engine.read(run, request.caller, params)
@@ -193,7 +193,7 @@ async def with_store(actions: PageActions, request: PageRequest, action: Callabl
     loop = asyncio.get_running_loop()
 
     def call(verb: str, ask: bytes, body: object = b"") -> Any:
-        row = SURFACE[verb]
+        row = OPERATIONS[verb]
         run = actions.read if row.reads else actions.write
         return asyncio.run_coroutine_threadsafe(
             run(request, verb, models.decode(ask, row.request)), loop

@@ -86,7 +86,7 @@ def migrate(database: Database, *, whole: bool = True) -> None:
                     f"could not upgrade the store's schema because D1 rejected the migration: {rejected}",
                     definite=True,
                 ) from rejected
-        database.runtime.reach("migrate.written")
+        database.runtime.crash_point("migrate.written")
         found = read_schema_state(database)
         backoff = database.backoff()
     if whole and found.is_part:

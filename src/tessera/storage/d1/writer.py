@@ -232,14 +232,14 @@ class Writer:
 
     def _commit(self) -> None:
         wrote = self._pending.events or any(entry.writes for entry in self._logs)
-        self._runtime.reach("commit.before")
+        self._runtime.crash_point("commit.before")
         if wrote:
             self._store()
             self._notify()
         elif not self._reads.are_current(self._reads_to_recheck(self._logs)):
             raise LostRace("reads")
         self._pending.committed()
-        self._runtime.reach("commit.written")
+        self._runtime.crash_point("commit.written")
 
     def _notify(self) -> None:
         watch = self._database.watch

@@ -219,7 +219,7 @@ def _record(connection: psycopg.Connection[Any], runtime: Runtime, applied: list
             "insert into migrations (version, name, applied_at) values (%s, %s, %s)",
             (version, name, runtime.now_us()),
         )
-    runtime.reach("migrate.written")
+    runtime.crash_point("migrate.written")
 
 
 def _scalar(connection: psycopg.Connection[Any], sql: str) -> Any:
@@ -277,7 +277,7 @@ class Upgrade:
         step = next_step(with_conversion(name, script, self._rows, POSTGRES_TEXT), applied)
         record = self._record(migration, step, applied)
         batches = self._index_build(step, record) if step.index_name else self._transaction(step, record)
-        self._runtime.reach("migrate.written")
+        self._runtime.crash_point("migrate.written")
         until_us = self._runtime.elapsed_us() + BLOCKED_SECONDS_MAX * SECOND_US
         while self._begin(sender, (version - 1, applied)):
             try:

@@ -247,7 +247,7 @@ class PostgresTarget(_Endpoint):
                     self._advance_sequence(table, column)
                 self.connection.execute("update generation set generation = generation + 1")
                 self.connection.execute("delete from meta where name = %s", (MARK,))
-            self._runtime.reach("move.placing")
+            self._runtime.crash_point("move.placing")
             self.connection.execute("analyze")  # otherwise there are no statistics for up to a minute
 
     def _advance_sequence(self, table: str, column: str) -> None:

@@ -296,7 +296,7 @@ class Writer(Batching):
         """Send the buffered writes and commit. Fail if the caches' `generation` is given and out of date."""
         if wrote := self._has_written():
             self._finish_writes(generation)
-        self.runtime.reach("commit.before")
+        self.runtime.crash_point("commit.before")
         self._end(wrote)
         self._marked = self._number if wrote else self._marked
         watch = self.database.watch
@@ -306,7 +306,7 @@ class Writer(Batching):
         if self.invalidates_caches:  # the next transaction must read the new generation
             self._pause = max(self._pause, 0)
         self.database.leased.update(self.tasks)
-        self.runtime.reach("commit.written")
+        self.runtime.crash_point("commit.written")
         self._clear()
 
     def _queue_name(self, queue: int) -> str:

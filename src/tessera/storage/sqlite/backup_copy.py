@@ -102,11 +102,11 @@ class RestorePath:
         self.previous = PreviousState()
         self.moved_aside: str | None = None
 
-    def put(self, new_file: str, reach: Callable[[str], object]) -> None:
+    def put(self, new_file: str, crash_point: Callable[[str], object]) -> None:
         """Move `new_file`, which must already be synced to disk, to the store's path."""
         store_files.require_absent(self.path)
         store_files.remove_sidecars(self.path)  # SQLite would apply leftover sidecars to the new store
-        reach("restore.placing")
+        crash_point("restore.placing")
         store_files.move_into_place(new_file, self.path, replace=False)
 
 
@@ -119,24 +119,24 @@ class LockedTarget(RestorePath):
         with suppress(apsw.SQLError, apsw.CorruptError):  # the store is from an older version, or damaged
             self.previous = _previous_state(connection)
 
-    def put(self, new_file: str, reach: Callable[[str], object]) -> None:
+    def put(self, new_file: str, crash_point: Callable[[str], object]) -> None:
         """Replace the store's contents with those of `new_file`, in one transaction.
 
-        `reach` is called just before and after the replacement, so that tests can simulate a crash there.
+        `crash_point` is called just before and after the replacement, for tests.
         """
         with connect_read_only(new_file) as fresh:
             self._connection.execute("pragma synchronous = full")
             with self._connection.backup("main", fresh, "main") as backup:
-                reach("restore.placing")
+                crash_point("restore.placing")
                 backup.step(-1)
-        reach("restore.placed")
+        crash_point("restore.placed")
         self._connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 0)
 
 
 class DamagedTarget(RestorePath):
     """A restore destination that SQLite cannot read. Its files are renamed and kept."""
 
-    def put(self, new_file: str, reach: Callable[[str], object]) -> None:
+    def put(self, new_file: str, crash_point: Callable[[str], object]) -> None:
         """Move the damaged file aside, then move the new file into its place."""
         number = 1
         while os.path.lexists(aside := f"{self.path}.damaged-{number}"):
@@ -146,7 +146,7 @@ class DamagedTarget(RestorePath):
             with suppress(FileNotFoundError):
                 os.rename(self.path + suffix, aside + suffix)
         store_files.sync_directory_of(self.path)
-        reach("restore.placing")
+        crash_point("restore.placing")
         store_files.move_into_place(new_file, self.path, replace=True)
         self.moved_aside = aside
 

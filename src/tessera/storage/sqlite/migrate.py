@@ -150,4 +150,4 @@ def _record(connection: apsw.Connection, runtime: Runtime, applied: list[Migrati
             "insert into migrations (version, name, applied_at) values (?, ?, ?)",
             (version, name, runtime.now_us()),
         )
-    runtime.reach("migrate.written")
+    runtime.crash_point("migrate.written")

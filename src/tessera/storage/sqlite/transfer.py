@@ -153,7 +153,7 @@ class SqliteTarget(_Endpoint):
         self.connection.execute("pragma journal_mode = delete").fetchall()
         self.close()
         store_files.sync(self._temp_path)
-        self._runtime.reach("move.placing")
+        self._runtime.crash_point("move.placing")
         store_files.remove_sidecars(self._path)  # SQLite would apply leftover sidecars to the new store
         store_files.move_into_place(self._temp_path, self._path, replace=False)
         Path(self._temp_path).unlink(missing_ok=True)

@@ -57,7 +57,7 @@ class Wal:
     def __init__(self, path: str, runtime: Runtime) -> None:
         """Open the WAL of an open store, and sync its directory so that the file's name is durable."""
         self._fd: int | None = opened(f"{path}-wal")
-        self._reach = runtime.reach
+        self._crash_point = runtime.crash_point
         self._elapsed_us = runtime.elapsed_us
         self.meter = EngineMetrics(path)
         self._lock = threading.Lock()
@@ -110,7 +110,7 @@ class Wal:
         except OSError:
             exit_process("could not sync the write-ahead log, so the state on disk is unknown")
         self.meter.synced(self._elapsed_us() - start_us)
-        self._reach("commit.synced")
+        self._crash_point("commit.synced")
 
 
 class AfterCommits:

@@ -252,7 +252,7 @@ class Writer:
             pending.after.append(partial(self.watch, summary))
             self._foreign = False
         wrote = self._flush()
-        self.runtime.reach("commit.before")
+        self.runtime.crash_point("commit.before")
         self.execute("commit")
         if wrote:
             self._seen = self.wal.commit()
@@ -260,7 +260,7 @@ class Writer:
         self.open = False
         self.locks.writing.leave(self)
         pending.committed()
-        self.runtime.reach("commit.written")
+        self.runtime.crash_point("commit.written")
         return self._seen
 
     def run_callbacks(self) -> None:

@@ -68,12 +68,12 @@ class WriterGate:
 
     async def typing(self) -> bool:
         has_lease = await self._note("typing")
-        self._runtime.reach("wake.typing")
+        self._runtime.crash_point("wake.typing")
         return has_lease
 
     async def typed(self) -> bool:
         has_lease = await self._note("typed")
-        self._runtime.reach("wake.typed")
+        self._runtime.crash_point("wake.typed")
         return has_lease
 
     async def _note(self, phase: str) -> bool:

@@ -244,7 +244,7 @@ class Service:
         """Store a wake-up prompt, and append it to `capture.jsonl`, the log for `tessera wake replay`."""
         response = self.store.run(admission.send, request, metadata)
         if not response["deduplicated"]:
-            self.runtime.reach("wake.capture")
+            self.runtime.crash_point("wake.capture")
             self._catch_up()
         return response
 

@@ -74,7 +74,7 @@ def send(tx: Transaction, request: Send, metadata: str) -> dict[str, Any]:
         return response
     # The id is unpredictable, so a body cannot forge the frame around it.
     message_id = "m_" + hashlib.sha256(tx.runtime.token().encode()).hexdigest()[:16]
-    tx.runtime.reach("wake.send.read")
+    tx.runtime.crash_point("wake.send.read")
     tx.write(
         "add_message",
         message_id=message_id,
@@ -93,7 +93,7 @@ def send(tx: Transaction, request: Send, metadata: str) -> dict[str, Any]:
         now=tx.now,
     )
     tx.event("admitted", message_id, endpoint.endpoint_id)
-    tx.runtime.reach("wake.send.written")
+    tx.runtime.crash_point("wake.send.written")
     return response | {"message_id": message_id}
 
 
@@ -130,12 +130,12 @@ def retry(tx: Transaction, request: Retry) -> dict[str, Any]:
             state=row.state,
         )
     after = row if endpoint is None else transitions.rebound(row, tx.now, endpoint)
-    tx.runtime.reach("wake.retry.read")
+    tx.runtime.crash_point("wake.retry.read")
     if row.state == states.FAILED:
         after = change(tx, row, transitions.retried(after, tx.now), "retried", reason=request.reason)
     else:
         after = change(tx, row, after, "rebound", previous=row.endpoint_id)
-    tx.runtime.reach("wake.retry.written")
+    tx.runtime.crash_point("wake.retry.written")
     response = {"state": after.state, "attempt_count": after.attempt_count, "retry_count": after.retry_count}
     if endpoint is not None:
         return response | _moved(row, after)
@@ -237,7 +237,7 @@ def _resend(tx: Transaction, existing: MessageRow, request: Send, metadata: str)
         return response  # The wake stays put, and `deferred_reason` explains why.
     if request.dry_run:
         return response
-    tx.runtime.reach("wake.rebind.read")
+    tx.runtime.crash_point("wake.rebind.read")
     after = change(
         tx,
         existing,
@@ -245,7 +245,7 @@ def _resend(tx: Transaction, existing: MessageRow, request: Send, metadata: str)
         "rebound",
         previous=existing.endpoint_id,
     )
-    tx.runtime.reach("wake.rebind.written")
+    tx.runtime.crash_point("wake.rebind.written")
     moved = {"state": after.state, "next_attempt_at": after.next_attempt_at, "deferred_reason": None}
     return response | moved | _moved(existing, after)
 

@@ -76,10 +76,10 @@ def defer(tx: Transaction, message_id: str, reason: str) -> None:
     if transitions.deferred_too_long(after, tx.now):
         lease_id = tx.runtime.new_id("l_")
         leased = transitions.claimed(after, tx.now, lease_id)
-        tx.runtime.reach("wake.defer.read")
+        tx.runtime.crash_point("wake.defer.read")
         _begin(tx, row, leased)
         _fail(tx, leased, "not_ready", reason)
-        tx.runtime.reach("wake.defer.written")
+        tx.runtime.crash_point("wake.defer.written")
     elif after is not row:
         change(tx, row, after, "deferred", reason=reason)
 
@@ -98,9 +98,9 @@ def claim(tx: Transaction, message_id: str) -> Delivery | None:
     ]
     lease_id = tx.runtime.new_id("l_")
     after = transitions.claimed(row, tx.now, lease_id)
-    tx.runtime.reach("wake.claim.read")
+    tx.runtime.crash_point("wake.claim.read")
     _begin(tx, row, after)
-    tx.runtime.reach("wake.claim.written")
+    tx.runtime.crash_point("wake.claim.written")
     return Delivery(
         message=tx.task_texts.for_delivery(after),
         lease_id=lease_id,
@@ -164,14 +164,14 @@ def report(tx: Transaction, message_id: str, lease_id: str, outcome: str, reason
             tx.write("end_attempt_late", message_id=message_id, lease_id=lease_id)
             tx.event("written_late", message_id, row.endpoint_id)
         return row.state
-    tx.runtime.reach("wake.report.read")
+    tx.runtime.crash_point("wake.report.read")
     if outcome == states.WRITTEN:
         after = transitions.written(row, tx.now)
         _end(tx, row, outcome, reason)
         change(tx, row, after, after.state)
     else:
         after = _fail(tx, row, outcome, reason or outcome)
-    tx.runtime.reach("wake.report.written")
+    tx.runtime.crash_point("wake.report.written")
     return after.state
 
 
@@ -219,13 +219,13 @@ def sweep(tx: Transaction) -> None:
     unacknowledged = tx.all("unanswered", now=tx.now, limit=EXPIRED_PER_SWEEP_MAX)
     if not (expired or unacknowledged):
         return
-    tx.runtime.reach("wake.sweep.read")
+    tx.runtime.crash_point("wake.sweep.read")
     for row in expired:
         _fail(tx, row, "lease_expired", "lease_expired")
     for row in unacknowledged:
         after = transitions.unanswered(row, tx.now)
         change(tx, row, after, "attempt_failed", reason="ack_timeout")
-    tx.runtime.reach("wake.sweep.written")
+    tx.runtime.crash_point("wake.sweep.written")
 
 
 def shift(tx: Transaction, by_ms: int) -> None:
@@ -251,13 +251,13 @@ def _acknowledge(
     response: dict[str, Any] = {"message_id": row.message_id, "state": states.ACKNOWLEDGED}
     if row.state == states.ACKNOWLEDGED:
         return response | {"already": True, "late": False, "was": row.state}
-    tx.runtime.reach("wake.ack.read")
+    tx.runtime.crash_point("wake.ack.read")
     if row.lease_id is not None:
         _end(tx, row, "acknowledged", None)
     after = transitions.acknowledged(row, tx.now, source, by, note)
     late = bool(after.ack_late)
     change(tx, row, after, "acknowledged", source=source, late=late, was=row.state)
-    tx.runtime.reach("wake.ack.written")
+    tx.runtime.crash_point("wake.ack.written")
     return response | {"already": False, "late": late, "was": row.state}
 
 

@@ -32,7 +32,7 @@ def register(tx: Transaction, request: Register) -> dict[str, Any]:
         raise EndpointLive(endpoint_id=old.endpoint_id)
     endpoint_id = tx.runtime.new_id("e_")
     token = tx.runtime.token()
-    tx.runtime.reach("wake.register.read")
+    tx.runtime.crash_point("wake.register.read")
     if old is not None:
         change(tx, old, states.REPLACED, f"replaced by {endpoint_id}")
     owner = request.owner
@@ -59,7 +59,7 @@ def register(tx: Transaction, request: Register) -> dict[str, Any]:
             away_since=None,
         ),
     )
-    tx.runtime.reach("wake.register.written")
+    tx.runtime.crash_point("wake.register.written")
     response = {
         "endpoint_id": endpoint_id,
         "resume_token": token,

@@ -109,7 +109,7 @@ class Store:
             try:
                 transaction = Transaction(self)
                 result = operation(transaction, *args)
-                self.runtime.reach("wake.commit.before")
+                self.runtime.crash_point("wake.commit.before")
                 self._connection.execute("commit")
             except BaseException:
                 if self._connection.in_transaction:
@@ -117,7 +117,7 @@ class Store:
                 raise
         except apsw.Error as error:
             raise Storage(translate_error(error).detail) from error
-        self.runtime.reach("wake.commit.synced")
+        self.runtime.crash_point("wake.commit.synced")
         if transaction.has_events:
             self.after_commit()
         return result

@@ -319,7 +319,7 @@ class TmuxEndpoint:
         if output.strip() != "WROTE":
             return False
         if step is Action.PASTE:
-            self._runtime.reach("wake.tmux.pasted")
+            self._runtime.crash_point("wake.tmux.pasted")
         else:
-            self._runtime.reach("wake.tmux.entered")
+            self._runtime.crash_point("wake.tmux.entered")
         return True

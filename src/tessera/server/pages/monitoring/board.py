@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from tessera import models
 from tessera.access.guard import Guarded
-from tessera.api.operations import SURFACE
+from tessera.api.operations import OPERATIONS
 from tessera.core.limits import SECOND_US
 from tessera.core.models import Nothing
 from tessera.core.timestamps import rfc3339
@@ -43,7 +43,7 @@ class Board:
         self._actions = actions
         self._activity = Activity()
         self._reading = asyncio.Lock()  # concurrent reads would count events twice
-        self._health = SURFACE["health"].run()
+        self._health = OPERATIONS["health"].run()
 
         self._rendering = asyncio.Lock()
         self._rendered: dict[bool, tuple[int, str, PublicPage]] = {}  # live flag -> (time, version, page)
