@@ -24,10 +24,10 @@ from tessera.wake.gita import Registry
 from tessera.wake.presence import Presence
 from tessera.wake.server.dispatch import Dispatcher
 from tessera.wake.server.socket import peer_check
+from tessera.wake.server.text_removal import remove_task_texts
 from tessera.wake.sessions.live_sessions import LiveSessions
 from tessera.wake.storage import admission, deliveries, endpoint_registry, queries
 from tessera.wake.storage.store import Store, Transaction, prune_events
-from tessera.wake.storage.task_texts import remove_task_texts
 from tessera.wake.terminals.tmux import TmuxTarget
 
 log = get_logger("tessera.wake")
