@@ -9,10 +9,8 @@ from typing import TYPE_CHECKING
 import click
 from click.shell_completion import CompletionItem, ShellComplete, split_arg_string
 
-from tessera.cli.common.options import opened, read_key
 from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX, TASKS_SCANNED_MAX
-from tessera.core.locations.store_urls import default_store_path
 from tessera.core.states import state_word
 
 if TYPE_CHECKING:
@@ -57,7 +55,7 @@ def tasks(store: Tessera, prefix: str) -> Iterable[tuple[str, str | None]]:
 
 
 def suggestions(
-    ctx: click.Context,
+    open_store: Callable[[], Tessera],
     prefix: str,
     names: Callable[[Tessera, str], Iterable[tuple[str, str | None]]],
 ) -> list[CompletionItem]:
@@ -66,26 +64,13 @@ def suggestions(
     On an error, return no completions, because an error message would interrupt the user's typing.
     """
     try:
-        with _open_store(ctx) as store:
+        with open_store() as store:
             found = names(store, prefix)
         return [
             CompletionItem(name, help=description) for name, description in found if name.startswith(prefix)
         ]
     except (TesseraError, OSError, click.ClickException):
         return []
-
-
-def _open_store(ctx: click.Context) -> Tessera:
-    """Open the store that the partly typed command would use."""
-    sources = click.core.ParameterSource
-    source = ctx.get_parameter_source("url")
-    url = ctx.params["url"]
-    if source is not sources.COMMANDLINE and (top_level := ctx.find_root().params.get("store")):
-        url = top_level
-    elif source is sources.DEFAULT:
-        url = default_store_path(url)
-    key_file = ctx.params.get("key_file")
-    return opened(url, key_file and read_key(key_file), makes=False)
 
 
 class WholeWords(ShellComplete):

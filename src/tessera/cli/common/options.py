@@ -207,7 +207,22 @@ def complete_queues(ctx: click.Context, _param: click.Parameter, prefix: str) ->
     """Return shell completions for a queue name."""
     from tessera.cli.common import completion
 
-    return completion.suggestions(ctx, prefix, completion.queues)
+    return completion.suggestions(lambda: _store_for_completion(ctx), prefix, completion.queues)
+
+
+def _store_for_completion(ctx: click.Context) -> Tessera:
+    """Open the store that the partly typed command would use."""
+    from tessera.core.locations.store_urls import default_store_path
+
+    sources = click.core.ParameterSource
+    source = ctx.get_parameter_source("url")
+    url = ctx.params["url"]
+    if source is not sources.COMMANDLINE and (top_level := ctx.find_root().params.get("store")):
+        url = top_level
+    elif source is sources.DEFAULT:
+        url = default_store_path(url)
+    key_file = ctx.params.get("key_file")
+    return opened(url, key_file and read_key(key_file), makes=False)
 
 
 def takes_url(body: Body) -> Body:
@@ -487,7 +502,7 @@ class TaskId(click.types.StringParamType):
         """Return the recent task ids that start with `incomplete`."""
         from tessera.cli.common import completion
 
-        return completion.suggestions(ctx, incomplete, completion.tasks)
+        return completion.suggestions(lambda: _store_for_completion(ctx), incomplete, completion.tasks)
 
 
 class State(click.Choice[str]):

@@ -26,7 +26,6 @@ from types import CodeType, GenericAlias, ModuleType, UnionType
 from typing import Any, Final, Literal, TypeVar, Union, get_args, get_origin
 from weakref import WeakValueDictionary
 
-import tessera
 from tessera.core.documents.plain_json import InvalidValue
 from tessera.durable.validation.hints import MAIN_MODULES, Keyed, module_name, search_classes, union_of
 
@@ -237,7 +236,7 @@ def _modules_defining(name: str) -> list[str]:
 
     A replay skips the imports inside a step, so the loaded classes may lack the right one, or have another.
     """
-    package = Path(tessera.__file__).parent
+    package = Path(__file__).parents[2]
     definition = re.compile(rf"\nclass {re.escape(name)}\b".encode())
     paths = [path for path in package.rglob("*.py") if definition.search(path.read_bytes())]
     names = [".".join(path.relative_to(package).with_suffix("").parts) for path in paths]

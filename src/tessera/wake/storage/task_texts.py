@@ -8,17 +8,12 @@ idempotency key. If the text is gone, as after a restart, the stand-in says wher
 from __future__ import annotations
 
 import hashlib
-from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import Final
 
-import msgspec
 from msgspec.structs import replace
 
-from tessera.core.documents import lenient
-from tessera.core.loggers import get_logger
-from tessera.core.system.disk_writes import atomic_write
 from tessera.wake.protocol import MCP_CLIENT_ID
-from tessera.wake.storage.rows import Body, MessageRow
+from tessera.wake.storage.rows import MessageRow
 
 STAND_IN: Final = "Tessera has news for you. Call status and read_mail, and heartbeat if you hold a task."
 
@@ -59,5 +54,3 @@ class TaskTexts:
     def is_lost(self, row: MessageRow) -> bool:
         """Return True if the agent may have got the stand-in instead of the text."""
         return row.client_id == MCP_CLIENT_ID and row.message_id not in self._bodies
-
-
