@@ -178,6 +178,7 @@ def test_a_follow_up_that_changes_nothing_keeps_the_commit_and_the_diff(store: T
     assert found.work.diff.file_count == 2
     assert found.work.answer == after.answer == "Nothing needs to change."
     assert found.card.landed.landed == task.landed.landed == after.commit == before.commit
+    assert resolution.resolve(store, TASK).landed == task.landed
 
 
 def test_a_dependent_of_unlanded_work_and_the_poller_are_not_counted_as_ready(store: Tessera) -> None:

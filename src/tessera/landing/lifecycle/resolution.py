@@ -57,11 +57,7 @@ class Dependency:
     failure: str = ""  # completes "which …"
     outcome: stored.Outcome | None = None  # of the landing
     has_expired: bool = False  # retention has removed the landing or its outcome, so it may have landed
-
-    @property
-    def landed(self) -> stored.Landed | None:
-        """Where the work has landed. None if it has not, or if that record has expired."""
-        return self.outcome if isinstance(self.outcome, stored.Landed) else None
+    landed: stored.Landed | None = None  # its newest commit, unless that record has expired
 
     @property
     def deciding(self) -> TaskView | None:
@@ -92,7 +88,14 @@ def resolve(store: Tessera, task_id: str) -> Dependency | None:
         state = State.FAILED
         failure = "changed nothing"
     return Dependency(
-        task_id, state, chain.tasks[-1], chain.landing, failure, chain.outcome, chain.has_expired
+        task_id,
+        state,
+        chain.tasks[-1],
+        chain.landing,
+        failure,
+        chain.outcome,
+        chain.has_expired,
+        chain.landed,
     )
 
 

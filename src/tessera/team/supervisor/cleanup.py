@@ -153,7 +153,7 @@ def report_leftovers(
     for branch, task in owners.items():
         if task.status in (*_OBSOLETE, Status.RETURNED) or task.pull_request:
             del unmerged[branch]
-    failed = {name for name, task in by_name.items() if task.status is Status.FAILED}
+    failed = {name for name, task in by_name.items() if task.status in (Status.FAILED, Status.REJECTED)}
     yield from _unmerged_branches(checkout, target, unmerged, failed)
     yield from _kept_worktrees(checkout)
 

@@ -281,7 +281,7 @@ def _expiry(tokens: Settings) -> float:
 
 def _without_refresh_tokens(login: Settings) -> Settings:
     """Return a copy of a login in which the refresh tokens are blank."""
-    if login.get("expires") == 0:  # opencode keeps GitHub Copilot's permanent token under `refresh_login`
+    if login.get("expires") == 0:  # opencode keeps GitHub Copilot's permanent token under `refresh`
         return login
     copy = dict(login)
     for key, value in login.items():
