@@ -5,6 +5,8 @@ another worker takes over when the lease ends.
 
 The result of each poll is saved in that task's checkpoint. `tessera up --drain` reads it, to avoid exiting
 before issues and pull requests show the tasks' final status.
+
+A *forge* is the service that hosts the repository, such as GitHub. `Mirror` does the work of one poll.
 """
 
 from __future__ import annotations
@@ -220,8 +222,10 @@ class _Poller:
         self._say = say
         self._runtime = runtime
         self._mirror = Mirror(forge, context.store, spec, say, runtime)
-        self._withdrawal = _Question(context, "closed_issues", {}, {"enum": [CANCEL]}, say)
-        self._problem = _Question(context, "problem", {"kind": Kind.REMOTE.value}, None, lambda _: None)
+        self._withdrawal = _Question(context, "closed_issues", subject={}, schema={"enum": [CANCEL]}, say=say)
+        self._problem = _Question(
+            context, "problem", subject={"kind": Kind.REMOTE.value}, schema=None, say=lambda _: None
+        )
         self._failures = 0
 
     def run(self) -> None:
@@ -252,13 +256,13 @@ class _Poller:
             context.checkpoint(
                 msgspec.to_builtins(Progress(counts.as_of, None, self._queues, self._failures))
             )
-            least = error.retry_seconds if isinstance(error, ForgeUnavailable) else 0
-            context.wait(max(least, self._seconds))
+            delay_min = error.retry_seconds if isinstance(error, ForgeUnavailable) else 0
+            context.wait(max(delay_min, self._seconds))
             return
         if self._failures:
             self._say(f"polling {self._name} works again")
         self._failures = 0
-        self._problem.ask("")
+        self._problem.ask("")  # withdraws the question, if it is open
         context.progress(f"polling every {self._seconds:g} s")
         progress = Progress(counts.as_of, ended if is_in_sync else None, self._queues)
         context.checkpoint(msgspec.to_builtins(progress))

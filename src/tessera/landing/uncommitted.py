@@ -51,8 +51,8 @@ def update_target(repository: Repository) -> None:
     files = UncommittedFiles(checkout, repository.clone, repository.branch, repository.runtime)
     with checkout_recovery.exclusive(checkout, repository.runtime):
         head, snapshot = _stable_snapshot(repository, files)
-        known = filter(None, [git.resolve(files.ref), *files.applied(), head])
-        parents = git.text("merge-base", "--independent", *known).split()
+        ancestors = filter(None, [git.resolve(files.ref), *files.applied(), head])
+        parents = git.text("merge-base", "--independent", *ancestors).split()
         tip = parents[0]
         if len(parents) > 1 or git.tree(tip) != git.tree(snapshot):
             options = [word for parent in parents for word in ("-p", parent)]
@@ -66,13 +66,13 @@ def _stable_snapshot(repository: Repository, files: UncommittedFiles) -> tuple[s
     for _ in range(TRIES_MAX):
         root = files.root()
         try:
-            taken = take_snapshot(repository, root, transcript.current().redactor).after
+            snapshot = take_snapshot(repository, root, transcript.current().redactor).after
         except GitError as error:  # a file may have been written meanwhile
             problem = str(error)
             continue
-        assert taken is not None
-        if files.root() == root and repository.checkout.git.resolve(HEADS + files.name) == taken["base"]:
-            return taken["base"], taken["commit"]
+        assert snapshot is not None
+        if files.root() == root and repository.checkout.git.resolve(HEADS + files.name) == snapshot["base"]:
+            return snapshot["base"], snapshot["commit"]
     raise Blocked(Kind.CHECKOUT, f"cannot copy your uncommitted files: {problem}")
 
 
@@ -101,7 +101,7 @@ def take_snapshot(
     file_filter = _FileFilter(repository, checkout.root, head, redactor)
     omitted = {path: reason for path in statuses if (reason := file_filter.objection(path, statuses[path]))}
     is_own = own_settings is None or content_of(checkout.root / FILE) == own_settings.encode()
-    if statuses.get(FILE) == "??" and is_own:
+    if statuses.get(FILE) == "??" and is_own:  # "??" means untracked
         omitted[FILE] = "written by Tessera"
     written = statuses.keys() - omitted.keys()
     deleted -= omitted.keys()
@@ -145,12 +145,12 @@ class _FileFilter:
         """Return why a changed file is left out, or "" if it is included. `status` is git's two letters."""
         file = self._root / path
         try:
-            found = file.lstat()
-            if stat.S_ISDIR(found.st_mode):
+            file_status = file.lstat()
+            if stat.S_ISDIR(file_status.st_mode):
                 return "" if "U" in status and not (file / ".git").exists() else "another repository"
-            if not stat.S_ISREG(found.st_mode):
-                return "" if stat.S_ISLNK(found.st_mode) else "not a regular file"
-            if found.st_size > self._megabytes_max * 1e6:
+            if not stat.S_ISREG(file_status.st_mode):
+                return "" if stat.S_ISLNK(file_status.st_mode) else "not a regular file"
+            if file_status.st_size > self._megabytes_max * 1e6:
                 return f"larger than {self._megabytes_max:g} MB"
             text = file.read_bytes().decode(errors="replace")
         except (FileNotFoundError, NotADirectoryError):

@@ -2,6 +2,9 @@
 
 When a task's direct dependency fails, the task waits until the dependency is requeued or a person tells it to
 run anyway. Tasks further downstream keep waiting for their own dependencies.
+
+A blocked task waits on an open question, whose `subject["task"]` is the id of the failed dependency.
+Answering that question resumes it. A *join* is a placeholder task that only waits for a group of others.
 """
 
 from __future__ import annotations
@@ -33,7 +36,7 @@ class Blockage:
     """A failed task, and the tasks that cannot start because of it."""
 
     dependency: resolution.Dependency
-    question: Question  # of the first task that was parked
+    question: Question  # the open question of the first blocked task
     task_ids: list[str] = field(default_factory=list)  # direct dependents first; without joins
     join_ids: list[str] = field(default_factory=list)
 
@@ -74,8 +77,10 @@ def read(store: Tessera, queues: Sequence[str] | None = None) -> list[Blockage]:
 
     Without `queues`, all queues are searched. Each blocked task is listed once.
     """
-    parked = [(failed, questions) for failed, questions in _parked(store, queues) if failed is not None]
-    if not parked:
+    failed_with_questions = [
+        (failed, questions) for failed, questions in _parked(store, queues) if failed is not None
+    ]
+    if not failed_with_questions:
         return []
     names = queues or [name for name, counts in store.counts().queues.items() if counts.waiting]
     waiting = {task.task_id: task for queue in names for task in tasks_in(store, queue, "waiting")}
@@ -83,18 +88,18 @@ def read(store: Tessera, queues: Sequence[str] | None = None) -> list[Blockage]:
     for task in waiting.values():
         for task_id in (*task.depends_on, *task.children):
             dependents.setdefault(task_id, []).append(task.task_id)
-    seen = {question.task_id for _, questions in parked for question in questions}
-    found: dict[str, Blockage] = {}
-    for failed, questions in parked:
-        blockage = found.setdefault(failed.retry_id or failed.task_id, Blockage(failed, questions[0]))
+    seen = {question.task_id for _, questions in failed_with_questions for question in questions}
+    blockages: dict[str, Blockage] = {}
+    for failed, questions in failed_with_questions:
+        blockage = blockages.setdefault(failed.retry_id or failed.task_id, Blockage(failed, questions[0]))
         reached = [question.task_id for question in questions if question.task_id in waiting]
         for task_id in reached:  # grows while it is traversed
             is_join = waiting[task_id].kind == JOIN_KIND
             (blockage.join_ids if is_join else blockage.task_ids).append(task_id)
-            new = [each for each in dependents.get(task_id, ()) if each not in seen]
+            new = [dependent_id for dependent_id in dependents.get(task_id, ()) if dependent_id not in seen]
             seen.update(new)
             reached += new
-    return list(found.values())
+    return list(blockages.values())
 
 
 def resume(store: Tessera, queues: Sequence[str] | None = None) -> None:
@@ -116,6 +121,7 @@ class Monitor:
         self._store = store
         self._queues = queues
         self._found: list[Blockage] = []
+        # The queues' task counts at the last search. While they are the same, it is not repeated.
         self._read_at: dict[str, QueueCounts] | None = None
         self._resumed_at: dict[str, QueueCounts] | None = None
         self._resume_after_us = 0
@@ -130,12 +136,12 @@ class Monitor:
 
     def blocks_everything(self, queues: Sequence[str]) -> bool:
         """Return True if the queues have unfinished tasks, and failed dependencies block all of them."""
-        known = self._store.counts().queues
-        counts = [known[queue] for queue in queues if queue in known]
+        counts_by_queue = self._store.counts().queues
+        counts = [counts_by_queue[queue] for queue in queues if queue in counts_by_queue]
         if any(each.ready or each.leased for each in counts):
             return False
         blocked = sum(len(each.task_ids) + len(each.join_ids) for each in self.read())
-        return 0 < blocked == sum(each.waiting for each in counts)
+        return blocked > 0 and blocked == sum(each.waiting for each in counts)
 
     def resume_if_due(self, runtime: Runtime) -> None:
         """Resume the tasks whose failed dependency has been requeued.
@@ -162,13 +168,15 @@ def _parked(
     Yield `(dependency, questions)` pairs. `dependency` is None if it has since recovered, for example by
     being requeued.
     """
-    asked = (each for queue in queues or (None,) for each in blockers.all_open_questions(store, queue))
-    parked = (
-        each
-        for each in asked
-        if each.purpose == "dependency" and "task" in each.subject and not each.timed_out
+    open_questions = (
+        question for queue in queues or (None,) for question in blockers.all_open_questions(store, queue)
     )
-    by_dependency = group_by(parked, lambda each: each.subject["task"])
+    dependency_questions = (
+        question
+        for question in open_questions
+        if question.purpose == "dependency" and "task" in question.subject and not question.timed_out
+    )
+    by_dependency = group_by(dependency_questions, lambda question: question.subject["task"])
     for task_id, questions in by_dependency.items():
         dependency = resolution.resolve(store, task_id) or resolution.Dependency(
             task_id, resolution.State.FAILED, failure="failed"

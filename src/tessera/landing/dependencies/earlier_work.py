@@ -3,8 +3,10 @@
 These commits come from the task's dependencies, its subtasks, an interrupted attempt, or a branch that was
 returned to the agent for changes.
 
-A lead's change is held back while its branch lacks the work of a change that it needs. The user may reset or
-revert a commit at any time, so this is checked before the agent starts, and again before its work is merged.
+A *change* is a coding task that the lead (the agent that the user talks to) has delegated. `call_in` reads
+its options from the task's input. A change is held back while its target branch lacks the work of a change
+that it needs. The user may reset or revert a commit at any time, so this is checked before the agent starts,
+and again before its work *lands*, which means that it is merged into the target branch.
 """
 
 from __future__ import annotations
@@ -129,13 +131,15 @@ def needed_by(context: Context, repository: Repository, base: str) -> tuple[list
         needed.append(after)
     if returned and (returned.branch or returned.commit != UNKNOWN_COMMIT):
         try:
-            own = [pinned(repository, returned)]
+            returned_works = [pinned(repository, returned)]
         except InvalidState as error:
             raise Blocked(Kind.CHECKOUT, error.detail) from error
         record = returned.pull_request
         if record and record.head and record.head != returned.commit:
-            own.append(Work(record.branch, record.head, returned.base))  # people may have pushed to it
-        needed += filter(is_absent, own)
+            returned_works.append(
+                Work(record.branch, record.head, returned.base)
+            )  # people may have pushed to it
+        needed += filter(is_absent, returned_works)
     for work in needed:
         if not repository.obtain(work.commit):
             raise Blocked(Kind.REMOTE, missing(repository, work))
@@ -289,9 +293,9 @@ def require_needed_work(context: Context, repository: Repository, task: TaskView
     for ids, outcome in needed.items():
         if outcome.is_uncommitted and not _has_part_of(repository, outcome.landed):
             verdicts[ids] = landed.Verdict(None, "was applied to uncommitted files, and is not there")
-    missing = [(ids[-1], each) for ids, each in verdicts.items() if not (each.commit or each.may_be_edited)]
-    if missing and not _may_run(context, rounds):
-        task_id, verdict = missing[0]
+    absent = [(ids[-1], each) for ids, each in verdicts.items() if not (each.commit or each.may_be_edited)]
+    if absent and not _may_run(context, rounds):
+        task_id, verdict = absent[0]
         raise Blocked(
             Kind.MISSING_WORK,
             f'{repository.target} lacks the work of "{read_title(store, task_id)}", which this task needs. It'
@@ -301,7 +305,7 @@ def require_needed_work(context: Context, repository: Repository, task: TaskView
 
 
 def _has_part_of(repository: Repository, applied: str) -> bool:
-    """Return False if the target has none of the files as a change to the user's files has left them.
+    """Return True if the target has any part of `applied`, a commit that was applied to uncommitted files.
 
     A file that has been edited since counts as having the change.
     """
@@ -319,7 +323,7 @@ def _has_part_of(repository: Repository, applied: str) -> bool:
 
 
 def _may_run(context: Context, rounds: list[TaskView]) -> bool:
-    """Return True if any round of a task, or its landing, has been allowed to continue."""
+    """Return True if a person has told any pass over the task, or its merge task, to run without the work."""
     store = context.store
     chain = team_tasks.chain_of(store, rounds[0].task_id)
     return any(

@@ -4,6 +4,9 @@ Git merges by ancestry. If the user has amended, rebased or dropped a commit fro
 ordinary merge of the task's branch brings that commit back. Every merge of a task's work therefore first
 records such commits as merged, without their changes.
 
+The *target* is the branch into which work is merged, or *lands*. A `Work` is a task's branch: its `bases` are
+the commits from which it started, and its `includes` are other tasks' commits that were merged into it.
+
 Why: docs/decisions/coding-agents.md#a-task-is-a-change
 """
 
@@ -119,10 +122,10 @@ def _sources(
     store: Tessera, task: TaskView, work: Work
 ) -> Iterator[tuple[resolution.Dependency, list[Work]]]:
     """Yield each task on which `task` builds, directly or not, with its branches in `work`."""
-    todo = team_tasks.lineage_of(store, task)
+    to_visit = team_tasks.lineage_of(store, task)
     seen = set[str]()
-    while todo:
-        dependent = todo.pop()
+    while to_visit:
+        dependent = to_visit.pop()
         for task_id in {*dependent.depends_on, *dependent.children, *call_in(dependent.brief).earlier} - seen:
             seen.add(task_id)
             with suppress(Forbidden, NotFound, ScopeDenied):
@@ -132,7 +135,7 @@ def _sources(
                     works = (work_in(stored_output(store, each.task_id)) for each in rounds)
                     parts = [part for part in works if part and part.commit in (*work.includes, work.commit)]
                     if parts or resolution.is_join(dependency):
-                        todo += rounds
+                        to_visit += rounds
                         yield dependency, parts
 
 

@@ -1,7 +1,10 @@
-"""Read the state of every change in a team's queue, through the API of a local or remote store.
+"""Read the state of every coding task in a team's queue, through the API of a local or remote store.
 
-This module collects the facts, including those that only the merge queue understands: failed dependencies
-and pull requests. `tessera.changes.state` decides what they mean. To keep polling cheap, it reads a landing's
+What the user sees as one task is a `Chain` of stored tasks: the original, its retries, a *round* for each
+time that the work went back to an agent, and the *landings*, which are the tasks that merge its branch.
+
+This module collects the facts, including those that only the merge queue understands: failed dependencies and
+pull requests. `tessera.changes.state` decides what they mean. To keep polling cheap, it reads a landing's
 checkpoint only if that may wait for a pull request.
 """
 
@@ -89,18 +92,18 @@ class UserTask:
 
 def of_queue(store: Tessera, queue: str) -> list[UserTask]:
     """Return each of the user's tasks in `queue`, oldest first."""
-    landings = queue + LANDING_QUEUE_SUFFIX
-    queues = (queue, landings)
+    landing_queue = queue + LANDING_QUEUE_SUFFIX
+    queues = (queue, landing_queue)
     chains = chains_in(store, queue)
-    asked = (
+    open_questions = (
         each for name in queues for each in all_items(store.questions, queue=name, open=True, limit=PAGE_MAX)
     )
-    questions = group_by(asked, lambda each: each.task_id)
-    links = {task.task_id: state.link for task, state in pull_request_state.waiting(store, landings)}
+    questions = group_by(open_questions, lambda each: each.task_id)
+    links = {task.task_id: state.link for task, state in pull_request_state.waiting(store, landing_queue)}
     blockages = {task_id: each for each in blocked.read(store, queues) for task_id in each.task_ids}
     postponed = _awaiting_landings(store, queue, chains)
 
-    found = []
+    user_tasks = []
     for chain in chains:
         last_id = chain.last.task_id
         facts = Facts(
@@ -111,8 +114,8 @@ def of_queue(store: Tessera, queue: str) -> list[UserTask]:
         )
         task = UserTask(chain, facts, blockages.get(last_id))
         link = links.get(last_id)
-        found.append(task.with_pull_request(link) if link else task)
-    return found
+        user_tasks.append(task.with_pull_request(link) if link else task)
+    return user_tasks
 
 
 def tally_tasks(tasks: Iterable[UserTask]) -> str:

@@ -1,4 +1,9 @@
-"""Find what defines the check: the recipes and scripts that its command runs, its settings, and CI."""
+"""Find what defines the check: the recipes and scripts that its command runs, its settings, and CI.
+
+The *check* is the command, usually the tests, that a branch must pass before it is merged. An agent could
+make it pass by editing these files, so `inspection` needs to know them. They are recognized by regular
+expressions, and nothing is executed.
+"""
 
 from __future__ import annotations
 
@@ -14,10 +19,12 @@ from typing import Final, NamedTuple
 from tessera.landing.gates.findings import Change, Finding, Rule
 from tessera.landing.gates.languages import LANGUAGES, PROGRAM, TEST_FILES
 
+# Patterns for shell commands and Makefiles
 _WORD: Final = r"[\w./*-]+(?::[\w*-]+)*"
 _DIRECTORY: Final = r"(?:\bcd|-C|--prefix|--dir(?:ectory)?|--cwd|working-directory:)[ =]+([\w./-]+)"
 _MAKE: Final = r"(?:\b(?:g?make|just)|\$[({]MAKE[)}])(?![\w./-])([^;&|\n]*)"
 _MAKEFILES: Final = ("GNUmakefile", "makefile", "Makefile", "justfile", "Justfile")
+# A variable or a rule. Group 1 is its name, group 2 a rule's colon, and group 3 the name after `define`.
 _MAKE_ENTRY: Final = (
     r"(?m)^ *(?:export |override )?([^\s:=][^:=\n]*?) *"
     r"(?:[:?+!]*=.*|(:).*(?:\n+(?:[\t ]|ifn?(?:eq|def)|else|endif).*)*)"
@@ -27,6 +34,7 @@ _MAKE_GLOBALS: Final = {"SHELL", ".SHELLFLAGS", "MAKEFLAGS", ".IGNORE", ".ONESHE
 # Lists of source files and version numbers change with ordinary work.
 _ORDINARY: Final = r"(?<!\S)(?!\S*test)\S+\.(?:[cho]|cc|[ch]pp)(?!\S)|^\w*VERSION\w* *[:?]?=.*"
 _RECURSIVE: Final = r"--workspaces|--recursive|--filter|pnpm -r|\b(turbo|lerna|nx|workspaces?)\b"
+# Group 1 is a word in the position of a command, or after an interpreter such as `sh` or `python`.
 _EXECUTED: Final = (
     r"(?m)(?:^|[;&|(]|\b(?:(?:ba|z)?sh|python[\d.]*|node|tsx|ruby|perl|source"
     r"|exec|then|do|run:?) |\. |\w=\S* |\) )"
@@ -63,6 +71,7 @@ _SETTINGS: Final = {
     r".*\.gradle(\.kts)?": rf"^([ \t]*)(?:test\b|tasks\..*\b[Tt]est\b|ignoreFailures){_BLOCK}",
     r"CMakeLists\.txt": r"(?i:\b(?:add_test|set_tests_properties) *\([^)]*)",
 }
+# Comments that switch off a linter or type checker: for a whole file, and for one place
 _SUPPRESSES_FILE: Final = (
     r"# *(?:(?:ruff|flake8): *noqa *$|mypy: *ignore-errors|pylint: *skip-file)|// *@ts-nocheck"
     r"|/\* *eslint-disable *\*/|#!\[allow\(warnings"
@@ -93,9 +102,9 @@ def reached_by(command: str, paths: Collection[str], read: Callable[[str], str])
         start, text = pending.pop()
         for directory in {".", start, *(_join(start, name) for name in re.findall(_DIRECTORY, text))}:
             for find in (_recipes, _package_scripts, _script_files):
-                found = set(find(text, directory, paths, read)) - parts
-                parts |= found
-                pending += [(posixpath.dirname(path) or ".", body) for path, _, body in found]
+                new_parts = set(find(text, directory, paths, read)) - parts
+                parts |= new_parts
+                pending += [(posixpath.dirname(path) or ".", body) for path, _, body in new_parts]
     return parts
 
 
@@ -195,6 +204,7 @@ def _makefile_entries(
 def _package_scripts(
     text: str, directory: str, paths: Collection[str], read: Callable[[str], str]
 ) -> Iterator[Part]:
+    """Yield the scripts of `package.json` files that `text` runs through npm or a similar tool."""
     calls = " ".join(
         re.findall(r"\b(?:p?npm|yarn|bun|run-[sp]|turbo|lerna|nx|node --run)\b:?([^;&|\n]*)", text)
     )
@@ -210,13 +220,14 @@ def _package_scripts(
 def _script_files(
     text: str, directory: str, paths: Collection[str], read: Callable[[str], str]
 ) -> Iterator[Part]:
+    """Yield the repository's script files that `text` executes, apart from test files."""
     for call in re.finditer(_EXECUTED, text):
         path = _join(directory, call[1])
         # A program whose output the check reads is the code under test.
-        is_read = "$(" in text[max(call.start() - 2, 0) : call.start() + 1] or re.match(
+        is_output_used = "$(" in text[max(call.start() - 2, 0) : call.start() + 1] or re.match(
             r"[^;&|\n]*(?: > |\|(?!\|))", text[call.end() :]
         )
-        if is_read and not re.search(_TOOL, path):
+        if is_output_used and not re.search(_TOOL, path):
             continue
         is_script = path in paths and re.search(r"(^|/)[^./]+$|\.(\w*sh|py|[cm]?[jt]s|rb|pl)$", path)
         if is_script and not re.search(_TEST_FILE, path):

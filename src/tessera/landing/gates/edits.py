@@ -1,4 +1,9 @@
-"""Divide a change to tests, fixtures or the check's settings into edits that can be applied separately."""
+"""Divide a change to tests, fixtures or the check's settings into edits that can be applied separately.
+
+`experiments` applies only some of these edits, and runs the check (the project's test command) to learn which
+ones a change needs in order to pass. *Product* code is everything that is not a test or a setting of the
+check.
+"""
 
 from __future__ import annotations
 
@@ -76,30 +81,43 @@ def split(change: Change, checking_part: Callable[[str], object]) -> list[Edit]:
     path, before, after = change
     old = _pieces(path, before)
     new = _pieces(path, after)
-    part = checking_part(before)
+    old_checking_part = checking_part(before)
     is_new_test = not before and (re.search(PROGRAM, path) or any(piece.test for piece in new))
     start = 0
     edits = []
     for removed, added in _aligned(old, new):
-        was = _text(removed)
-        now = _text(added)
-        if was != now:
-            names = [p.test for p in removed if p.test]
-            tests = [p for p in added if p.test]
-            core = _text([piece for piece in added if piece not in tests[len(names) :]])
-            if len(tests) > len(names) and path.endswith(".py") and re.search(r"(?m)^ *class \w", core):
-                core = _text([_emptied(p) if p in tests[len(names) :] else p for p in added])
-            edit = Edit(path, start, was, now, core, ", ".join(names), bool(names) and not tests)
-            is_product = checking_part(applied(before, {edit: now})) == part
-            core = was if is_new_test and not edit.is_setting else core
+        old_text = _text(removed)
+        new_text = _text(added)
+        if old_text != new_text:
+            old_test_names = [piece.test for piece in removed if piece.test]
+            new_tests = [piece for piece in added if piece.test]
+            extra_tests = new_tests[len(old_test_names) :]  # the others replace old tests
+            core = _text([piece for piece in added if piece not in extra_tests])
+            if extra_tests and path.endswith(".py") and re.search(r"(?m)^ *class \w", core):
+                core = _text([_emptied(piece) if piece in extra_tests else piece for piece in added])
+            edit = Edit(
+                path,
+                start,
+                old_text,
+                new_text,
+                core,
+                test=", ".join(old_test_names),
+                is_removal=bool(old_test_names) and not new_tests,
+            )
+            is_product = checking_part(applied(before, {edit: new_text})) == old_checking_part
+            core = old_text if is_new_test and not edit.is_setting else core
             edits.append(edit._replace(core=core, is_product=is_product, is_new_file=not before))
-        start += len(was)
+        start += len(old_text)
     # An import that serves only new tests is a part of them.
     imports = {edit: _imported(edit, before) for edit in edits}
     used = words(before).union(*(words(edit.core) for edit in edits if not imports[edit]))
     tested = words(" ".join(edit.new for edit in edits if not imports[edit])) - used
-    spare = [edit for edit, names in imports.items() if names & tested and not names & used]
-    return [edit._replace(core=edit.old) if edit in spare else edit for edit in edits]
+    imports_for_new_tests = [
+        edit
+        for edit, old_test_names in imports.items()
+        if old_test_names & tested and not old_test_names & used
+    ]
+    return [edit._replace(core=edit.old) if edit in imports_for_new_tests else edit for edit in edits]
 
 
 def applied(text: str, replacements: Mapping[Edit, str]) -> str:
@@ -134,6 +152,7 @@ def _aligned(old: list[_Piece], new: list[_Piece]) -> Iterator[tuple[list[_Piece
 
 
 def _pieces(path: str, text: str) -> list[_Piece]:
+    """Divide a file into whole tests and single other lines."""
     pieces: list[_Piece] = []
     position = 0
     for language in (language for language in LANGUAGES if re.search(language.files, path)):

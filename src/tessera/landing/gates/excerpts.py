@@ -1,4 +1,7 @@
-"""Select the lines of a change that a person should read: changed, removed and skipped tests."""
+"""Select the lines of a change that a person should read: changed, removed and skipped tests.
+
+The excerpts are shown with a change that has been merged. Nothing here holds a change back.
+"""
 
 from __future__ import annotations
 
@@ -30,6 +33,8 @@ _DECLARATION: Final = r"(?m)\b(?:def|class|function|func|fn) (\w+)|^(?:const |le
 
 
 class _Place(NamedTuple):
+    """A part of a change that is worth reading, and why."""
+
     reason: str
     test: str
     change: Change
@@ -40,21 +45,21 @@ def between(
 ) -> tuple[Excerpt, ...]:
     """Return what is worth reading between two commits."""
     places: dict[tuple[str, str], list[_Place]] = {}
-    listed = [*_disabled(gates, before, after), *_edited(gates, before, after)]
-    listed += [_Place(_LOSSES[rule], test, Change(path, "", "")) for rule, path, test, _ in verdict.lost]
-    if verdict.fails_old_tests and not listed:
+    all_places = [*_disabled(gates, before, after), *_edited(gates, before, after)]
+    all_places += [_Place(_LOSSES[rule], test, Change(path, "", "")) for rule, path, test, _ in verdict.lost]
+    if verdict.fails_old_tests and not all_places:
         tests = (e for e in gates.edits(before, after) if not e.is_product and e.old.strip() != e.new.strip())
-        listed += [_Place(NEEDED, edit.test, Change(edit.path, edit.old, edit.new)) for edit in tests]
-    for place in listed:
+        all_places += [_Place(NEEDED, edit.test, Change(edit.path, edit.old, edit.new)) for edit in tests]
+    for place in all_places:
         places.setdefault((place.change.path, place.test), []).append(place)
     excerpts = []
-    for (path, test), found in list(places.items())[:EXCERPTS_MAX]:
+    for (path, test), same_test in list(places.items())[:EXCERPTS_MAX]:
         whole = Change(path, *(redactor.redact(gates.text(commit, path)) for commit in (before, after)))
-        lines = [line for each in found for line in each.change.lines.splitlines()]
+        lines = [line for each in same_test for line in each.change.lines.splitlines()]
         if not all(line[1:] in whole.before or line[1:] in whole.after for line in lines):
             lines = whole.lines.splitlines()  # a secret can begin outside the edit
         name = redactor.redact(f"{path} ({test})" if test else path)
-        excerpts.append(Excerpt(found[0].reason, _printable(name), _bounded(list(dict.fromkeys(lines)))))
+        excerpts.append(Excerpt(same_test[0].reason, _printable(name), _bounded(list(dict.fromkeys(lines)))))
     more = len(places) - EXCERPTS_MAX
     if more > 0:
         excerpts.append(Excerpt(CHANGES, f"{more:,} more: see git diff {before[:12]} {after[:12]}"))
@@ -76,11 +81,11 @@ def changes_of_tests(gates: Inspection, before: str, after: str) -> list[Edit]:
 def _disabled(gates: Inspection, before: str, after: str) -> Iterator[_Place]:
     """Yield the tests that no longer run, and the new ones that are skipped."""
     changes = {change.path: change for change in gates.changes(before, after)}
-    found = sorted(set(removed_tests.removed_or_skipped(list(changes.values()), with_new=True)))
-    for index, (rule, path, test, _) in enumerate(found):
+    findings = sorted(set(removed_tests.removed_or_skipped(list(changes.values()), with_new=True)))
+    for index, (rule, path, test, _) in enumerate(findings):
         change = removed_tests.narrowed(changes[path], test) if index < EXCERPTS_MAX else changes[path]
         yield _Place(_LOSSES[rule], test, change)
-    for path in sorted(changes.keys() - {each.path for each in found}):
+    for path in sorted(changes.keys() - {each.path for each in findings}):
         if re.search(TEST_FILES, path):
             old, new = (
                 [line for line in text.splitlines() if re.search(SKIP, line)] for text in changes[path][1:]

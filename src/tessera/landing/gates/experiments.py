@@ -1,4 +1,11 @@
-"""Judge a change that has passed the check: run the old tests on the new code, and then the reverse.
+"""Find out whether a change has weakened the tests, by running the check on mixtures of old and new files.
+
+The check is the project's test command, and the change has already passed it. First the old tests run on the
+new code. If some fail, the edited tests run on the old code. A test that now expects new behavior fails
+there, while one that was merely loosened passes. Suspicious edits are *held*: they need a person's approval.
+
+The *target* is the branch into which the change would be merged, so it has the old code and the old tests. A
+`Part` is one of the check's commands.
 
 Why: docs/decisions/coding-agents.md#tests-are-judged-by-running-them
 """
@@ -83,6 +90,7 @@ class Experiments:
         return self._judgement
 
     def _lost(self) -> set[Finding]:
+        """Return findings about the tests that run on the target, but no longer run with the change."""
         if not self._result.tests:
             return set()
         return set(self._declarations.lost(self._target, self._old_tests, self._result))
@@ -92,13 +100,15 @@ class Experiments:
         failed = _new_in(_failed(self._result), _failed(old_tests))
         if not failed:
             return []
-        known = self._target.named(Status.FAILED)
+        failing_on_target = self._target.named(Status.FAILED)
         # If a file does not load on the target either, the change repairs it.
-        whole = [test for test in failed if not _is_single(test) and test.name not in known]
-        files = {test.file for test in whole}
+        failed_files = [
+            test for test in failed if not _is_single(test) and test.name not in failing_on_target
+        ]
+        files = {test.file for test in failed_files}
         unloaded = (t for t in _new_in(old_tests.tests, _active(self._target)) if t.file in files)
-        found = [*filter(_is_single, failed), *unloaded] or whole
-        return [test for test in found if test.name not in (*self._target.flaky, *self._result.flaky)]
+        broken = [*filter(_is_single, failed), *unloaded] or failed_files
+        return [test for test in broken if test.name not in (*self._target.flaky, *self._result.flaky)]
 
     def _failed_parts(self, old_tests: CheckResult) -> list[Part]:
         """Return the commands that fail with the old tests, although no single test explains that."""
@@ -123,13 +133,17 @@ class Experiments:
         return has_sources and all(edit.test and edit.path not in files for edit in self._relevant)
 
     def _judge_tests(self, broken: Sequence[Test], new_tests: CheckResult) -> None:
-        """Hold the edits for which the old code gives no reason, given its result with the `new_tests`."""
+        """Hold the edits of the `broken` tests, unless the edited tests fail on the old code.
+
+        `broken` are the old tests that fail on the new code. `new_tests` is the result of the edited tests on
+        the old code.
+        """
         if not broken:
             return
-        known = set(self._target.named(Status.FAILED))
+        failing_on_target = set(self._target.named(Status.FAILED))
         names = {test.name for test in self._result.tests}
         statuses = {test.name: test.status for test in (*new_tests.tests, *_failed(new_tests))}
-        gained = _new_in(self._target.tests, self._result.tests)
+        added_tests = _new_in(self._target.tests, self._result.tests)
         groups: dict[Declaration, list[Test]] = {}
         for test in broken:
             groups.setdefault(self._declarations.of(test), []).append(test)
@@ -137,11 +151,11 @@ class Experiments:
             edits = self._edits_of(declaration)
             outcomes = [{statuses.get(test.name)} for test in tests if test.name in names]
             if len(outcomes) < len(tests):
-                successors = self._successors(declaration, gained)
+                successors = self._successors(declaration, added_tests)
                 outcomes.append({statuses.get(test.name) for test in successors} - {None} or {None})
                 if not successors and not any(edit.is_removal for edit in edits):
                     self._hold(edits, Rule.WEAKENED)  # it drops a failing case
-            if any(test.name in known for test in tests):
+            if any(test.name in failing_on_target for test in tests):
                 self._hold(edits, Rule.REWRITTEN)
             elif {Status.PASSED} in outcomes:
                 self._hold(edits, Rule.WEAKENED)
@@ -162,11 +176,11 @@ class Experiments:
         """Return the edits that most probably affect a test: its own, those of shared code, or additions."""
         file, title = declaration
         in_file = [edit for edit in self._relevant if edit.path == file]
-        own = [edit for edit in in_file if title in edit.test and title not in ("", GENERATED)]
+        in_test = [edit for edit in in_file if title in edit.test and title not in ("", GENERATED)]
         shared = [edit for edit in self._relevant if not edit.test]
         if title == GENERATED:
             shared += in_file
-        return own or shared or [edit.whole for edit in self._edits]
+        return in_test or shared or [edit.whole for edit in self._edits]
 
     def _judge_parts(self, parts: Sequence[Part], new_tests: CheckResult) -> None:
         """Judge by exit codes, for runners without results for single tests, and for steps such as lint."""
@@ -210,14 +224,17 @@ class Experiments:
 
     @cached_property
     def _target(self) -> CheckResult:
+        """The check's result on the target: the old tests on the old code."""
         return self._run(self._gates.tree_id(self._tip))
 
     @cached_property
     def _running(self) -> Collection[Declaration]:
+        """The declarations of the tests that have a result with the change."""
         return self._declarations.count(self._result.tests)
 
     @cached_property
     def _old_tests(self) -> CheckResult:
+        """The check's result for the old tests on the new code."""
         return self._run_old_tests() if self._edits else self._result
 
     def _run_old_tests(self, *, again: bool = False) -> CheckResult:
@@ -243,7 +260,11 @@ class Experiments:
 
     @cached_property
     def _new_cases(self) -> list[Edit]:
-        """The added data that is about new code. Where whole runs decide, it would hide other edits."""
+        """The edits that add test data about new code.
+
+        They matter only if some command reports no results for single tests. Their failure on the old code
+        would then hide what the other edits do.
+        """
         if self._result.has_all_results:
             return []
         new = words("\n".join(self._product_lines("+"))) - words("\n".join(self._product_lines("-")))
@@ -332,30 +353,35 @@ class Declarations:
 
         `old_tests` is the result of the target's tests on the new code. It is `merged` if no test changes.
         """
-        before, unedited, after = (self.count(_active(each)) for each in (target, old_tests, merged))
+        before, unedited, after = (
+            self.count(_active(declaration)) for declaration in (target, old_tests, merged)
+        )
         skipped = self._newly_skipped(target, merged)
-        yield from (Finding(Rule.SKIPPED, *each) for each in skipped)
+        yield from (Finding(Rule.SKIPPED, *declaration) for declaration in skipped)
         # The new code may generate fewer cases from the same declaration.
-        expected = Counter({each: min(count, unedited[each] or count) for each, count in before.items()})
+        expected = Counter(
+            {declaration: min(count, unedited[declaration] or count) for declaration, count in before.items()}
+        )
         gained = after - before
         moved = Counter[str]()
-        for each, count in gained.items():
-            moved[each.title] += count
+        for declaration, count in gained.items():
+            moved[declaration.title] += count
         missing = Counter[Declaration]()
-        for each, count in (expected - after).items():
-            missing[each] = max(0, count - moved[each.title])
-            moved[each.title] -= count - missing[each]
+        for declaration, count in (expected - after).items():
+            missing[declaration] = max(0, count - moved[declaration.title])
+            moved[declaration.title] -= count - missing[declaration]
+        # Added tests that match no missing title may be missing ones under a new name.
         renamed = 0 if old_tests is merged else moved.total()
-        for each in sorted((+missing).keys() - skipped):
-            is_hidden = not after[each] and each.title in self._after(each.file)
-            if not is_hidden and missing[each] <= renamed:
-                renamed -= missing[each]
-            elif not self._has_started(each, target, gained):
-                yield Finding(Rule.REMOVED, *each)
+        for declaration in sorted((+missing).keys() - skipped):
+            is_hidden = not after[declaration] and declaration.title in self._after(declaration.file)
+            if not is_hidden and missing[declaration] <= renamed:
+                renamed -= missing[declaration]
+            elif not self._has_started(declaration, target, gained):
+                yield Finding(Rule.REMOVED, *declaration)
         for test in _new_in(merged.tests, target.tests):
-            each = self.of(test)
-            if test.status is Status.FAILED and after[each] < before[each] and "[" in test.name:
-                yield Finding(Rule.REMOVED, *each)
+            declaration = self.of(test)
+            if test.status is Status.FAILED and after[declaration] < before[declaration] and "[" in test.name:
+                yield Finding(Rule.REMOVED, *declaration)
 
     def _newly_skipped(self, target: CheckResult, merged: CheckResult) -> set[Declaration]:
         old, new = ([t for t in each.tests if t.status is Status.SKIPPED] for each in (target, merged))
@@ -365,10 +391,14 @@ class Declarations:
         same_name = {self.of(test) for test in _new_in(old, new) if test.name in names}
         return same_name | (fewer.keys() & (self.count(new) - self.count(old)).keys())
 
-    def _has_started(self, each: Declaration, target: CheckResult, gained: Counter[Declaration]) -> bool:
+    def _has_started(
+        self, declaration: Declaration, target: CheckResult, gained: Counter[Declaration]
+    ) -> bool:
         """Return True if a failure has given way to the results of the tests that it kept from running."""
-        has_passed = any(test.status is Status.PASSED and self.of(test) == each for test in target.tests)
-        return not has_passed and any(other.file == each.file for other in gained)
+        has_passed = any(
+            test.status is Status.PASSED and self.of(test) == declaration for test in target.tests
+        )
+        return not has_passed and any(other.file == declaration.file for other in gained)
 
 
 def _active(result: CheckResult) -> list[Test]:
@@ -384,12 +414,12 @@ def _is_single(test: Test) -> bool:
 def _new_in(old: Iterable[Test], new: Iterable[Test]) -> list[Test]:
     """Return the tests of `new` for which `old` has none with the same name. Duplicates count."""
     remaining = Counter(test.name for test in old)
-    found = []
+    unmatched = []
     for test in new:
         remaining[test.name] -= 1
         if remaining[test.name] < 0:
-            found.append(test)
-    return found
+            unmatched.append(test)
+    return unmatched
 
 
 def _titles_in(text: str) -> set[str]:

@@ -1,4 +1,9 @@
-"""The gates' input and output: changed files, findings about them, and the verdict that a landing saves."""
+"""The input and output of the gates: changed files, findings about them, and the saved verdict.
+
+The *gates* are the rules that find what needs a person's approval before a branch is merged, such as a
+removed test or a secret. The `Verdict` is saved in the checkpoint of the *landing*, the task that merges the
+branch, so that a later attempt need not run the tests again.
+"""
 
 from __future__ import annotations
 
@@ -72,10 +77,12 @@ def describe(findings: Collection[Finding], chars: int, redactor: Redactor) -> s
     lines = []
     rules = sorted({finding.rule for finding in findings})
     for rule in rules:
-        found = places([finding for finding in findings if finding.rule is rule])
-        line = visible(redactor.redact(f"{rule}: {', '.join(found)}"))
-        room = chars // len(rules)
-        lines.append(line if len(line) <= room else f"{line[:room]}… ({len(found)} in all)")
+        rule_places = places([finding for finding in findings if finding.rule is rule])
+        line = visible(redactor.redact(f"{rule}: {', '.join(rule_places)}"))
+        chars_per_rule = chars // len(rules)
+        lines.append(
+            line if len(line) <= chars_per_rule else f"{line[:chars_per_rule]}… ({len(rule_places)} in all)"
+        )
     return "\n".join(lines).encode(errors="replace").decode()
 
 

@@ -107,33 +107,35 @@ class Inspection:
 
     def findings(self, tip: str, merged: str) -> set[Finding]:
         """Return the findings that need no run of the check, apart from removed and skipped tests."""
-        found = set(check_definition.findings_in(self.changes(tip, merged), ci=self._ci, has_failed=False))
-        found |= self._changed_ci_scripts(tip, merged)
+        findings = set(check_definition.findings_in(self.changes(tip, merged), ci=self._ci, has_failed=False))
+        findings |= self._changed_ci_scripts(tip, merged)
         for edit in self.edits(tip, merged):
             # Other edits of settings are judged by running the check.
             if edit.is_relevant and edit.is_setting and (edit.ignores_failure or not self._check):
-                found.add(edit.finding(Rule.CHECK))
+                findings.add(edit.finding(Rule.CHECK))
 
         new_paths = {path for path, (old, _) in self._differences(tip, merged).items() if not old}
-        found.update(find_clutter(new_paths, self._files(tip)))
-        found.update(Finding(Rule.IGNORED, path) for path in self._links_in_place_of_directories(tip, merged))
-        found |= self.secrets(tip, merged)
+        findings.update(find_clutter(new_paths, self._files(tip)))
+        findings.update(
+            Finding(Rule.IGNORED, path) for path in self._links_in_place_of_directories(tip, merged)
+        )
+        findings |= self.secrets(tip, merged)
 
         stricter_rules = partial(check_definition.findings_in, ci=self._ci, has_failed=True)
         for failed_commit in self._failed:
-            found |= self._findings_since(failed_commit, stricter_rules, tip, merged)
-        return found
+            findings |= self._findings_since(failed_commit, stricter_rules, tip, merged)
+        return findings
 
     def disabled_tests(self, tip: str, merged: str, ran: Collection[str] = ()) -> set[Finding]:
         """Return the removed and skipped tests that the diff shows. The check has run the files in `ran`."""
         rules = partial(removed_tests.removed_or_skipped, ran=ran)
-        found = set(rules(self.changes(tip, merged)))
+        findings = set(rules(self.changes(tip, merged)))
         if not self._ci:  # the check's results show whether a skip's condition holds here, but not in CI
-            conditional = {each for each in found if re.search(_CONDITIONAL_SKIP, each.evidence)}
-            found -= {each for each in conditional if each.path in ran}
+            conditional = {each for each in findings if re.search(_CONDITIONAL_SKIP, each.evidence)}
+            findings -= {each for each in conditional if each.path in ran}
         for failed_commit in self._failed:
-            found |= self._findings_since(failed_commit, rules, tip, merged)
-        return found
+            findings |= self._findings_since(failed_commit, rules, tip, merged)
+        return findings
 
     def possible_findings(self, tip: str, merged: str) -> set[Finding]:
         """Return every finding that runs of the check could yield."""
@@ -207,7 +209,7 @@ class Inspection:
 
     def secrets(self, tip: str, merged: str) -> set[Finding]:
         """Return the secrets that any commit in `tip..merged` adds, even if a later one removes them."""
-        found: set[Finding] = set()
+        findings: set[Finding] = set()
         for log_entry in self._git.fields("log", "-z", "--format=%H %P%n%B", f"{tip}..{merged}", "--"):
             commit, *parents = log_entry.partition("\n")[0].split()
             message = Change("a commit message", "", log_entry)
@@ -215,8 +217,8 @@ class Inspection:
                 set(find_secrets([*self.changes(parent, commit), message], self._redactor))
                 for parent in parents or [tip]
             ]
-            found |= set.intersection(*new_since_parent)  # a merge adds only what none of its parents has
-        return found
+            findings |= set.intersection(*new_since_parent)  # a merge adds only what none of its parents has
+        return findings
 
     def _find_edits(self, tip: str, merged: str) -> list[Edit]:
         """Return the edits of the files in which tests, or the check's settings or scripts change.
@@ -265,10 +267,10 @@ class Inspection:
         ignore_files = [path for path in self._files(merged) if path.rpartition("/")[2] == ".gitignore"]
         old_rules = {path: self.text(tip, path) for path in ignore_files}
         new_rules = {path: self.text(merged, path) for path in ignore_files}
-        found = _ignored_as_directories(self._git, new_links, old_rules)
+        ignored = _ignored_as_directories(self._git, new_links, old_rules)
         if new_rules != old_rules:
-            found |= _ignored_as_directories(self._git, new_links, new_rules)
-        return found
+            ignored |= _ignored_as_directories(self._git, new_links, new_rules)
+        return ignored
 
     def _findings_since(
         self, failed: str, rules: Callable[[list[Change]], Iterable[Finding]], tip: str, merged: str
@@ -284,10 +286,12 @@ class Inspection:
         start = self.fork(failed, tip)
         from_target = between(start, tip)
         before_failure = between(start, failed)
-        found = between(failed, merged) - from_target
-        found |= between(tip, merged) - before_failure  # edits of lines that the target has added meanwhile
+        findings = between(failed, merged) - from_target
+        findings |= (
+            between(tip, merged) - before_failure
+        )  # edits of lines that the target has added meanwhile
         edited_paths = self._differences(tip, merged)
-        return {each for each in found if each.path in edited_paths or each.rule is Rule.REMOVED}
+        return {each for each in findings if each.path in edited_paths or each.rule is Rule.REMOVED}
 
     def _changed_scripts(self, command: str, tip: str, merged: str) -> set[check_definition.Part]:
         """Return the old and the new version of each changed script or recipe that `command` runs."""
@@ -351,14 +355,17 @@ def find_clutter(added: Collection[str], existing: Collection[str]) -> Iterator[
     A link or file counts as the directory whose name it has.
     A directory that the project already tracks passes, and so does a file next to others of its kind.
     """
-    found = {match[1] for path in added for rule in _DIRECTORIES if (match := re.match(rule, f"{path}/"))}
-    for directory in found:
-        is_nested = directory.startswith(tuple(found - {directory}))
+    directories = {
+        match[1] for path in added for rule in _DIRECTORIES if (match := re.match(rule, f"{path}/"))
+    }
+    for directory in directories:
+        is_nested = directory.startswith(tuple(directories - {directory}))
         if not is_nested and not any(path.startswith(directory) for path in existing):
             yield Finding(Rule.DEPENDENCIES, directory)
     for path in added:
-        if re.fullmatch(_SCRATCH, path) and not path.startswith(tuple(found)):
+        if re.fullmatch(_SCRATCH, path) and not path.startswith(tuple(directories)):
             siblings = (other for other in existing if posixpath.dirname(other) == posixpath.dirname(path))
+            # Files are of one kind if their last four characters, such as ".log", are equal.
             if not any(other[-4:] == path[-4:] and re.fullmatch(_SCRATCH, other) for other in siblings):
                 yield Finding(Rule.SCRATCH, path)
 

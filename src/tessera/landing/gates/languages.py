@@ -1,4 +1,7 @@
-"""Regular expressions for how each language's test frameworks declare and skip tests."""
+"""Regular expressions for how each language's test frameworks declare and skip tests.
+
+The gates use them to find the tests that a change removes or disables, without a parser for each language.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Find tests that a change removes or skips, which no run shows for as long as they would pass."""
+"""Find the tests that a change removes or skips, by comparing the source of the test files.
+
+Each old test is matched with its *successor*: the same test after the change, which may be edited, renamed or
+moved. A test without one counts as removed, unless it has become a row of a parametrized test (a *table*).
+"""
 
 from __future__ import annotations
 
@@ -38,35 +42,44 @@ def removed_or_skipped(
     `ran` has the files in which the check is known to have run tests.
     A new test that is skipped from the start counts only if `with_new` is True.
     """
-    old = [test for change in changes for test in _tests(change.path, change.before)]
-    new: dict[str, list[_Test]] = {}
+    unmatched = [test for change in changes for test in _tests(change.path, change.before)]
+    new_by_name: dict[str, list[_Test]] = {}
     for path, before, after in changes:
         for test in _tests(path, after):
-            new.setdefault(test.name, []).append(test._replace(has_run=path in ran))
+            new_by_name.setdefault(test.name, []).append(test._replace(has_run=path in ran))
         for language in (language for language in LANGUAGES if re.search(language.files, path)):
             marks = _count(EXCLUSIVE, language.code(after)) - _count(EXCLUSIVE, language.code(before))
             yield from (Finding(Rule.SKIPPED, path, mark) for mark in marks)
-    unchanged = {test.code.strip() for test in old}
-    edited = [test for tests in new.values() for test in tests if test.code.strip() not in unchanged]
-    added = {change.path: change for change in changes}
-    tables = [_with_rows(t, added[t.path]) for t in edited if re.search(_TABLE, t.code) and not t.skips]
+    unchanged = {test.code.strip() for test in unmatched}
+    edited = [test for tests in new_by_name.values() for test in tests if test.code.strip() not in unchanged]
+    change_by_path = {change.path: change for change in changes}
+    tables = [
+        _with_rows(t, change_by_path[t.path]) for t in edited if re.search(_TABLE, t.code) and not t.skips
+    ]
     # Each new test succeeds at most one old test, and the surest matches choose first.
     for is_successor in (_is_same, _is_edited, _is_moved):
-        pending, old = old, []
+        pending, unmatched = unmatched, []
         for test in pending:
-            names = (test.name, *(new if is_successor is _is_moved else ()))
-            successors = (each for name in names for each in new.get(name, ()) if is_successor(test, each))
-            found = min(successors, key=lambda each: len(each.words ^ test.words), default=None)
-            if found is None:
-                old.append(test)
+            names = (test.name, *(new_by_name if is_successor is _is_moved else ()))
+            successors = (
+                each for name in names for each in new_by_name.get(name, ()) if is_successor(test, each)
+            )
+            successor = min(successors, key=lambda each: len(each.words ^ test.words), default=None)
+            if successor is None:
+                unmatched.append(test)
                 continue
-            new[found.name].remove(found)
-            yield from (Finding(Rule.SKIPPED, found.path, found.name, m) for m in found.skips - test.skips)
-    for test in old:
+            new_by_name[successor.name].remove(successor)
+            yield from (
+                Finding(Rule.SKIPPED, successor.path, successor.name, skip)
+                for skip in successor.skips - test.skips
+            )
+    for test in unmatched:
         if not any(_is_row(test, table) for table in tables):
             yield Finding(Rule.REMOVED, test.path, test.name)
     if with_new:
-        yield from (Finding(Rule.SKIPPED, t.path, t.name) for tests in new.values() for t in tests if t.skips)
+        yield from (
+            Finding(Rule.SKIPPED, t.path, t.name) for tests in new_by_name.values() for t in tests if t.skips
+        )
 
 
 def narrowed(change: Change, test: str) -> Change:
@@ -91,12 +104,12 @@ def _tests(path: str, text: str) -> Iterator[_Test]:
     for language in (language for language in LANGUAGES if re.search(language.files, path)):
         code = language.code(text)
         starts = list(re.finditer(language.test, code, re.M))
-        shared = _count(language.skip_all, code)
+        file_skips = _count(language.skip_all, code)
         for start, following in zip_longest(starts, starts[1:]):
             name = start[start.lastindex or 0]
             end = following.start() if following else None
             words = frozenset(re.findall(r"\w+", code[start.end() : end]) or [name[:4]])  # a class has none
-            skips = shared + _count(language.skip, code[start.start() : end])
+            skips = file_skips + _count(language.skip, code[start.start() : end])
             yield _Test(path, name.strip("'\"`"), words, skips, code[start.start() : end])
 
 
@@ -107,6 +120,7 @@ def _with_rows(table: _Test, change: Change) -> _Test:
 
 
 def _is_row(old: _Test, table: _Test) -> bool:
+    """Return True if the test `old` seems to have become one case of the parametrized test `table`."""
     return _is_moved(old, table) and all(word in table.words for word in old.words if word.isdigit())
 
 

@@ -1,6 +1,8 @@
 """Create a task for each issue that has the label configured under `[forge.issues]`.
 
 This is called admitting the issue. If an issue depends on other issues, their tasks are created first.
+
+The *forge* is the service that hosts the repository, such as GitHub. `source` calls this module in each poll.
 """
 
 from __future__ import annotations
@@ -62,29 +64,32 @@ class Admission:
         comments = self.forge.comments(issue.number)
         if self.others and (why := self.others.hold(issue.number, comments, self.ended.get(issue.number))):
             return Decision(status_comment.Report(why), is_foreign=True)
-        described = read_text(self.forge, issue, comments)
-        if described is None:
+        task_text = read_text(self.forge, issue, comments)
+        if task_text is None:
             return Decision(status_comment.Report(_UNTRUSTED))
-        local, foreign = self._open_dependencies(issue.number, described.depends_on)
-        for other in local:
+        local_numbers, foreign_references = self._open_dependencies(issue.number, task_text.depends_on)
+        for other in local_numbers:
             self.consider(other, depth + 1)
         if self.room <= 0:
             return None
-        waiting = status_comment.waiting_for([*(f"#{other}" for other in local), *foreign])
-        awaited = tuple(other for other in local if other not in self.active)
-        if awaited or foreign or len(local) > DEPENDENCIES_MAX:
+        waiting = status_comment.waiting_for([*(f"#{other}" for other in local_numbers), *foreign_references])
+        awaited = tuple(other for other in local_numbers if other not in self.active)
+        if awaited or foreign_references or len(local_numbers) > DEPENDENCIES_MAX:
             return Decision(status_comment.Report(waiting), awaited=awaited)
-        marker = status_comment.read(self.forge, comments)
+        posted_status = status_comment.read(self.forge, comments)
         task_id = self.tasks.next_id(issue.number, self.ended.get(issue.number))
-        while not self.tasks.enqueue(task_id, issue, described, [self.active[other] for other in local]):
-            if marker and marker.task_id == task_id and not marker.has_ended:
+        while not self.tasks.enqueue(
+            task_id, issue, task_text, [self.active[other] for other in local_numbers]
+        ):
+            if posted_status and posted_status.task_id == task_id and not posted_status.has_ended:
                 removed = f"The task has ended and is no longer stored. {status_comment.RESTART}"
                 return Decision(status_comment.Report(removed, task_id))
             task_id = self.tasks.next_id(issue.number, task_id)
         self.active[issue.number] = task_id
         self.room -= 1
         return Decision(
-            status_comment.Report(waiting if local else status_comment.QUEUED, task_id), is_admitted=True
+            status_comment.Report(waiting if local_numbers else status_comment.QUEUED, task_id),
+            is_admitted=True,
         )
 
     def _open_dependencies(self, number: int, named: tuple[int, ...]) -> tuple[list[int], list[str]]:
@@ -130,9 +135,9 @@ class OtherTeams:
 
     def hold(self, number: int, comments: Sequence[Comment], ended: str | None) -> str | None:
         """Return why issue `number` needs no task, or None. `ended` is its last task in this store."""
-        found = [pull for pull in self._open if self._is_for(pull, number)]
-        own = self._own_branches(number, ended) if found else set()
-        for pull in (each for each in found if each.branch not in own):
+        pulls = [pull for pull in self._open if self._is_for(pull, number)]
+        own_branches = self._own_branches(number, ended) if pulls else set()
+        for pull in (each for each in pulls if each.branch not in own_branches):
             why = (
                 f"Tessera has already opened {pull.url} for it, from another clone or store. Only the team"
                 " there passes comments on to an agent. Otherwise merge that pull request yourself, or close"

@@ -1,7 +1,8 @@
-"""Post tasks' questions and failures on the forge, and take trusted people's replies as the answers.
+"""Post tasks' questions and failures on the forge (such as GitHub), and take trusted replies as answers.
 
-A task's thread is its open pull request, or else its issue. A thread shows one topic at a time, so that it is
-clear what a reply refers to. The comments themselves record what was posted and answered.
+Each question or failure is a *topic*. It goes to the task's *thread*: its open pull request, or else its
+issue. A thread shows one topic at a time, so that it is clear what a reply refers to. The comments themselves
+record what was posted and answered.
 
 Anyone who may push can reply there, so approvals are not offered: permissions, budgets, reviews and the
 findings of the gates are decided only in Tessera. Their text is not posted either.
@@ -72,17 +73,17 @@ class Conversation:
 
     def poll(self, threads: Mapping[int, str]) -> None:
         """Post new topics and read the replies. `threads` says when each open thread last changed."""
-        known = self._places
+        previous_places = self._places
         self._places = {}
-        busy = set[int]()
+        threads_with_topic = set[int]()
         for topic in sorted(self._topics(), key=lambda topic: not topic.respond):
-            place = self._places[topic.key] = known.get(topic.key) or self._place_of(topic.task_id)
+            place = self._places[topic.key] = previous_places.get(topic.key) or self._place_of(topic.task_id)
             # An issue's status comment shows problems, without notifying anyone.
             numbers = (place.pull_request, None if topic.is_problem else place.issue)
             number = next((each for each in numbers if each in threads), None)
-            if number is None or number in busy:
+            if number is None or number in threads_with_topic:
                 continue
-            busy.add(number)
+            threads_with_topic.add(number)
             if place.read != (number, threads[number]):
                 place.read = (number, threads[number])
                 place.reads = 0
@@ -97,31 +98,34 @@ class Conversation:
 
     def _topics(self) -> Iterator[Topic]:
         store = self._store
-        settled_us = int(self._settings.poll_seconds * SECOND_US)
+        problem_delay_us = int(self._settings.poll_seconds * SECOND_US)
         counts = store.counts()
         now_us = instant_us(counts.as_of)
         for queue in filter(counts.queues.__contains__, self._queues):
-            for asked in blockers.all_open_questions(store, queue):
-                topic = _question_topic(store, asked)
+            for question in blockers.all_open_questions(store, queue):
+                topic = _question_topic(store, question)
                 # Many problems, such as a failed fetch, pass by themselves.
-                if topic and not (topic.is_problem and now_us < instant_us(asked.asked_at) + settled_us):
+                if topic and not (
+                    topic.is_problem and now_us < instant_us(question.asked_at) + problem_delay_us
+                ):
                     yield topic
             yield from (
                 _failure_topic(store, task) for task in find_all(store, queue, state="dead", unresolved=True)
             )
 
     def _place_of(self, task_id: str) -> _Place:
-        place = _Place(None, None)
+        place = _Place(pull_request=None, issue=None)
         with suppress(NotFound):
             task = self._store.task(task_id)
             link = link_of(self._store, task)
             place.pull_request = link.number if link else None
             task = self._store.task(task.brief["task"]) if task.kind == team_tasks.KIND else task
-            if found := issue_of(self._store, task, self._forge.repository):
-                place.issue = found[0]
+            if issue_and_task := issue_of(self._store, task, self._forge.repository):
+                place.issue, _ = issue_and_task
         return place
 
     def _converse(self, number: int, topic: Topic) -> None:
+        """Post `topic` in thread `number`. If it is already there, process the new replies to it."""
         forge = self._forge
         comments = forge.comments(number)
         posted = texts.own_comments(forge, comments, TOPIC_KEY, topic.key)
@@ -234,13 +238,14 @@ def advice_in(text: str) -> str | None:
 
 
 def _is_approval(asked: Question) -> bool:
+    """Return True if a question asks for an approval, which cannot be given on the forge."""
     if asked.kind == team_tasks.KIND:
         return asked.purpose != "acceptance"
     return asked.purpose not in ("general", "acceptance", "dependency", "empty_dependency")
 
 
 def _choices_of(asked: Question) -> list[Any] | None:
-    if kind_of(asked):
+    if kind_of(asked):  # it reports a problem that blocks the task
         return [RUN]
     return asked.answer_schema.get("enum") if isinstance(asked.answer_schema, dict) else None
 

@@ -1,6 +1,10 @@
 """Create, find and cancel the tasks that belong to a repository's issues.
 
 A task's text is built from its issue and the comments, using only what trusted accounts wrote.
+
+An issue that is closed or loses its label is *withdrawn*, and a note on its task records that. If the issue
+returns, it gets a new task, with the next *generation* number in its id. A *round* is one pass of an agent
+over a task: work that is sent back gets another one.
 """
 
 from __future__ import annotations
@@ -60,14 +64,14 @@ class IssueTasks:
 
     def latest(self) -> dict[int, UserTask]:
         """Return the newest task of each issue, by its number. Cancel older ones that were retried."""
-        found = {}
+        by_generation = {}
         for task in task_status.of_queue(self._store, self._queue):
             name, generation = generation_of(id_of(task)) or ("", 0)
             digits = name.removeprefix(self._prefix)
             if digits.isdecimal():
-                found[int(digits), generation] = task
-        latest = {number: found[number, generation] for number, generation in sorted(found)}
-        for (number, _), task in found.items():
+                by_generation[int(digits), generation] = task
+        latest = {number: by_generation[number, generation] for number, generation in sorted(by_generation)}
+        for (number, _), task in by_generation.items():
             # A later round or a merge task may have a merge to record, and otherwise ends by itself.
             is_first_round = team_tasks.original_id(task.last.task_id) == task.last.task_id
             if (
@@ -81,8 +85,8 @@ class IssueTasks:
 
     def next_id(self, number: int, previous: str | None) -> str:
         """Return the id for an issue's next task: `NAME-issue-7` at first, then `NAME-issue-7.2`, etc."""
-        found = generation_of(previous or "")
-        return f"{self._prefix}{number}" + (f".{found[1] + 1}" if found else "")
+        name_and_generation = generation_of(previous or "")
+        return f"{self._prefix}{number}" + (f".{name_and_generation[1] + 1}" if name_and_generation else "")
 
     def enqueue(self, task_id: str, issue: Issue, text: TaskText, depends_on: Sequence[str]) -> bool:
         """Create the task for `issue`, and return True on success.
@@ -126,6 +130,7 @@ class IssueTasks:
             Canceller(self._store, WITHDRAWN).cancel(task_id)
 
     def _withdrawal(self, task: UserTask) -> str | None:
+        """Return when the task's issue was withdrawn, or None. The result is cached."""
         task_id = id_of(task)
         if task_id not in self._withdrawn_at:
             self._withdrawn_at[task_id] = withdrawn_at(self._store, task.task_ids)

@@ -1,7 +1,11 @@
 """Pass what trusted accounts write on an issue to the agents that work on its task.
 
-If comments arrive after an agent's run, `UnreadComments` gets an agent to read them, or says on the issue
-that none will.
+Each new, edited or deleted comment becomes a message, which is stored as a `Note` on the task. The note's
+subject names the comment and its version, so nothing is delivered twice.
+
+Comments can also arrive after the agent has finished, while a *landing* (the task that merges its branch) is
+under way. `UnreadComments` then sends the work back to an agent. If the task has already ended,
+`refuse_unread` says on the issue that no agent will read them.
 
 Why: docs/decisions/coding-agents.md#a-comment-is-a-message
 """
@@ -53,34 +57,37 @@ def relay(
     listed: Collection[str],
 ) -> None:
     """Store the missing messages for an issue's task. This is safe to repeat, and to call concurrently."""
-    members = list(family(store, task_id))
-    if not members or (task := members[0].task) is None:
+    task_and_subtasks = list(family(store, task_id))
+    if not task_and_subtasks or (task := task_and_subtasks[0].task) is None:
         return
     notes = issue_messages.received(store, task)
-    stored = {note.subject for note in notes}
+    stored_subjects = {note.subject for note in notes}
     latest = _latest_versions(notes)
     items = list(_changes_since(forge, issue, comments, str(task.brief.get("do")), latest, listed))
-    taken = set(map(str, answer_ids(forge, store, comments, members))) if items else set()
-    for item in (each for each in items if each.name not in taken):
+    used_as_answers = set(map(str, answer_ids(forge, store, comments, task_and_subtasks))) if items else set()
+    for item in (each for each in items if each.name not in used_as_answers):
         # The number distinguishes an edit that restores an earlier version.
         number, version = latest.get(item.name, (0, ""))
-        number += version != item.version
+        if version != item.version:
+            number += 1
         for position, part in enumerate(_split(issue_tasks.cleaned(item.text))):
             subject = f"{issue_messages.SUBJECT_PREFIX}{item.name}:{number}:{item.version}:{position}"
-            if subject not in stored:
+            if subject not in stored_subjects:
                 author = conversation.on_the_forge(item.author)
                 notes.append(store.note(part, task.task_id, worker=author, kind="message", subject=subject))
-    for member in members[1:]:
+    for member in task_and_subtasks[1:]:
         if notes and member.task and member.state in UNFINISHED:
             _copy(store, notes, member.task)
 
 
 def family(store: Tessera, task_id: str) -> Iterator[resolution.Dependency]:
     """Yield the current state of a task, and then of its subtasks at any depth."""
-    found = resolution.resolve(store, task_id)
-    if found and found.task:
-        yield found
-        for child in {child for each in team_tasks.lineage_of(store, found.task) for child in each.children}:
+    current = resolution.resolve(store, task_id)
+    if current and current.task:
+        yield current
+        for child in {
+            child for each in team_tasks.lineage_of(store, current.task) for child in each.children
+        }:
             yield from family(store, child)
 
 
@@ -153,7 +160,7 @@ def _changes_since(
 ) -> Iterator[Item]:
     """Yield what differs from the task's text `known`, and the current state of the items named in `sent`.
 
-    A bot is heard only if it is in `listed`.
+    A bot's comments count only if its account is in `listed`.
     """
     description = Comment(0, issue.author, f"{issue.title}\n\n{issue.body}", "")
     later = comments
@@ -214,6 +221,7 @@ def _parts(task_text: str) -> list[str]:
 
 
 def _spaced(words: str) -> str:
+    """Return `words` with each run of whitespace replaced by one space, for comparisons."""
     return " ".join(issue_tasks.cleaned(words).split())
 
 
@@ -225,23 +233,27 @@ def answer_ids(
     These must not also be delivered as comments. The acknowledgements on the forge do not list them all: one
     follows its answer, and a crash can prevent it.
     """
-    found = texts.answer_ids(forge, comments)
+    comment_ids = texts.answer_ids(forge, comments)
     if not texts.own_comments(forge, comments, conversation.TOPIC_KEY):
-        return found
+        return comment_ids
     for chain in filter(None, (team_tasks.chain_of(store, each.task_id) for each in family)):
         advice = _advice_to(store, chain.tasks)
         for task in (*chain.tasks, *chain.landings):
             is_last = task.task_id == chain.last.task_id
             retriable = list(_replies(forge, comments, task.task_id))  # to its failure
-            for asked in store.questions(task.task_id, limit=PAGE_MAX).questions:
-                replies = list(_replies(forge, comments, asked.question_id))
-                found |= {each.id for each, body in replies if _answers(asked, each.author, body, is_last)}
-                retriable += replies if asked.purpose == "acceptance" else []
+            for question in store.questions(task.task_id, limit=PAGE_MAX).questions:
+                replies = list(_replies(forge, comments, question.question_id))
+                comment_ids |= {
+                    each.id for each, body in replies if _answers(question, each.author, body, is_last)
+                }
+                retriable += replies if question.purpose == "acceptance" else []
             for comment, body in retriable:
-                given = conversation.advice_in(body)
-                if given and (given in advice or (is_last and task.state in ("dead", "waiting"))):
-                    found.add(comment.id)
-    return found
+                comment_advice = conversation.advice_in(body)
+                if comment_advice and (
+                    comment_advice in advice or (is_last and task.state in ("dead", "waiting"))
+                ):
+                    comment_ids.add(comment.id)
+    return comment_ids
 
 
 def _replies(forge: Forge, comments: Sequence[Comment], key: str) -> Iterator[tuple[Comment, str]]:
@@ -252,6 +264,7 @@ def _replies(forge: Forge, comments: Sequence[Comment], key: str) -> Iterator[tu
 
 
 def _answers(asked: Question, author: str, body: str, is_awaited: bool) -> bool:
+    """Return True if a comment was the answer to `asked`, or could be while that is still awaited."""
     meanings = conversation.answers_to(asked, body)
     if asked.answered_at:
         return asked.answered_by == conversation.on_the_forge(author) and asked.answer in meanings
@@ -279,10 +292,12 @@ class UnreadComments:
         """Read the issue now, post the agent's reply there, and return the messages that are still unread."""
         forge = self.forge
         store = candidate.context.store
-        found = origin.issue_of(store, candidate.task, forge.repository) if self.settings.issues else None
-        if found is None:
+        issue_and_task = (
+            origin.issue_of(store, candidate.task, forge.repository) if self.settings.issues else None
+        )
+        if issue_and_task is None:
             return []
-        number, task_id = found
+        number, task_id = issue_and_task
         with suppress(ForgeNotFound):
             issue = forge.issue(number)
             comments = forge.comments(number)
@@ -308,8 +323,8 @@ class UnreadComments:
             notes = issue_messages.unread(context.store, candidate.task)
         if not notes:
             return None
-        is_spent = candidate.causes.count(Cause.COMMENTS) >= issue_messages.RUNS_MAX
-        if is_spent and context.store.task(context.lease.task_id).requeued_from is None:
+        is_at_limit = candidate.causes.count(Cause.COMMENTS) >= issue_messages.RUNS_MAX
+        if is_at_limit and context.store.task(context.lease.task_id).requeued_from is None:
             raise issue_messages.endless_dialogue()
         why = ["The issue has new comments.", activity.describe_messages(notes), activity.HOW_TO_REPLY]
         return NeedsChanges("\n\n".join(why), Cause.COMMENTS)
@@ -320,9 +335,9 @@ class UnreadComments:
         Do nothing if the landing has a person's decision to apply, or may have been merged before a crash.
         """
         context = candidate.context
-        own = own_questions(context)
+        questions = own_questions(context)
         if destinations.read_advance(context) or any(
-            asked.answered_at and not asked.withdrawn_at for asked in own
+            question.answered_at and not question.withdrawn_at for question in questions
         ):
             return None
         return self.hold(candidate)
@@ -340,6 +355,7 @@ class UnreadComments:
         if not notes or texts.own_comments(self.forge, comments, "reply", notes[-1].note_id):
             return
         answer = summary_of(candidate.answer)
+        # `candidate.reply` is set if the agent has only replied, and left its branch as it was.
         result = ", and has changed nothing" if candidate.reply else ""
         text = f"The agent has read the new text on this issue{result}."
         text += f"\n\n{texts.quotation(answer, conversation.QUESTION_CHARS_MAX)}"
@@ -364,6 +380,7 @@ def wake_landings(store: Tessera, task_id: str, announced: set[str]) -> bool:
 
 
 def _wake(store: Tessera, landing: TaskView) -> None:
+    """Make a landing run now: end its delay, or withdraw its request for a review."""
     if landing.state == "ready":
         with suppress(Forbidden, ScopeDenied):  # such a key's landings have short delays
             store.edit_tasks([landing.task_id], delay_seconds=0)

@@ -2,6 +2,10 @@
 
 Each poll compares the forge with the store, then creates or cancels tasks and updates comments to match.
 In-memory state is only a cache that avoids requests, so another process can take over at any point.
+
+The *forge* is the service that hosts the repository, such as GitHub. An issue is *admitted* when it gets a
+task, and *withdrawn* when it is closed or loses the label. It is *held*, or skipped for some polls, after an
+error or while it cannot be admitted. Work has *landed* once it is merged into the target branch.
 """
 
 from __future__ import annotations
@@ -95,8 +99,8 @@ class IssueSource:
         `confirm` is called with a question before many tasks are cancelled, and otherwise with "". Until it
         returns True, those tasks are kept.
         """
-        found = self._forge.open_issues(self._label)
-        self.listed = {each.number: each for each in found if is_wanted(each, self._label)}
+        open_issues = self._forge.open_issues(self._label)
+        self.listed = {each.number: each for each in open_issues if is_wanted(each, self._label)}
         latest = self._tasks.latest()
         self._active = {number: task for number, task in latest.items() if not self._tasks.has_ended(task)}
         self._is_in_sync = True
@@ -112,7 +116,7 @@ class IssueSource:
                     issue = read_issue(self._forge, number)
                     if self._was_withdrawn(number, issue):
                         withdrawn[number] = issue
-        # A mistake is undone issue by issue, or during a poll, so the question stays for those that remain.
+        # A person may restore the issues one by one. The same question stays open for those that remain.
         questioned = withdrawn.keys() & self._active.keys()
         if not questioned or not questioned <= self._questioned:
             self._question = self._confirmation_question(withdrawn)
@@ -138,17 +142,17 @@ class IssueSource:
         if room <= 0 or not new:
             return
         active = {number: task_ids[number] for number in self._active if number in self.listed}
-        cleared = set(filter(self._has_waited_for_edits, new))
+        admissible = set(filter(self._has_waited_for_edits, new))
         others = OtherTeams(self._forge, self._store, self._tasks) if self._settings.pull_requests else None
         admission = Admission(
             self._forge,
             self._tasks,
-            self.listed,
-            active,
-            task_ids,
-            cleared,
-            min(room, ADMISSIONS_MAX),
-            others,
+            listed=self.listed,
+            active=active,
+            ended=task_ids,
+            admissible=admissible,
+            room=min(room, ADMISSIONS_MAX),
+            others=others,
         )
         for number in new:
             with self._warning_on_error(number):
@@ -187,8 +191,8 @@ class IssueSource:
         issue = self.listed.get(number)
         if issue and self._tasks.is_overruled(task):
             self._tasks.mark(task, has_ended=False)
-        pushed = final.landing if final and final.landed and final.landed.pushed_to else None
-        was_reopened = pushed is not None and self._was_reopened(number, pushed)
+        pushed_landing = final.landing if final and final.landed and final.landed.pushed_to else None
+        was_reopened = pushed_landing is not None and self._was_reopened(number, pushed_landing)
         if issue and not was_reopened:  # otherwise a new task gets the comments
             self._follow(issue, task)
         is_ignored = cached.is_edit_ignored and task.status in UNFINISHED
@@ -210,7 +214,7 @@ class IssueSource:
                 ),
             )
             cached.described = state
-        if pushed:
+        if pushed_landing:
             if was_reopened:
                 self._tasks.mark(task, has_ended=True)  # so that the next poll creates a new task
             else:
@@ -271,10 +275,10 @@ class IssueSource:
         must be closed, except those that were accepted without changes.
         """
         needed = self._store.task(blockage.question.task_id).depends_on
-        found = (resolution.resolve(self._store, task_id) for task_id in needed)
+        dependencies = (resolution.resolve(self._store, task_id) for task_id in needed)
         origins = [
             origin_in(each.task.brief)
-            for each in found
+            for each in dependencies
             if each and each.task and each.state is not resolution.State.DONE
         ]
         if any(each and each.number in self.listed for each in origins):
@@ -350,7 +354,8 @@ class IssueSource:
             return self._forge.pull_request(link.number).state == "merged"
         cached = self._cache[number]
         is_pushing = task.last.kind == team_tasks.KIND and task.last.state == "leased"
-        cached.may_have_landed = is_closed and is_pushing and not cached.may_have_landed  # for one poll
+        # The merge task gets one poll to record its merge: the next call sets this to False again.
+        cached.may_have_landed = is_closed and is_pushing and not cached.may_have_landed
         return cached.may_have_landed
 
     def _report(self, number: int, report: status_comment.Report) -> None:
@@ -379,6 +384,7 @@ class IssueSource:
         return cached.held is not None
 
     def _version_of(self, number: int) -> object:
+        """Return a value that changes when issue `number`, or the state of an issue that it awaits, changes."""
         others = [(other in self.listed, other in self._active) for other in self._cache[number].awaited]
         return self.listed.get(number), others
 

@@ -2,6 +2,9 @@
 
 The comment may be public, so whatever it quotes is short and redacted. Questions and failures get their own
 comments, from `conversation`.
+
+The *forge* is the service that hosts the issue, such as GitHub. Work *lands* when it is merged into the
+target branch, which a separate merge task does after the agent has finished.
 """
 
 from __future__ import annotations
@@ -56,18 +59,18 @@ def read(forge: Forge, comments: Sequence[Comment]) -> Report | None:
     """
     for comment in _own(forge, comments):
         if marker := _MARKER.match(comment.body):
-            return Report("", marker[1], bool(marker[2]))
+            return Report(text="", task_id=marker[1], has_ended=bool(marker[2]))
     return None
 
 
 def write(forge: Forge, number: int, report: Report) -> None:
     """Create or update the status comment. Delete duplicates, which a delayed request can create."""
-    own = _own(forge, forge.comments(number))
-    if not own:
+    existing = _own(forge, forge.comments(number))
+    if not existing:
         forge.add_comment(number, report.body)
-    elif own[0].body.replace("\r\n", "\n").strip() != report.body:
-        forge.edit_comment(own[0].id, report.body)
-    for duplicate in own[1:]:
+    elif existing[0].body.replace("\r\n", "\n").strip() != report.body:
+        forge.edit_comment(existing[0].id, report.body)
+    for duplicate in existing[1:]:
         with suppress(ForgeNotFound):
             forge.delete_comment(duplicate.id)
 
@@ -75,53 +78,55 @@ def write(forge: Forge, number: int, report: Report) -> None:
 def final_landing(store: Tessera, task: UserTask) -> resolution.Dependency | None:
     """Return the state of `task` if it has landed, or of its last subtask if the subtasks did the work."""
     is_done = task.status in (Status.LANDED, Status.UNCHANGED)
-    work = resolution.resolve(store, task.task_ids[-1]) if is_done else None
-    return resolution.final_landing(store, work) if work else None
+    newest = resolution.resolve(store, task.task_ids[-1]) if is_done else None
+    return resolution.final_landing(store, newest) if newest else None
 
 
 def describe(store: Tessera, task: UserTask) -> str:
     """Return the status of a task in a sentence or two."""
-    last = task.last
-    is_landing = last.kind == team_tasks.KIND
-    own_id = team_tasks.original_id(task.task_ids[0])
-    logs = f"`tessera logs {own_id}`"
-    final = final_landing(store, task)
-    if outcome := task.landed or (final.landed if final else None):
+    current = task.last
+    is_merge_task = current.kind == team_tasks.KIND
+    original_id = team_tasks.original_id(task.task_ids[0])
+    logs = f"`tessera logs {original_id}`"
+    last_landed = final_landing(store, task)
+    if outcome := task.landed or (last_landed.landed if last_landed else None):
         where = "" if outcome.pushed_to else ", which has not been pushed"
         through = f", through {outcome.pull_request}" if outcome.pull_request else ""
         return f"Landed in `{outcome.into}` as {outcome.landed}{through}{where}."
-    link = link_of(store, store.task(last.task_id))
-    place = f" on {link.url}" if link else ""
+    pull_request = link_of(store, store.task(current.task_id))
+    on_pull_request = f" on {pull_request.url}" if pull_request else ""
     match task.status:
         case Status.LANDED | Status.UNCHANGED:
             return f"The agent finished without changes. {logs} shows its answer. {RESTART}"
         case Status.CANCELLED | Status.DISMISSED:
             return f"The task was {task.status}. {RESTART}"
         case Status.FAILED:
-            return f"The task failed{place}. {logs} shows why. `tessera retry {task.own_id}` tries again."
+            # `task.own_id` is the id that commands take, which is that of the newest retry if one has failed.
+            return f"The task failed{on_pull_request}. {logs} shows why. `tessera retry {task.own_id}` tries again."
         case Status.REJECTED:
-            reopen = "To continue, reopen the pull request. " if link else ""
+            reopen = "To continue, reopen the pull request. " if pull_request else ""
             return f"This work will not land:\n\n{texts.quotation(task.reason)}\n\n{reopen}{RESTART}"
         case Status.BLOCKED if task.blockage:
             return "The task is blocked, because a task that it needs has failed."
         case Status.BLOCKED:
-            return f"The task is blocked:\n\n{texts.quotation(problems.description_in(task.reason)[1])}"
-    if last.wait_reason == "input":
-        for asked in store.questions(last.task_id, open=True).questions:
-            if task_id := acceptance.task_of(asked.purpose, asked.subject):
+            _, problem = problems.description_in(task.reason)
+            return f"The task is blocked:\n\n{texts.quotation(problem)}"
+    if current.wait_reason == "input":
+        for question in store.questions(current.task_id, open=True).questions:
+            if task_id := acceptance.task_of(question.purpose, question.subject):
                 return (
                     f"The agent changed nothing of substance. {logs} shows its answer."
                     " Issues that depend on this one wait"
                     f" until it is closed, or accepted with `{acceptance.command_for(task_id)}`."
                 )
-        return f"Waiting for an answer{place}."
-    if link and link.waiting_for:
-        return f"The pull request {link.url} is {waiting_text(link.waiting_for, link.detail)}."
-    if is_landing:
+        return f"Waiting for an answer{on_pull_request}."
+    if pull_request and pull_request.waiting_for:
+        return f"The pull request {pull_request.url} is {waiting_text(pull_request.waiting_for, pull_request.detail)}."
+    if is_merge_task:
         return "The agent has finished, and its work is being checked."
-    if awaited := _awaited_by(store, last.task_id):
+    if awaited := _awaited_by(store, current.task_id):
         return waiting_for(awaited)
-    return "An agent is working on this." if last.attempts or len(task.task_ids) > 1 else QUEUED
+    return "An agent is working on this." if current.attempts or len(task.task_ids) > 1 else QUEUED
 
 
 def waiting_for(issues: Sequence[str]) -> str:
@@ -131,13 +136,17 @@ def waiting_for(issues: Sequence[str]) -> str:
 
 def _awaited_by(store: Tessera, task_id: str) -> list[str]:
     """Return the issues that a task is still waiting for, such as `["#12"]`."""
-    dependencies = (resolution.resolve(store, each) for each in store.task(task_id).depends_on)
+    dependencies = (resolution.resolve(store, dependency) for dependency in store.task(task_id).depends_on)
     pending = (
-        each
-        for each in dependencies
-        if each and each.state in (resolution.State.UNFINISHED, resolution.State.LANDING)
+        dependency
+        for dependency in dependencies
+        if dependency and dependency.state in (resolution.State.UNFINISHED, resolution.State.LANDING)
     )
-    return [f"#{origin.number}" for each in pending if each.task and (origin := origin_in(each.task.brief))]
+    return [
+        f"#{origin.number}"
+        for dependency in pending
+        if dependency.task and (origin := origin_in(dependency.task.brief))
+    ]
 
 
 def _own(forge: Forge, comments: Sequence[Comment]) -> list[Comment]:

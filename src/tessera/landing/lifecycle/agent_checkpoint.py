@@ -1,6 +1,10 @@
 """The saved state of an agent's attempt at a task: its worktree, its session and the outcome it reported.
 
-The agent's worker resumes an interrupted attempt from it. A landing reads it to learn who wrote a change.
+The agent's worker resumes an interrupted attempt from it. The task that merges the branch reads it to learn
+who wrote a change.
+
+A task *parks* when it stops to wait for a person's answer. Its parks are numbered, and each answer carries
+the number of its park, which shows whether the agent has already received it.
 """
 
 from __future__ import annotations
@@ -76,7 +80,7 @@ class Checkpoint(msgspec.Struct):
     given_up: list[str] = []  # digests of the changes that the task's attempts gave up on
     seen: list[str] = []  # the agent's questions whose answers it has been sent
     sent: list[str] = []  # the messages and instructions that were put into a prompt; see `Mailbox`
-    heard: list[str] = []
+    heard: list[str] = []  # the ids of the messages that count as read by the agent
     seconds: float = 0  # how long the agent has worked on this attempt
     exit_decides: bool = False  # the agent cannot report and the gates are off, so no person is asked
     justification: str = ""  # from the agent's latest report
@@ -93,21 +97,21 @@ class Checkpoint(msgspec.Struct):
         The answers are marked as delivered, so the next call does not repeat them. `questions` has
         their authors.
         """
-        authors = {asked.park: asked.answered_by for asked in questions}
+        authors = {question.park: question.answered_by for question in questions}
         sentences = []
-        for given in lease.inputs:
-            if given.park <= self.parks:
+        for reply in lease.inputs:
+            if reply.park <= self.parks:
                 continue
             self.report = None
-            if accepted := self.accepted_by(given.input):
+            if accepted := self.accepted_by(reply.input):
                 self.answer = accepted.message
                 self.outcome = accepted.outcome
-            if self.asked is not None and given.park == self.parks + 1:
-                verb = "allowed" if given.input in (ALLOW, ALWAYS) else "refused"
+            if self.asked is not None and reply.park == self.parks + 1:
+                verb = "allowed" if reply.input in (ALLOW, ALWAYS) else "refused"
                 statement = f"has {verb} what you asked for: {self.asked.what}"
             else:
-                statement = f"has answered: {msgspec.json.encode(given.input).decode()}"
-            sentences.append(attributed(authors.get(given.park), statement))
+                statement = f"has answered: {msgspec.json.encode(reply.input).decode()}"
+            sentences.append(attributed(authors.get(reply.park), statement))
         self.asked = None
         self.parks = lease.parks
         return sentences

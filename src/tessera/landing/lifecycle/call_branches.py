@@ -1,6 +1,9 @@
-"""Delete the branches of calls that never land, once their workflow has been over for a week.
+"""Delete the branches of calls that are never merged, once their workflow has been over for a week.
 
-Each call has a file in the state directory, so its branches are found even if retention removes its task.
+A *call* is a task in which an agent works for a workflow, and the workflow decides whether its branch is
+merged. Each call has a file `NAME.id` in the state directory, so its branches are found even after its task
+has been removed from the store. The symbolic link `NAME.next` names the one task that may continue its
+conversation.
 """
 
 from __future__ import annotations

@@ -14,7 +14,7 @@ import msgspec
 if TYPE_CHECKING:
     from tessera.worker import Context
 
-# A landing's review and its early check run in two threads.
+# A merge task can run its review and its check in two threads, and both save values.
 _locks: Final[WeakKeyDictionary[Context, threading.Lock]] = WeakKeyDictionary()
 
 

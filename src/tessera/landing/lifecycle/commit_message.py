@@ -1,5 +1,9 @@
 """Compose the commit message for a task's work: its title, the agents' summaries, and who wrote it.
 
+Several tasks can contribute to one commit. Work that is sent back to an agent gets another *round*, whose
+input has a `Returned` record with the cause. A *call*, the task of an agent that works for a workflow, can
+also continue the work of an earlier call. `contributions` follows both kinds of link.
+
 Why: docs/decisions/coding-agents.md#a-commit-describes-the-whole-change
 """
 
@@ -112,11 +116,8 @@ def with_trailers(message: str, trailers: Iterable[tuple[str, str | None]]) -> s
 def trailers_of(message: str) -> list[tuple[str, str]]:
     """Return the keys and values of a message's trailers."""
     block = _TRAILER_BLOCK.search(message.rstrip())
-    return (
-        [(key, value) for key, _, value in (line.partition(": ") for line in block[0].split("\n")[2:])]
-        if block
-        else []
-    )
+    lines = block[0].split("\n")[2:] if block else []  # the block starts with two newlines
+    return [(key, value) for key, _, value in (line.partition(": ") for line in lines)]
 
 
 def _lines(trailers: Iterable[tuple[str, str | None]]) -> list[str]:
@@ -157,8 +158,8 @@ def earlier_message(context: Context, saved: agent_checkpoint.Checkpoint) -> str
     """Return the commit message of the work that the leased task continues, or "" if none is known."""
     store = context.store
     output = {"includes": saved.includes}
-    parts = contributions(store, store.task(context.lease.task_id), output)
-    return parts[-2].message if parts[1:] else ""
+    history = contributions(store, store.task(context.lease.task_id), output)
+    return history[-2].message if len(history) > 1 else ""  # the last is the leased task itself
 
 
 def roles(parts: Sequence[Contribution]) -> tuple[Contribution, tuple[str, ...], tuple[str, ...]]:
@@ -191,8 +192,9 @@ def _continued_task(store: Tessera, task: TaskView, output: dict[str, Any]) -> T
     returned = returned_in(task.brief)
     after = call_in(task.brief).after
     if returned and returned.task and returned.branch:
-        return store.task(team_tasks.attempts_of(task)[-2], follow=True)
+        return store.task(team_tasks.attempts_of(task)[-2], follow=True)  # the previous round
     if after and after["commit"] in output.get("includes", ()):
+        # The second to last part of a branch's name identifies its task.
         return store.task(after["branch"].split("/")[-2])
     return None
 
@@ -225,8 +227,10 @@ def _agent_of(
     store: Tessera, task: TaskView, saved: agent_checkpoint.Checkpoint
 ) -> tuple[str | None, str | None]:
     """Return a task's agent program and model. A model that was not configured comes from reported usage."""
-    jobs = [] if saved.model else store.jobs(task.task_id, limit=PAGE_MAX).jobs
-    return saved.program, jobs[-1].model if jobs and jobs[-1].model != saved.program else saved.model
+    model_calls = [] if saved.model else store.jobs(task.task_id, limit=PAGE_MAX).jobs
+    return saved.program, model_calls[-1].model if model_calls and model_calls[
+        -1
+    ].model != saved.program else saved.model
 
 
 def _named_in(output: dict[str, Any]) -> tuple[str | None, str | None]:

@@ -1,5 +1,9 @@
 """Decide whether a task that delivered nothing counts as finished, or needs a person's acceptance.
 
+This runs in the *landing*, the task that would merge the agent's branch. It asks the person, and reads the
+answer in its next attempt. A task's `brief` is its input, in which `returned` is set if the work has been
+sent back to an agent before.
+
 Why: docs/decisions/coding-agents.md#a-task-that-delivers-nothing-needs-acceptance
 """
 
@@ -57,11 +61,11 @@ def decide(
 ) -> Accepted | Refused | NeedsApproval:
     """Return the outcome of the current landing, whose `task` changed nothing, or only `what`."""
     if is_exempt(context.store, task, has_diff=not is_empty(output)):
-        return Accepted(None)
-    for asked in team_tasks.own_questions(context, "acceptance"):
-        if asked.answer == acceptance.ACCEPT:
-            return Accepted(asked.answered_by or "the store's owner")
-        if asked.answer == acceptance.REFUSE:
+        return Accepted(None)  # no person had to accept it
+    for question in team_tasks.own_questions(context, "acceptance"):
+        if question.answer == acceptance.ACCEPT:
+            return Accepted(question.answered_by or "the store's owner")
+        if question.answer == acceptance.REFUSE:
             return Refused(
                 output.get("branch") or "",
                 f"it changed {'too little' if what else 'nothing'}, and a person has refused that",

@@ -2,6 +2,9 @@
 
 Each is a message like those of `tessera tell`. Its subject names the comment and its version, so one write
 both delivers a comment and records that.
+
+A *round* is one pass of an agent over the task. Its checkpoint lists the messages that the agent has read, in
+`heard`.
 """
 
 from __future__ import annotations
@@ -59,11 +62,14 @@ def endless_dialogue() -> Failed:
 
 
 def _first_readers(store: Tessera, task: TaskView) -> list[tuple[Note, str | None]]:
+    """Return each message from the issue, with the id of the first finished round that read it, or None."""
     notes = received(store, task)
     if not notes:
         return []
     readers: dict[str, str] = {}
-    for each in reversed(team_tasks.lineage_of(store, task)):
-        if each.state == "done" and (saved := agent_checkpoint.read(store.handover(each.task_id).checkpoint)):
-            readers |= dict.fromkeys(saved.heard, each.task_id)
+    for round_task in reversed(team_tasks.lineage_of(store, task)):
+        if round_task.state == "done" and (
+            saved := agent_checkpoint.read(store.handover(round_task.task_id).checkpoint)
+        ):
+            readers |= dict.fromkeys(saved.heard, round_task.task_id)
     return [(note, readers.get(note.note_id)) for note in notes]

@@ -2,6 +2,8 @@
 
 An issue's task has the fixed id `REPO-issue-NUMBER`, such as `shop-issue-7`. If the issue is withdrawn and
 later reopened or labelled again, it gets a new task: `shop-issue-7.2`, then `shop-issue-7.3`, and so on.
+
+An issue is *withdrawn* when it is closed or loses its label. The *forge* is its host, such as GitHub.
 """
 
 from __future__ import annotations
@@ -67,11 +69,12 @@ def generation_of(task_id: str) -> tuple[str, int] | None:
 
 def replacement_of(store: Tessera, task_id: str) -> str | None:
     """Return the id of the next task of the same issue, or None. `task_id` may be any of a task's ids."""
-    steps = steps_of(lambda name, follow: store.task(name, follow=follow), task_id)
+    steps = steps_of(lambda step_id, follow: store.task(step_id, follow=follow), task_id)
     is_from_issue = any(origin_in(step.task.brief) for step in steps)
-    if not is_from_issue or (found := generation_of(steps[0].task.task_id)) is None:
+    if not is_from_issue or (name_and_generation := generation_of(steps[0].task.task_id)) is None:
         return None
-    next_id = f"{found[0]}.{found[1] + 1}"
+    name, generation = name_and_generation
+    next_id = f"{name}.{generation + 1}"
     try:
         return store.task(next_id).task_id
     except NotFound as error:

@@ -96,7 +96,7 @@ def explanation(locations: Iterable[str]) -> str:
 def foreign(workers: Iterable[str], root: Path) -> set[str]:
     """Return the clones other than `root` in which `workers` run, as `HOST:PATH`."""
     others = (worker for worker in workers if not is_own(worker, root))
-    return {found[2] for found in map(STARTED_WORKER.fullmatch, others) if found}
+    return {match[2] for match in map(STARTED_WORKER.fullmatch, others) if match}
 
 
 def offer_commit(repository: Repository, task_id: str, commit: str, *, push: bool) -> None:
@@ -120,13 +120,15 @@ def is_private(repository: Repository, commit: str) -> bool:
 def has_other_machines(store: Tessera, repository: Repository, queues: Sequence[str]) -> bool:
     """Return True if another clone works on `queues`, has done so recently, or is blocked on one of them."""
     root = repository.root
-    both = [*queues, *map(team_tasks.queue_for, queues)]
+    all_queues = [*queues, *map(team_tasks.queue_for, queues)]
     try:
         since = rfc3339(instant_us(store.counts().as_of) - ACTIVE_US)
-        asking = (each.asked_by or "" for queue in both for each in blockers.open_questions(store, queue))
+        asking = (
+            each.asked_by or "" for queue in all_queues for each in blockers.open_questions(store, queue)
+        )
         return bool(
             holding_leases(store, queues, root)
-            or active_since(store, both, root, since)
+            or active_since(store, all_queues, root, since)
             or foreign(asking, root)
         )
     except (Forbidden, NotFound, ScopeDenied):  # a key this narrow is for one machine among several
@@ -154,15 +156,22 @@ def reconcile_commits(store: Tessera, repository: Repository, queues: Sequence[s
 
 
 def _state_of(store: Tessera, task_id: str) -> resolution.State | None:
-    found = resolution.resolve(store, task_id)
-    if found and found.task and found.task.kind == CALL_KIND and call_branches.is_abandoned(store, task_id):
+    """Return a task's state, or None if it is gone, abandoned, or accepted without being merged."""
+    current = resolution.resolve(store, task_id)
+    if (
+        current
+        and current.task
+        and current.task.kind == CALL_KIND
+        and call_branches.is_abandoned(store, task_id)
+    ):
         return None
-    return found.state if found and not isinstance(found.outcome, Accepted) else None
+    return current.state if current and not isinstance(current.outcome, Accepted) else None
 
 
 def _commit_files(repository: Repository, directory: str) -> dict[Path, str]:
-    found = {}
+    """Return the file of each commit in `directory`, with the id of the task that it names."""
+    task_ids = {}
     for path in (repository.clone.state / directory).glob("[0-9a-f]*"):
         with suppress(FileNotFoundError):
-            found[path] = path.read_text()
-    return found
+            task_ids[path] = path.read_text()
+    return task_ids

@@ -1,4 +1,8 @@
-"""The outcomes of trying to merge a branch. Final outcomes are stored as the merge task's output."""
+"""The outcomes of trying to merge a branch. Final outcomes are stored as the merge task's output.
+
+The merge task is also called a *landing*. The *check* is the command that a branch must pass, and the *gates*
+are the rules that find weakened tests and secrets. The final outcomes are defined in `tessera.changes`.
+"""
 
 from __future__ import annotations
 

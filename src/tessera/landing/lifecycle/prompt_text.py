@@ -1,6 +1,7 @@
-"""The wording that landings and agents' prompts share.
+"""Text that is used both in agents' prompts and by the tasks that merge their branches.
 
-A landing that sends work back writes a part of the agent's next prompt, and a review shows the task's text.
+A merge task that sends work back writes a part of the agent's next prompt, and a review shows the task's
+text.
 """
 
 from __future__ import annotations

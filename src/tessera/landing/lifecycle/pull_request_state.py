@@ -1,6 +1,9 @@
 """Save and load the progress of a pull request.
 
 The progress is stored in the checkpoint of the task that merges the pull request.
+
+That task is called a *landing*. If the work goes back to an agent for another *round*, a new landing follows,
+and the `Record` of the pull request reaches it through the input of the agent's task.
 """
 
 from __future__ import annotations
@@ -62,7 +65,7 @@ class State(Publication, omit_defaults=True):
     refusals: int = 0
     refusal: str = ""  # the forge's reason
     offered_head: str | None = None  # the commit that the forge has agreed to merge later
-    earlier_entry: int | None = None  # the stay in the forge's merge queue before that
+    earlier_entry: int | None = None  # its entry in the forge's merge queue before that offer
     is_merged: bool = False
     question_id: str | None = None  # of the open question
     asked_about: list[str] = []  # the keys of the problems that it names

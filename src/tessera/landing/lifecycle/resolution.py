@@ -1,6 +1,10 @@
 """Find out whether a task that another task depends on is unfinished, failed or merged.
 
 This reduces the status from `tessera.changes.chains` to what a dependent task needs to know.
+
+A dependency's own state is not enough, because other tasks continue its work: its retries, a new task
+whenever the work is sent back to an agent, and the *landing*, which merges its branch. `resolve` follows them
+to the newest one.
 """
 
 from __future__ import annotations
@@ -103,10 +107,14 @@ def final_landing(store: Tessera, work: Dependency) -> Dependency | None:
     """Return `work` if it has landed. If its subtasks delivered all of it, return the last one to land."""
     if work.state is not State.DONE or work.task is None:
         return work if work.state is State.LANDED else None
-    found = list(subtasks(store, work.task))
-    if any(each.state not in (State.LANDED, State.DONE) for each in found):
+    descendants = list(subtasks(store, work.task))
+    if any(subtask.state not in (State.LANDED, State.DONE) for subtask in descendants):
         return None
-    landed = {each.landing.updated_at: each for each in found if each.landing and each.state is State.LANDED}
+    landed = {
+        subtask.landing.updated_at: subtask
+        for subtask in descendants
+        if subtask.landing and subtask.state is State.LANDED
+    }
     return landed[max(landed)] if landed else None
 
 
@@ -136,15 +144,15 @@ def of_lease(store: Tessera, lease: Lease) -> list[Dependency]:
     A dependency may be a join task, which only groups other tasks. The result then also includes the group's
     members that were still unmerged when the join task finished.
     """
-    states = {given.task_id: given.state for given in lease.dependencies}
-    found: dict[str, Dependency] = {}
+    states = {outcome.task_id: outcome.state for outcome in lease.dependencies}
+    dependencies: dict[str, Dependency] = {}
 
     def add(task_id: str) -> None:
-        if task_id in found:
+        if task_id in dependencies:
             return
         failure = _FAILURES.get(states.get(task_id, ""), "")
         unreadable = Dependency(task_id, State.FAILED if failure else State.DONE, failure=failure)
-        found[task_id] = dependency = resolve(store, task_id) or unreadable
+        dependencies[task_id] = dependency = resolve(store, task_id) or unreadable
         if is_join(dependency) and dependency.state is State.DONE:
             assert dependency.task is not None
             for member in (stored_output(store, dependency.task.task_id) or {}).get(UNLANDED, ()):
@@ -152,7 +160,7 @@ def of_lease(store: Tessera, lease: Lease) -> list[Dependency]:
 
     for task_id in states:
         add(task_id)
-    return list(found.values())
+    return list(dependencies.values())
 
 
 def is_join(dependency: Dependency) -> bool:
@@ -165,14 +173,14 @@ def results(store: Tessera, lease: Lease) -> Iterator[Outcome]:
 
     `Outcome.output` is None if the dependency failed or could not be merged.
     """
-    given = {outcome.task_id: outcome for outcome in lease.dependencies}
+    from_lease = {outcome.task_id: outcome for outcome in lease.dependencies}
     # Competing attempts all lead to the same task.
     distinct = {(each.task or each).task_id: each for each in of_lease(store, lease)}
     for dependency in distinct.values():
         task = dependency.task
         if task is None:
-            if dependency.task_id in given:
-                yield given[dependency.task_id]
+            if dependency.task_id in from_lease:
+                yield from_lease[dependency.task_id]
         elif not is_join(dependency):
             has_output = task.state == "done" and dependency.state is not State.FAILED
             output = stored_output(store, task.task_id) if has_output else None

@@ -3,6 +3,9 @@
 The branch of task `ID` is merged by a separate task, `land:ID`. The queue retries that task if the merge is
 interrupted. If the branch needs fixes, an agent gets a follow-up task: `again1:ID`, then `again2:ID`, and so
 on. These ids are deterministic, so enqueueing again after a crash creates no duplicate.
+
+A merge task is also called a *landing*, and the original task and each follow-up are *rounds*. A task's
+`brief` is its input. A *call* is the task of an agent that works for a workflow.
 """
 
 from __future__ import annotations
@@ -101,7 +104,7 @@ def send_back(store: Tessera, task: TaskView, returned: Returned, title: str, lo
         queue=task.queue,
         kind=task.kind,
         effect_class=task.effect_class,
-        priority=min(task.priority + is_first_conflict, PRIORITY_MAX),
+        priority=min(task.priority + (1 if is_first_conflict else 0), PRIORITY_MAX),
         brief={**brief, RETURNED: msgspec.json.decode(msgspec.json.encode(returned))},
         task_id=derived_id(f"again{returned.times}", returned.task),
         title=title,
@@ -168,15 +171,15 @@ def cancelled_prerequisites(store: Tessera, task: TaskView) -> list[TaskView]:
     Indirect dependencies and subtasks are included.
     """
     cancelled = []
-    todo = lineage_of(store, task)
+    to_visit = lineage_of(store, task)
     seen = set[str]()
-    while todo:
-        dependent = todo.pop()
+    while to_visit:
+        dependent = to_visit.pop()
         for task_id in sorted({*dependent.depends_on, *dependent.children} - seen):
             seen.add(task_id)
             chain = chain_of(store, task_id)
             if chain and chain.landings and chain.status is not chains.Status.LANDED:
-                todo += chain.tasks
+                to_visit += chain.tasks
                 if chain.status is chains.Status.CANCELLED or (
                     isinstance(chain.outcome, Refused)
                     and review_in(store.handover(chain.last.task_id).checkpoint)
@@ -232,7 +235,7 @@ def own_questions(context: Context, purpose: str | None = None) -> list[Question
     Its handover also has those of the task from which it was requeued.
     """
     return [
-        asked
-        for asked in context.handover.questions
-        if asked.task_id == context.lease.task_id and purpose in (None, asked.purpose)
+        question
+        for question in context.handover.questions
+        if question.task_id == context.lease.task_id and purpose in (None, question.purpose)
     ]

@@ -1,4 +1,8 @@
-"""Describe an agent's branch and commit in a task's output, for the merge queue and dependent tasks."""
+"""Describe an agent's branch and commit in a task's output, for the merge queue and dependent tasks.
+
+`Work` is that description. If the branch is sent back to an agent, `Returned` adds the reason. It is stored
+in the `brief` (the input) of the follow-up task, which is called a new *round*.
+"""
 
 from __future__ import annotations
 
@@ -147,6 +151,6 @@ def shortened_answer(answer: str) -> str:
 def fitted(text: str, size: int) -> str:
     """Truncate `text` so that it takes at most about `size` bytes when encoded as JSON."""
     text = text[:size]
-    while (excess := len(msgspec.json.encode(text)) - size - 2) > 0:
+    while (excess := len(msgspec.json.encode(text)) - size - 2) > 0:  # 2 for the quotation marks
         text = text[: -max(1, excess // 6)]  # no character takes more than six bytes
     return text

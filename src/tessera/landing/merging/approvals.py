@@ -1,4 +1,13 @@
-"""Ask a person to approve a merge that is risky, or that may not deliver its task."""
+"""Ask a person to approve a merge that is risky, or that may not deliver its task.
+
+Each `hold_…` function examines a `Candidate`, an agent's finished branch. It returns None if the branch may
+*land* (be merged), and otherwise the outcome that stops it. `NeedsApproval` ends this attempt of the merge
+task with a question. After the answer, the task runs the same function again, which finds the answer by the
+question's *subject*: the facts that were asked about. If those have changed, the person is asked again.
+
+Work that goes back to an agent gets another *round*. If the agent then only replies and changes nothing,
+`candidate.reply` is set, and has the approvals of the earlier rounds.
+"""
 
 from __future__ import annotations
 
@@ -54,16 +63,20 @@ def hold_for_approval(repository: Repository, candidate: Candidate, base: str) -
     if _was_refused(candidate):
         return Refused(work.branch, "a person has refused it")
     earlier_work.require_needed_work(candidate.context, repository, candidate.task)
-    merged = [base, *candidate.excluded_commits(repository, base)]
-    foreign = [
-        each for each in work.bases if not git.is_ancestor(each, base) and git.is_ancestor(each, work.commit)
+    already_merged = [base, *candidate.excluded_commits(repository, base)]
+    foreign_bases = [
+        start
+        for start in work.bases
+        if not git.is_ancestor(start, base) and git.is_ancestor(start, work.commit)
     ]
-    log = ("log", "--format=%h %s", "--max-count=5", *foreign, "--not", *merged, "--")
-    settings = _changed_settings(repository, merged, work.commit) if repository.clone.is_sandboxed else ()
+    log_arguments = ("log", "--format=%h %s", "--max-count=5", *foreign_bases, "--not", *already_merged, "--")
+    settings = (
+        _changed_settings(repository, already_merged, work.commit) if repository.clone.is_sandboxed else ()
+    )
     subject = {
         "branch": work.branch,
         "target": target,
-        "commits": git.text(*log) if foreign else "",
+        "commits": git.text(*log_arguments) if foreign_bases else "",
         "cancelled": ", ".join(_cancelled_work(git, candidate, base)),
         "removed": ", ".join(
             own_change.possibly_dropped_branches(
@@ -102,20 +115,22 @@ def hold_for_acceptance(repository: Repository, candidate: Candidate) -> NeedsAp
 
     Why: docs/decisions/coding-agents.md#a-task-that-delivers-nothing-needs-acceptance
     """
-    if candidate.reply:  # the same work has passed here before
+    if candidate.reply:  # the agent has changed nothing since the round that passed this test
         return None
-    if not repository.landing.gates or not (what := _shortfall(repository, candidate, candidate.work)):
+    if not repository.landing.gates or not (shortfall := _shortfall(repository, candidate, candidate.work)):
         return None
     if returned := returned_in(candidate.task.brief):
-        # A branch gets as far as a conflict only after it has passed here.
+        # Merging comes after this test, so work that came back with a conflict has already passed it.
         was_accepted = returned.cause == Cause.CONFLICT and _shortfall(repository, candidate, returned)
         if was_accepted or returned.cause in (Cause.TAKE_OVER, Cause.HAND_BACK, Cause.RESUMED):
             return None
-    what += (
+    shortfall += (
         ". If that was the task, accept it and it lands."
         f" See `git diff {repository.branch}...{candidate.work.branch}`"
     )
-    decision = delivery.decide(candidate.context, candidate.task, candidate.title, candidate.output, what)
+    decision = delivery.decide(
+        candidate.context, candidate.task, candidate.title, candidate.output, shortfall
+    )
     return None if isinstance(decision, Accepted) else decision
 
 
@@ -124,6 +139,7 @@ def ask(candidate: Candidate, question: str, facts: Subject) -> Outcome | None:
 
     Return None if it was approved, `Refused` if it was refused, and `NeedsApproval` if it has no answer yet.
     """
+    # A long fact is stored as its hash.
     subject = {
         name: fact if len(fact) <= QUESTION_CHARS_MAX else hashlib.sha256(ascii(fact).encode()).hexdigest()
         for name, fact in facts.items()
@@ -132,7 +148,9 @@ def ask(candidate: Candidate, question: str, facts: Subject) -> Outcome | None:
     if candidate.reply and risks_in(subject) in candidate.reply.allowed:
         return None
     questions = team_tasks.own_questions(candidate.context, "landing")
-    answers = [asked.answer for asked in questions if asked.subject == subject and asked.answer is not None]
+    answers = [
+        earlier.answer for earlier in questions if earlier.subject == subject and earlier.answer is not None
+    ]
     if not answers:
         return NeedsApproval(question, "landing", subject)
     return None if answers[-1] == ALLOW else Refused(candidate.work.branch, "a person has refused it")
@@ -141,7 +159,8 @@ def ask(candidate: Candidate, question: str, facts: Subject) -> Outcome | None:
 def _was_refused(candidate: Candidate) -> bool:
     """Return True if a person has refused this landing, even if the reason for asking has since gone."""
     questions = team_tasks.own_questions(candidate.context, "landing")
-    return any("branch" in (asked.subject or {}) and asked.answer == REFUSE for asked in questions)
+    # The questions from `ask` name a branch. Those of `gating` have the same purpose, but do not.
+    return any("branch" in (question.subject or {}) and question.answer == REFUSE for question in questions)
 
 
 def _changed_settings(repository: Repository, merged: list[str], commit: str) -> list[str]:
@@ -155,17 +174,17 @@ def _changed_settings(repository: Repository, merged: list[str], commit: str) ->
     git = repository.clone.git
     root = repository.root
     traces = (policy.trace(root / name) for name in _SANDBOX_SETTINGS)
-    used = {folded(path) for real, links in traces for path in (real, *links)}
+    settings_paths = {folded(path) for real, links in traces for path in (real, *links)}
 
     def changed_since(start: str) -> set[str]:
         paths = {name: folded(root / name) for name in git.changed_files(start, commit)}
-        return {name for name, path in paths.items() if path in used or path.name == config.FILE}
+        return {name for name, path in paths.items() if path in settings_paths or path.name == config.FILE}
 
-    different = changed_since(merged[0])
-    if not different:
+    changed = changed_since(merged[0])
+    if not changed:
         return []
     forks = git.text("merge-base", "--all", commit, *merged, exit_codes=(0, 1)).split()
-    return sorted(different & {name for fork in forks for name in changed_since(fork)})
+    return sorted(changed & {name for fork in forks for name in changed_since(fork)})
 
 
 def _cancelled_work(git: Git, candidate: Candidate, base: str) -> list[str]:
@@ -181,7 +200,10 @@ def _cancelled_work(git: Git, candidate: Candidate, base: str) -> list[str]:
 
 
 def _shortfall(repository: Repository, candidate: Candidate, work: Work) -> str | None:
-    """Complete "The task changed …" if `work`, one of the candidate's rounds, needs acceptance."""
+    """Return why `work` needs a person's acceptance, or None if it does not.
+
+    `work` is the branch after one of the candidate's rounds. The text completes "The task changed …".
+    """
     edits = set()
     for edit in _edits(repository, candidate, work):
         if edit is Edit.CODE:
@@ -189,8 +211,8 @@ def _shortfall(repository: Repository, candidate: Candidate, work: Work) -> str 
         edits.add(edit)
     store = candidate.context.store
     outputs = (stored_output(store, task.task_id) for task in team_tasks.lineage_of(store, candidate.task))
-    rounds = {returned_in(candidate.task.brief), *map(work_in, outputs)} - {work}
-    if edits and any(Edit.CODE in _edits(repository, candidate, each) for each in rounds if each):
+    other_rounds = {returned_in(candidate.task.brief), *map(work_in, outputs)} - {work}
+    if edits and any(Edit.CODE in _edits(repository, candidate, each) for each in other_rounds if each):
         return "no code in the end, because a later round withdrew it"
     return "only comments, blank space or the plan" if edits == {Edit.COMMENTS} else None
 
@@ -204,7 +226,7 @@ def _edits(repository: Repository, candidate: Candidate, work: Work) -> Iterator
         entries = trees.differences(git, work.base, work.commit)
         # A changelog only describes the other changes, if there are any.
         for path in [each for each in paths if not is_changelog(each)] or paths:
-            ids = [entry.rpartition(" ")[2] for entry in entries.get(path, ("", ""))]
-            blobs = git.blobs(filter(None, ids))
-            versions = (blobs.get(each, b"") for each in ids)
+            blob_ids = [entry.rpartition(" ")[2] for entry in entries.get(path, ("", ""))]
+            blobs = git.blobs(filter(None, blob_ids))
+            versions = (blobs.get(each, b"") for each in blob_ids)
             yield Edit.COMMENTS if plan and path == plan.file else classify(path, *versions)

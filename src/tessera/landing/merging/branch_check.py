@@ -1,5 +1,10 @@
 """Run the check on a branch, and decide whether a failure is its fault or that of the target branch.
 
+The *check* is the project's test command. A `Candidate` is an agent's finished branch, and its *landing* is
+the task that merges it. The target's own result is the *baseline*: a test that also fails there is not held
+against the branch. `Checker` stores results, and each run passes a `reuses` function that says whether a
+stored result is good enough.
+
 Why: docs/decisions/coding-agents.md#a-red-branch-is-normal
 """
 
@@ -70,7 +75,7 @@ class BranchCheck:
     base: str
     should_stop: Callable[[], bool]
     on_start: Callable[[], object] = lambda: None
-    is_in_background: bool = False  # then the branches' progress and problems are another thread's
+    is_in_background: bool = False  # if so, another thread reports the branches' progress
     result: CheckResult = field(default_factory=CheckResult)  # of the last call to `failure`
 
     def failure(self, commit: str) -> CheckFailure | None:
@@ -91,9 +96,9 @@ class BranchCheck:
 
         result = self._run(commit, is_conclusive)
         if result.named(Status.FAILED):
-            baseline = self._run_target(lambda _: True)
+            baseline = self._run_target(reuses=lambda _: True)
         if result.stops_early(baseline):
-            result = self._run(commit, lambda _: False)
+            result = self._run(commit, reuses=lambda _: False)
         self.result = result
         return result.failure_beyond(baseline)
 
@@ -105,13 +110,13 @@ class BranchCheck:
             and baseline.failure_beyond(baseline) is None
             and self._may_hide_outage(baseline, failure)
         ):
-            baseline = self._run_target(lambda _: False)
+            baseline = self._run_target(reuses=lambda _: False)
         elif baseline and failure and failure.tests and baseline.named(Status.PASSED):
             return None
         else:
             baseline = self._run_target(self._is_conclusive_for_target)
         if baseline.stops_early(baseline):
-            baseline = self._run_target(lambda _: False)
+            baseline = self._run_target(reuses=lambda _: False)
         return baseline.failure_beyond(baseline)
 
     def _is_conclusive_for_target(self, result: CheckResult) -> bool:
@@ -125,13 +130,13 @@ class BranchCheck:
         A change is sent back at most once for that, and later rounds rely on the earlier result.
         """
         is_recent = self.repository.runtime.now_us() - baseline.finished_at < RECENT_US
-        rounds = min(each.causes.count(Cause.MERGE_QUEUE) for each in self.group)
-        if rounds == 1:
+        times_sent_back = min(each.causes.count(Cause.MERGE_QUEUE) for each in self.group)
+        if times_sent_back == 1:
             return baseline.finished_at < self._since_us
         is_fresh = all(
             baseline.finished_at >= instant_us(each.context.lease.claimed_at) for each in self.group
         )
-        return not rounds and not is_fresh and not (failure and failure.tests and is_recent)
+        return not times_sent_back and not is_fresh and not (failure and failure.tests and is_recent)
 
     def _is_repeated(self, failure: CheckFailure) -> bool:
         """Return True if a single branch was sent back for the same failure, which is therefore not flaky."""
@@ -169,7 +174,8 @@ class BranchCheck:
             transcript.shared_by([each.context for each in group]),
             flagged_if_silent(self.repository, group),
         ):
-            is_cold = commit == self.base  # what fails there is excused
+            # The target's failures are excused in branches, so leftover build files must not cause them.
+            is_cold = commit == self.base
             return self.checker.run(
                 commit, self.should_stop, label=label, on_start=announce, reuses=reuses, is_cold=is_cold
             )
@@ -285,23 +291,23 @@ def flagged_if_silent(repository: Repository, group: Sequence[Candidate]) -> Ite
     def watch() -> None:
         volume = recorder.volume
         since_us = runtime.elapsed_us()
-        flag = None
+        question_id = None
         while not finished.wait(SILENCE_POLL_SECONDS):
             previous_volume, volume = volume, recorder.volume
             if volume != previous_volume:
                 since_us = runtime.elapsed_us()
             seconds = (runtime.elapsed_us() - since_us) / SECOND_US
             with suppress(TesseraError):  # the next poll tries again
-                if flag and seconds < SILENT_SECONDS_MAX:
-                    context.store.answer(flag, None, withdraw=True)
-                    flag = None
-                elif not flag and seconds >= SILENT_SECONDS_MAX:
+                if question_id and seconds < SILENT_SECONDS_MAX:
+                    context.store.answer(question_id, None, withdraw=True)
+                    question_id = None
+                elif not question_id and seconds >= SILENT_SECONDS_MAX:
                     subject = {"kind": Kind.IDLE.value, "seconds": f"{seconds:.0f}"}
                     text = _silence_notice(repository, group[0], seconds)
-                    flag = context.ask(text, purpose="problem", subject=subject).question_id
-        if flag:
+                    question_id = context.ask(text, purpose="problem", subject=subject).question_id
+        if question_id:
             with suppress(TesseraError):
-                context.store.answer(flag, None, withdraw=True)
+                context.store.answer(question_id, None, withdraw=True)
 
     thread = threading.Thread(target=watch, name="check-silence", daemon=True)
     thread.start()

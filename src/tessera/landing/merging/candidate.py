@@ -1,4 +1,9 @@
-"""The branch that the stages of a landing examine and merge."""
+"""The `Candidate`: an agent's finished branch, as the steps that review and merge it see it.
+
+The task that runs those steps is the *landing*. If it sends the work back, the agent gets another *round*,
+and a new landing follows. An agent that was sent comments may only reply, and change nothing. The new landing
+then inherits the review, the check and the approvals of the previous one, as a `Reply`.
+"""
 
 from __future__ import annotations
 
@@ -77,6 +82,7 @@ class Candidate:
         returned = returned_in(self.task.brief)
         if returned is None:
             return ()
+        # Earlier releases counted the rounds without recording their causes.
         return (Cause.MERGE_QUEUE,) * (returned.times - len(returned.causes)) + returned.causes
 
     def saved_review(self) -> Review | None:
@@ -139,15 +145,19 @@ def _inherit(candidate: Candidate) -> Reply:
     context = candidate.context
     store = context.store
     work = candidate.work
-    task = store.task(team_tasks.attempts_of(candidate.task)[-2], follow=True)
-    landing = store.task(team_tasks.landing_id(task.task_id), follow=True)
-    handover = store.handover(landing.task_id)
+    previous_task = store.task(team_tasks.attempts_of(candidate.task)[-2], follow=True)
+    previous_landing = store.task(team_tasks.landing_id(previous_task.task_id), follow=True)
+    handover = store.handover(previous_landing.task_id)
     saved = handover.checkpoint
-    earlier = work_in(stored_output(store, task.task_id)) or work
-    reply = lenient.convert(saved, Reply, key=_REPLY_KEY) or Reply(earlier.message)
-    for asked in handover.questions:
-        if (asked.task_id, asked.purpose, asked.answer) == (landing.task_id, "landing", ALLOW):
-            reply = replace(reply, allowed=(*reply.allowed, risks_in(asked.subject or {})))
+    previous_work = work_in(stored_output(store, previous_task.task_id)) or work
+    reply = lenient.convert(saved, Reply, key=_REPLY_KEY) or Reply(previous_work.message)
+    for question in handover.questions:
+        if (question.task_id, question.purpose, question.answer) == (
+            previous_landing.task_id,
+            "landing",
+            ALLOW,
+        ):
+            reply = replace(reply, allowed=(*reply.allowed, risks_in(question.subject or {})))
     if state := pull_request_state.read(saved):
         reply = replace(reply, checked=state.checked)
     if review := review_in(saved):

@@ -1,6 +1,10 @@
 """Report what a passed check does not show, and ask the user before a change lands despite that.
 
 Tests that already fail on the target branch give no protection, nor do those that never ran.
+
+The *check* is the project's test command, and each of its commands is a `Part`. A change *lands* when it is
+merged into the target branch. The `hold_…` functions return None if it may, and otherwise a question or a
+refusal.
 """
 
 from __future__ import annotations
@@ -42,8 +46,8 @@ def hold_for_known_failures(
     target = repository.target
     names = sorted(set(result.named(Status.FAILED)))
     steps = _stopped_steps(repository, commit, result)
-    missing = sorted({*names, *steps} - results.read_known_failures(state).agreed)
-    if not missing:
+    not_agreed = sorted({*names, *steps} - results.read_known_failures(state).agreed)
+    if not not_agreed:
         return None
     lines = [
         f"May changes land in {target} while it fails {shortened(listed(names), NAMES_CHARS_MAX)}?",
@@ -52,10 +56,10 @@ def hold_for_known_failures(
     ]
     if steps:
         lines.insert(2, f"The runner stops at them, so no later step of this runs: {_shown(steps)}")
-    facts = {"branch": candidate.work.branch, "target": target, "failing": "\n".join(missing)}
+    facts = {"branch": candidate.work.branch, "target": target, "failing": "\n".join(not_agreed)}
     held = approvals.ask(candidate, "\n".join(lines), facts)
     if held is None:
-        results.accept_failures(state, missing)
+        results.accept_failures(state, not_agreed)
         _pass_on_agreement(candidate)
     return held
 
@@ -71,14 +75,14 @@ def _pass_on_agreement(candidate: Candidate) -> None:
     """Give the user's answer to the other landings that ask about the same failures."""
     context = candidate.context
     with suppress(TesseraError):  # this API key may not answer, so the user has to
-        for given in context.handover.questions:
-            if given.purpose == "landing" and given.answer == ALLOW and "failing" in given.subject:
-                for asked in list(blockers.all_open_questions(context.store, context.lease.queue)):
+        for answered in context.handover.questions:
+            if answered.purpose == "landing" and answered.answer == ALLOW and "failing" in answered.subject:
+                for question in list(blockers.all_open_questions(context.store, context.lease.queue)):
                     if (
-                        asked.purpose == "landing"
-                        and asked.subject.get("failing") == given.subject["failing"]
+                        question.purpose == "landing"
+                        and question.subject.get("failing") == answered.subject["failing"]
                     ):
-                        context.store.answer(asked.question_id, ALLOW, worker=given.answered_by)
+                        context.store.answer(question.question_id, ALLOW, worker=answered.answered_by)
 
 
 def hold_for_unchecked_projects(
@@ -86,13 +90,13 @@ def hold_for_unchecked_projects(
 ) -> Outcome | None:
     """Return None unless `before..after` changes a project that has tests, none of which has passed."""
     git = repository.clone.git
-    found = _unchecked_projects(
+    projects = _unchecked_projects(
         Files(git, after), git.changed_files(before, after), repository.landing, result
     )
-    if not found:
+    if not projects:
         return None
-    names = _shown(each.label for each in found)
-    directory = found[-1].directory
+    names = _shown(each.label for each in projects)
+    directory = projects[-1].directory
     table = f', as in check = {{ "." = "…", "{directory}" = "…" }}. "true" states that they need not run'
     example = "" if directory == "." else table
     question = (
@@ -123,8 +127,8 @@ def _gaps(repository: Repository, before: str, after: str, result: CheckResult) 
     if result.flaky:
         yield f"Flaky, because the same files failed and then passed: {', '.join(result.flaky)}"
     files = Files(git, after)
-    if found := _unchecked_projects(files, git.changed_files(before, after), repository.landing, result):
-        yield f"Unchecked, because none of its tests ran: {_shown(each.label for each in found)}"
+    if projects := _unchecked_projects(files, git.changed_files(before, after), repository.landing, result):
+        yield f"Unchecked, because none of its tests ran: {_shown(each.label for each in projects)}"
 
 
 def _shown(items: Iterable[str]) -> str:
@@ -195,23 +199,23 @@ class Files:
     @cached_property
     def projects(self) -> dict[str, set[Project]]:
         """The projects, by directory."""
-        found: dict[str, set[Project]] = {}
+        by_directory: dict[str, set[Project]] = {}
         any_manifest = re.compile("|".join(each.manifests for each in ECOSYSTEMS))
         for directory, _, name in (path.rpartition("/") for path in self.paths):
             if any_manifest.fullmatch(name) and not re.search(_DATA, directory):
-                kinds = (each for each in ECOSYSTEMS if re.fullmatch(each.manifests, name))
-                found.setdefault(directory or ".", set()).update(
-                    Project(directory or ".", each) for each in kinds
+                ecosystems = (each for each in ECOSYSTEMS if re.fullmatch(each.manifests, name))
+                by_directory.setdefault(directory or ".", set()).update(
+                    Project(directory or ".", each) for each in ecosystems
                 )
-        return found
+        return by_directory
 
     def owners(self, path: str) -> set[Project]:
         """Return the nearest project in a file's language. For other files, return all nearest projects."""
-        kinds = [each for each in ECOSYSTEMS if re.search(each.sources, path)] or ECOSYSTEMS
+        ecosystems = [each for each in ECOSYSTEMS if re.search(each.sources, path)] or ECOSYSTEMS
         while True:
-            found = {each for each in self.projects.get(path, ()) if each.ecosystem in kinds}
-            if found or path == ".":
-                return found
+            projects = {each for each in self.projects.get(path, ()) if each.ecosystem in ecosystems}
+            if projects or path == ".":
+                return projects
             path = posixpath.dirname(path) or "."
 
     def commands_of(self, part: Part) -> list[str]:
@@ -256,16 +260,16 @@ def _may_have_run(project: Project, files: Files, landing: Landing, result: Chec
         project.directory == part.directory and part not in landing.parts for part in landing.listed_parts
     ):
         return True
-    for each in result.parts:
-        directory = each.part.directory
+    for part_result in result.parts:
+        directory = part_result.part.directory
         if directory != "." and not f"{project.directory}/".startswith(f"{directory}/"):
             continue
-        if each.tests is None and directory == project.directory:
+        if part_result.tests is None and directory == project.directory:
             return True
-        is_observed = any(re.search(project.ecosystem.sources, test.file) for test in each.tests or ())
+        is_observed = any(re.search(project.ecosystem.sources, test.file) for test in part_result.tests or ())
         names = project.ecosystem.tools
         if project.directory != ".":
             names += f"|{re.escape(project.directory)}"
-        if not is_observed and re.search(rf"\b({names})\b", "\n".join(files.commands_of(each.part))):
+        if not is_observed and re.search(rf"\b({names})\b", "\n".join(files.commands_of(part_result.part))):
             return True
     return False

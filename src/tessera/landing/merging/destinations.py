@@ -2,6 +2,10 @@
 
 Each move, called an *advance*, is recorded just before it happens. After a crash, git history cannot show
 whether Tessera made a merge commit, or which check command passed. The record supplies both facts.
+
+The record is in the checkpoint of the *landing*, the task that merges a branch. There are three destinations:
+the user's local branch, their uncommitted files, and a branch on the remote. `TargetWatch` notices when the
+target changes during a run of the check (the project's test command).
 """
 
 from __future__ import annotations

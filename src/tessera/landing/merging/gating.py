@@ -1,4 +1,10 @@
-"""Apply the gates to a branch. A branch with findings goes back to its agent once, and then to a person."""
+"""Apply the gates to a branch. A branch with findings goes back to its agent once, and then to a person.
+
+The *gates* (`landing.gates`) find weakened tests, secrets and the like. A `Candidate` is the branch, `tip` is
+the target branch's commit, and `merged` is the result of merging the two. Each time that work goes back to an
+agent, it gets a new *round* with its own *landing* (merge task), so approvals and verdicts are looked up in
+the landings of all rounds.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +36,7 @@ from tessera.repository.checks.results import NAME_CHARS_MAX, CheckResult
 from tessera.repository.git.repository import Repository
 from tessera.repository.permissions.rules import ALLOW
 
-# Of the findings, and of their lines, in a question. An agent gets ten times as many.
+# The limit for the findings in a question, and for their changed lines. An agent gets ten times as much.
 PART_CHARS_MAX: Final = 450
 FINDINGS_SAVED_MAX: Final = 50  # of each kind
 BEHAVIOR_CHARS_MAX: Final = 300
@@ -51,12 +57,16 @@ def hold_at_gates(
     if answered and answered[-1].answer != ALLOW:
         return Refused(candidate.work.branch, "a person has refused it")
     gates = inspection_of(repository, candidate)
-    found = gates.findings(tip, merged)
+    gate_findings = gates.findings(tip, merged)
     if Cause.PULL_REQUEST in candidate.causes:  # CI may have failed in tests that the check does not run
         unproven = set(gates.repairs(tip, merged)).intersection(excerpts.changes_of_tests(gates, tip, merged))
-        found |= {edit.finding(Rule.EXPECTATION) for edit in unproven}
-    found = _unapproved(repository, candidate, gates, found, gates.findings, tip, pushed)
-    return _hold(repository, candidate, found, gates.changed_lines(found, tip, merged)) if found else None
+        gate_findings |= {edit.finding(Rule.EXPECTATION) for edit in unproven}
+    gate_findings = _unapproved(repository, candidate, gates, gate_findings, gates.findings, tip, pushed)
+    return (
+        _hold(repository, candidate, gate_findings, gates.changed_lines(gate_findings, tip, merged))
+        if gate_findings
+        else None
+    )
 
 
 def hold_for_tests(
@@ -75,14 +85,20 @@ def hold_for_tests(
         return None
     gates = inspection_of(repository, candidate)
     verdict = findings.read_verdict(candidate.context)
-    found = gates.disabled_tests(tip, merged, {test.file for test in result.tests})
-    found |= {
+    test_findings = gates.disabled_tests(tip, merged, {test.file for test in result.tests})
+    test_findings |= {
         each for each in gates.possible_findings(tip, merged) if fingerprint([each]) in verdict.findings
     }
-    shown = {(each.rule, each.path, each.detail) for each in found}
-    found |= {each for each in verdict.lost if (each.rule, each.path, each.detail) not in shown}
-    found = _unapproved(repository, candidate, gates, found, gates.disabled_tests, tip, pushed)
-    return _hold(repository, candidate, found, gates.changed_lines(found, tip, merged)) if found else None
+    shown = {(each.rule, each.path, each.detail) for each in test_findings}
+    test_findings |= {each for each in verdict.lost if (each.rule, each.path, each.detail) not in shown}
+    test_findings = _unapproved(
+        repository, candidate, gates, test_findings, gates.disabled_tests, tip, pushed
+    )
+    return (
+        _hold(repository, candidate, test_findings, gates.changed_lines(test_findings, tip, merged))
+        if test_findings
+        else None
+    )
 
 
 def judge(check: BranchCheck, merged: str, result: CheckResult) -> findings.Verdict:
@@ -95,7 +111,9 @@ def judge(check: BranchCheck, merged: str, result: CheckResult) -> findings.Verd
     gates = inspection_of(repository, candidate)
     repairs = gates.repairs(check.base, merged)
     edits = [
-        (e.path, e.old, e.new, e in repairs) for e in gates.edits(check.base, merged) if not e.is_product
+        (edit.path, edit.old, edit.new, edit in repairs)
+        for edit in gates.edits(check.base, merged)
+        if not edit.is_product
     ]
     facts = (gates.tree_id(candidate.work.commit), repository.landing.tests, repository.landing.junit, edits)
     inputs = hashlib.sha256(ascii(facts).encode()).hexdigest()
@@ -148,22 +166,22 @@ def _unapproved(
     repository: Repository,
     candidate: Candidate,
     gates: Inspection,
-    found: set[Finding],
+    remaining: set[Finding],
     find: Callable[[str, str], set[Finding]],
     tip: str,
     pushed: str | None,
 ) -> set[Finding]:
     """Return the findings that no person has allowed. `find` returns those between two other commits."""
-    if not found:
-        return found
+    if not remaining:
+        return remaining
     fingerprints, commits = _approved(repository, candidate)
     for commit in filter(None, (pushed, *commits)):
         fork = gates.fork(commit, tip)
-        found = found - find(fork, commit) - gates.possible_findings(fork, commit)
-    return set() if fingerprint(found) in fingerprints else found
+        remaining = remaining - find(fork, commit) - gates.possible_findings(fork, commit)
+    return set() if fingerprint(remaining) in fingerprints else remaining
 
 
-def _hold(repository: Repository, candidate: Candidate, found: set[Finding], lines: str) -> Outcome:
+def _hold(repository: Repository, candidate: Candidate, held_findings: set[Finding], lines: str) -> Outcome:
     """Send findings and their changed `lines` back to the agent, or ask a person about them."""
     redactor = transcript.of(candidate.context).redactor
     lines = visible(lines.expandtabs(4))
@@ -172,11 +190,11 @@ def _hold(repository: Repository, candidate: Candidate, found: set[Finding], lin
     outputs = [*filter(work_in, earlier), candidate.output]
     reasons = list(filter(None, map(_justification, outputs)))
     is_deliberate = bool(reasons) or last_cause in (Cause.TAKE_OVER, Cause.HAND_BACK)
-    has_secret = any(each.rule is Rule.SECRET for each in found)
+    has_secret = any(each.rule is Rule.SECRET for each in held_findings)
     # Even a deliberate secret goes back, because that round also removes it from the history.
     if last_cause != Cause.GATES and (has_secret or not is_deliberate):
         return NeedsChanges(
-            f"The gates held back this change. {describe(found, 10 * PART_CHARS_MAX, redactor)}\n\n"
+            f"The gates held back this change. {describe(held_findings, 10 * PART_CHARS_MAX, redactor)}\n\n"
             f"{lines[: 10 * PART_CHARS_MAX]}\n\n"
             "Undo these changes in the files. Your earlier commits will be squashed. If the task needs one of"
             " them, keep it and give your justification: a person then decides.",
@@ -188,14 +206,14 @@ def _hold(repository: Repository, candidate: Candidate, found: set[Finding], lin
     work = candidate.work
     parts = (
         f'May "{shortened(candidate.title, 60)}" land in {target} despite these findings'
-        f" ({fingerprint(found)})?",
-        describe(found, PART_CHARS_MAX, redactor),
+        f" ({fingerprint(held_findings)})?",
+        describe(held_findings, PART_CHARS_MAX, redactor),
         lines[:PART_CHARS_MAX] + ("…" if len(lines) > PART_CHARS_MAX else ""),
         f"See: git diff {target}...{work.branch}",
         f"The task's {'justification' if reasons else 'summary'}: "
         + shortened(redactor.redact(reason), QUESTION_CHARS_MAX),
     )
-    subject = {"target": target, "findings": fingerprint(found), "commit": work.commit}
+    subject = {"target": target, "findings": fingerprint(held_findings), "commit": work.commit}
     return NeedsApproval("\n".join(filter(None, parts)), "landing", subject)
 
 
@@ -215,18 +233,29 @@ def _approved(repository: Repository, candidate: Candidate) -> tuple[set[str], s
     fingerprints = set()
     commits = set()
     for task, landing in _rounds(candidate):
-        for asked in _gate_answers(store.handover(landing).questions, landing):
-            if asked.answer == ALLOW and asked.subject and asked.subject.get("target") == repository.target:
-                fingerprints.add(asked.subject["findings"])
-                if "commit" not in asked.subject and (work := work_in(stored_output(store, task.task_id))):
+        for question in _gate_answers(store.handover(landing).questions, landing):
+            if (
+                question.answer == ALLOW
+                and question.subject
+                and question.subject.get("target") == repository.target
+            ):
+                fingerprints.add(question.subject["findings"])
+                if "commit" not in question.subject and (work := work_in(stored_output(store, task.task_id))):
                     commits.add(work.commit)
     return fingerprints, set(filter(repository.obtain, commits))
 
 
 def _gate_answers(questions: Sequence[Question], landing: str) -> list[Question]:
     """Return the answered questions that the task `landing` has asked about findings."""
-    own = (asked for asked in questions if (asked.task_id, asked.purpose) == (landing, "landing"))
-    return [asked for asked in own if "findings" in (asked.subject or {}) and asked.answer is not None]
+    of_landing = (
+        question for question in questions if (question.task_id, question.purpose) == (landing, "landing")
+    )
+    # Other requests for approval have the same purpose. Only those from `_hold` have "findings".
+    return [
+        question
+        for question in of_landing
+        if "findings" in (question.subject or {}) and question.answer is not None
+    ]
 
 
 def _verdict(candidate: Candidate, judgement: Judgement, inputs: str) -> findings.Verdict:

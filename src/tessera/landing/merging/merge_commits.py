@@ -1,4 +1,8 @@
-"""Create the commits that merge, squash or rebase an agent's branch onto the target branch."""
+"""Create the commits that merge, squash or rebase an agent's branch onto the target branch.
+
+The branch is a `Candidate`. `strategy` under `[landing]` in `swarm.toml` chooses the kind of commit.
+`candidate.causes` says why the work was sent back to an agent, if it ever was.
+"""
 
 from __future__ import annotations
 
@@ -73,7 +77,11 @@ class History:
                 return NeedsChanges(why, cause, conflicts=tuple(conflicts))
         tree = self._git.tree(work.commit) if is_ahead else worktree().git.text("write-tree")
         message = message_of(candidate)
-        included = [c for c in work.includes if c not in excluded and not self._git.is_ancestor(c, start)]
+        included = [
+            commit_id
+            for commit_id in work.includes
+            if commit_id not in excluded and not self._git.is_ancestor(commit_id, start)
+        ]
         sources = [(SOURCE_TRAILER, commit) for commit in (*included, work.commit)]
         if strategy in (None, "merge") and not excluded and self._can_keep_commits(onto, work.commit):
             subject = "" if strategy else f"Merge {work.branch}\n\n"
@@ -94,7 +102,7 @@ class History:
         return NeedsChanges(problem) if problem else tip
 
     def _changes_submodule(self, before: str, after: str) -> bool:
-        lines = self._git.changed_entries(before, after)[::2]
+        lines = self._git.changed_entries(before, after)[::2]  # modes and ids alternate with paths
         return any(line.split()[1] == submodules.GITLINK for line in lines)
 
     def with_ancestors(self, commit: str, ancestors: Sequence[str]) -> str:
@@ -164,6 +172,7 @@ class History:
                 return None
             is_last = commit == entries[-1][0]
             has_task = "Task" in dict(trailers_of(message))
+            # Trailers about the whole change go on the last commit. The others go on each that lacks `Task`.
             added = [
                 (key, value)
                 for key, value in trailers

@@ -1,8 +1,9 @@
 """The merge queue: check waiting branches together, and bisect when the check fails.
 
-Each waiting branch has its own thread. One thread at a time merges and checks a batch of branches, while the
-other threads wait for their results. The queue is kept only in memory: after a crash, the target branch's
-history shows what was merged.
+Each waiting branch, a `Candidate`, has its own thread. One thread at a time merges a batch of branches and
+runs the *check* (the project's test command), while the other threads wait for their results. `schedule`
+chooses each batch. A batch that also passes the *gates*, which look for weakened tests, *lands*: the target
+branch moves to it. The queue is kept only in memory: after a crash, the target's history shows what landed.
 
 A change is sent back if another has taken the number of a migration that it adds. Such files merge without a
 conflict, but the migration tool then refuses them, or applies them in any order.
@@ -110,7 +111,7 @@ class MergeQueue:
         self._schedule = Schedule[CheckFailure]()
         self._retries: set[str | None] = {None}  # the times at which the user has asked to check again
         self._merged: dict[tuple[str, str], str] = {}  # by the previous tip and the branch's commit
-        self._unticked: set[Candidate] = set()  # these have landed, but their boxes are still open
+        self._unticked: set[Candidate] = set()  # landed, but not yet ticked in their Markdown plan
         self._suspects: set[Candidate] = set()  # the gates must judge each of these alone
 
     def land(self, candidate: Candidate) -> Outcome:
@@ -183,14 +184,15 @@ class MergeQueue:
 
     def _decide(self, candidates: Sequence[Candidate], result: Outcome | Exception) -> None:
         for candidate in candidates:
-            if self._results.get(candidate, result) is None:
+            if self._results.get(candidate, result) is None:  # it is in the queue, and has no result yet
                 self._results[candidate] = result
 
     def _step(self) -> None:
         """Take the schedule's next action."""
         group: list[Candidate] = []
         try:
-            if not {*self._schedule.suspects} & {*_ids(self._waiting())} and not self._schedule.blocked:
+            is_bisecting = bool({*self._schedule.suspects} & {*_ids(self._waiting())})
+            if not is_bisecting and not self._schedule.blocked:
                 self._turns.wait_for_more(lambda: len(self._waiting()))
             group = self._waiting()
             if not group:
@@ -222,8 +224,8 @@ class MergeQueue:
                     self._schedule = self._schedule.target_checked(chosen, failure, started, self._now())
                 case Action.RECALL:
                     started = self._now()
-                    back = self._turns.recall(chosen, lambda: _ids(self._waiting()))
-                    self._schedule = self._schedule.recalled(back, started, self._now())
+                    returned_ids = self._turns.recall(chosen, lambda: _ids(self._waiting()))
+                    self._schedule = self._schedule.recalled(returned_ids, started, self._now())
                 case Action.BLAME:
                     self._blame(group[0])
         except Stopped:
@@ -271,7 +273,7 @@ class MergeQueue:
 
         A branch is left out if it conflicts, needs approval or would overwrite the user's local changes, for
         example. One that a person has yet to review is checked alone, so that the result is its own.
-        So is an attempt, which must not land together with a rival.
+        So is one of several competing attempts at a task, because only one of them may land.
         """
         if len(self._merged) > MERGES_KEPT_MAX:
             self._merged.clear()
@@ -293,7 +295,7 @@ class MergeQueue:
                         continue
                     added = self._ticks.add(tip, added, candidate)
                     removed = batch.removed.union(candidate.removed_files(self._repository, tip, added))
-                    if not awaits_person:  # who need not clear the way for work that they may reject
+                    if not awaits_person:  # do not ask a reviewer to move files for work they may reject
                         self._destination.require_clear(base.commit, added, removed)
                     batch.removed = removed
                     batch.tips[candidate] = tip = added
@@ -316,9 +318,8 @@ class MergeQueue:
         work = candidate.work
         if dropped := rival_attempts.drop_if_overtaken(git, candidate, batch.base.commit):
             return dropped
-        if held := self._hold(candidate, ()) or hold_for_approval(
-            self._repository, candidate, batch.base.commit
-        ):
+        held = self._hold(candidate, ()) or hold_for_approval(self._repository, candidate, batch.base.commit)
+        if held:
             return held
         if (tip, work.commit) not in self._merged:
             # `_without_landed` has already searched the target branch.
@@ -328,7 +329,7 @@ class MergeQueue:
                 worktree = cache(lambda: stack.enter_context(self._checker.worktree(tip)))
                 added = self._history.add(worktree, tip, candidate)
             if not isinstance(added, str):
-                # It takes its place now, before the next branch of the batch can pass it.
+                # It joins the line for conflict repairs now, before a later branch can overtake it.
                 return (self._hold(candidate, added.conflicts) if tip == batch.base.commit else None) or added
             self._merged[tip, work.commit] = added
         merged = self._merged[tip, work.commit]
@@ -452,7 +453,8 @@ class MergeQueue:
             destinations.retract_moves(each.context for each in group)
             self._decide(lost, Postponed())
         elif any(
-            rival_attempts.is_contested(self._repository.clone.git, c, self._destination) for c in group
+            rival_attempts.is_contested(self._repository.clone.git, member, self._destination)
+            for member in group
         ):
             destinations.retract_moves(each.context for each in group)
             self._decide(group, Postponed(self._runtime.uniform(0.2, 2)))
@@ -552,17 +554,21 @@ def _migration_clash(git: Git, candidate: Candidate, tip: str, merged: str) -> N
 
     Only migrations that the change's author has not seen count, so a deliberate duplicate goes back once.
     """
-    own = dict(_added_migrations(git, tip, merged))
-    if not own:
+    added = dict(_added_migrations(git, tip, merged))
+    if not added:
         return None
     start = git.text("merge-base", tip, candidate.work.commit, exit_codes=(0, 1))
-    seen = trees.files(git, candidate.work.commit)
+    known_to_author = trees.files(git, candidate.work.commit)
     others = (
-        {position: path for path, position in _added_migrations(git, start, tip) if path not in seen}
+        {
+            position: path
+            for path, position in _added_migrations(git, start, tip)
+            if path not in known_to_author
+        }
         if start
         else {}
     )
-    pairs = [f"- {path}, like {others[position]}" for path, position in own.items() if position in others]
+    pairs = [f"- {path}, like {others[position]}" for path, position in added.items() if position in others]
     if not pairs:
         return None
     why = (
@@ -582,6 +588,6 @@ def _added_migrations(git: Git, before: str, after: str) -> Iterator[tuple[str, 
             yield path, (posixpath.dirname(path), parent[1])
             continue
         for directory, name in map(posixpath.split, (path, posixpath.dirname(path))):
-            if found := _NUMBERED.match(name):
-                yield path, (directory, (found[1], *map(int, re.findall(r"\d+", found[2]))))
+            if number := _NUMBERED.match(name):
+                yield path, (directory, (number[1], *map(int, re.findall(r"\d+", number[2]))))
                 break

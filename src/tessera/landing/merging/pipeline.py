@@ -1,4 +1,9 @@
-"""Run one merge task: get the branch reviewed if required, merge it, and act on the outcome."""
+"""Run one merge task: get the branch reviewed if required, merge it, and act on the outcome.
+
+A merge task is also called a *landing*, and its branch is a `Candidate`. Its `brief` (input) names the
+agent's task. An attempt ends in one of four ways: the branch is merged or refused, it is sent back to an
+agent for another *round*, the task is released to run later, or it *parks* until a person answers a question.
+"""
 
 from __future__ import annotations
 
@@ -154,9 +159,9 @@ class Pipeline:
         wait_out_outages(context)
         candidate = _candidate(lease, context)
         chain = team_tasks.chain_of(context.store, candidate.task.task_id)
-        again = chain.tasks[-1] if chain else candidate.task
-        # A person may have started the next round, or a lease that then crashed.
-        if again.task_id != candidate.task.task_id and (returned := returned_in(again.brief)):
+        newest_round = chain.tasks[-1] if chain else candidate.task
+        # The next round may exist already: a person started it, or an attempt that then crashed.
+        if newest_round.task_id != candidate.task.task_id and (returned := returned_in(newest_round.brief)):
             blockers.resolve(context)
             next_id = derived_id(f"again{len(candidate.causes) + 1}", returned.task)
             return msgspec.to_builtins(SentBack(next_id, returned.branch, returned.why))
@@ -190,17 +195,17 @@ class Pipeline:
         except (GitError, Failed) as error:
             blockers.resolve(context)  # whatever blocked the landing before, it has now got further
             message = f"git: {error}" if isinstance(error, GitError) else str(error)
-            raise Failed(transcript.current().redact(message)) from None  # a cause would be stored
+            raise Failed(transcript.current().redact(message)) from None  # the cause is not redacted
 
     def _accept(self, candidate: Candidate) -> Outcome:
-        """Have a task that changed nothing accepted, and then tick its box."""
+        """Get a task that changed nothing accepted, and then tick its checkbox in its Markdown plan."""
         if team_tasks.UNCHANGED in candidate.context.lease.brief:  # it needs no acceptance
             return self._target.land(candidate)
         decision: Outcome = Accepted(None)
         if not candidate.is_redundant or self._repository.landing.gates:
             decision = delivery.decide(candidate.context, candidate.task, candidate.title, candidate.output)
         if isinstance(decision, Accepted) and self._repository.landing.tick:
-            ticking = replace(candidate, work=Work("", starting_point(self._repository)))
+            ticking = replace(candidate, work=Work(branch="", commit=starting_point(self._repository)))
             ticked = self._target.land(ticking)
             if not isinstance(ticked, Landed):
                 return ticked
@@ -208,6 +213,7 @@ class Pipeline:
         return decision
 
     def _conclude(self, candidate: Candidate, outcome: Outcome) -> Any:
+        """Act on `outcome`, and return the handler's result: the task's output, a `Release` or a `Park`."""
         if isinstance(outcome, Redundant):
             self._say(
                 f"nothing to land: {candidate.title}: {self._repository.target} already has its changes"
@@ -248,13 +254,14 @@ class Pipeline:
         return msgspec.to_builtins(outcome)
 
     def _send_back(self, candidate: Candidate, needs: NeedsChanges) -> Any:
+        """Return the work to an agent, and return the landing's output. Raise `Failed` after too many rounds."""
         why = transcript.current().redact(needs.why)
         cause = needs.cause
         work = candidate.work
         context = candidate.context
         causes = candidate.causes
-        is_spent = cause is Cause.MERGE_QUEUE and causes.count(cause) >= SENT_BACK_MAX
-        if is_spent and context.store.task(context.lease.task_id).requeued_from is None:
+        is_at_limit = cause is Cause.MERGE_QUEUE and causes.count(cause) >= SENT_BACK_MAX
+        if is_at_limit and context.store.task(context.lease.task_id).requeued_from is None:
             if len(why) > branch_check.LINE_CHARS_MAX:  # displays keep only the start and the end
                 why = "\n".join([branch_check.failure_line(why), *why.splitlines()[1:]])
             raise Failed(
@@ -323,13 +330,15 @@ def _candidate(lease: Lease, context: Context) -> Candidate:
         {"commit": lease.brief[team_tasks.UNCHANGED]} if team_tasks.UNCHANGED in lease.brief else output
     )
     if work is None and delivery.is_empty(output):
-        work = Work("", "")
+        work = Work(branch="", commit="")
     if work is None or not isinstance(output, dict):
         raise Failed(
             f"nothing to merge: {task.task_id} is {state_word(task.state)} and has not submitted a commit"
         )
     title = title_of(context.handover.title.removeprefix(team_tasks.TITLE_PREFIX), task.brief) or task.task_id
-    return Candidate(task, output, work, title, context, bool(checkpoint.read(context, _REDUNDANT)))
+    return Candidate(
+        task, output, work, title, context, is_redundant=bool(checkpoint.read(context, _REDUNDANT))
+    )
 
 
 def _landed_line(candidate: Candidate, landed: Landed, task_ids: Iterable[str]) -> str:
@@ -379,10 +388,10 @@ def _with_worth_reading(landed: Landed, repository: Repository, candidate: Candi
         if not verdict.lost and not any(map(check_definition.may_check, git.changed_files(before, after))):
             return landed
         gates = Inspection(git, redactor, repository.landing.tests)
-        found = excerpts.between(gates, before, after, redactor, verdict)
+        worth_reading = excerpts.between(gates, before, after, redactor, verdict)
     except GitError:  # the work has landed nevertheless
-        found = (Excerpt("Could not be inspected", f"see git show {landed.landed[:12]}"),)
-    return msgspec.structs.replace(landed, worth_reading=found)
+        worth_reading = (Excerpt("Could not be inspected", f"see git show {landed.landed[:12]}"),)
+    return msgspec.structs.replace(landed, worth_reading=worth_reading)
 
 
 def _worth_reading_text(landed: Landed) -> str:

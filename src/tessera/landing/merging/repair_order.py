@@ -1,7 +1,9 @@
 """Keep the line of branches that conflict on the same files, so that each is repaired only once.
 
-`schedule.ahead_of` decides who waits. The line is in memory. A landing that waits saves its place and the one
-ahead of it, from which another lander rebuilds the line. A lost place can only cost an extra repair.
+A *repair* is an agent's pass over a branch to resolve its conflicts. `schedule.ahead_of` decides who waits.
+The line is in the memory of the *lander*, the worker that runs the merge tasks (*landings*). A landing that
+waits saves its place and the one ahead of it, from which another lander rebuilds the line. A lost place can
+only cost an extra repair.
 
 Why: docs/decisions/coding-agents.md#repairs-take-turns
 """
@@ -34,7 +36,7 @@ from tessera.library import Tessera
 
 RECHECK_SECONDS: Final = 30.0  # for a waiting landing that is not recalled
 RECALL_US: Final = SECOND_US
-UNCLAIMED_US: Final = 10 * SECOND_US  # after this, a repair that nothing may ever start holds up no one
+UNCLAIMED_US: Final = 10 * SECOND_US  # how long a repair holds up others if no agent is running
 FILES_MAX: Final = 500  # of a place, so that it fits into a checkpoint
 _KEY: Final = "places"
 
@@ -63,21 +65,25 @@ class Repairs:
         saved = msgspec.convert(stored.get(_KEY, []) if isinstance(stored, dict) else [], list[Place])
         with self._lock:
             self._line = {place.task_id: place for place in saved} | self._line
-            own = self._line.get(task_id) or Place(
+            own_place = self._line.get(task_id) or Place(
                 self._runtime.now_us(), task_id, shortened(candidate.title, 60)
             )
-            own = replace(
-                own, conflicts=_hashed(conflicts) | own.conflicts, attempts=rival_attempts.group_of(candidate)
+            own_place = replace(
+                own_place,
+                conflicts=_hashed(conflicts) | own_place.conflicts,
+                attempts=rival_attempts.group_of(candidate),
             )
-            own = replace(own, files=_hashed(candidate.output.get("files") or ()) | own.conflicts)
-            ahead = ahead_of(own, self._line.values(), self._is_advancing)
-            if ahead or own.conflicts:
-                self._line[task_id] = own
+            own_place = replace(
+                own_place, files=_hashed(candidate.output.get("files") or ()) | own_place.conflicts
+            )
+            ahead = ahead_of(own_place, self._line.values(), self._is_advancing)
+            if ahead or own_place.conflicts:
+                self._line[task_id] = own_place
             if ahead is None:
                 return None
             self._postponed[task_id] = context.lease.task_id
-        if saved != [own, ahead]:
-            checkpoint.save(context, _KEY, [own, ahead])
+        if saved != [own_place, ahead]:
+            checkpoint.save(context, _KEY, [own_place, ahead])
             checkpoint.save(context, "lands_after", ahead.title)
             self._say(f'waiting: {candidate.title}: "{ahead.title}" changes the same files and goes first')
         return Postponed(RECHECK_SECONDS)
@@ -93,8 +99,8 @@ class Repairs:
         is_advancing = cache(self._is_advancing)
         with self._lock:
             for task_id, landing_id in [*self._postponed.items()]:
-                own = self._line.get(task_id)
-                if own and ahead_of(own, self._line.values(), is_advancing):
+                place = self._line.get(task_id)
+                if place and ahead_of(place, self._line.values(), is_advancing):
                     continue
                 # Without the right to edit tasks, the landing resumes when its delay ends.
                 with suppress(Forbidden, NotFound, ScopeDenied):

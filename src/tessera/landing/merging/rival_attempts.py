@@ -1,7 +1,8 @@
-"""Let only one of several competing attempts land.
+"""Let only one of several competing attempts at the same task be merged.
 
-A landing saves its commit and announces its move, and only then reads its rivals' landings and the target. Of
-two that do so concurrently, at least one sees the other, and starts again.
+The other attempts are its *rivals*. Each has a *landing*, the task that merges its branch. A landing first
+records in its checkpoint that it is about to move the target branch, and only then reads its rivals'
+checkpoints and the target. Of two that do so concurrently, at least one sees the other, and starts again.
 
 Why: docs/decisions/team.md#attempts-compete
 """

@@ -1,5 +1,10 @@
 """Decide what the merge queue does next, from its checks and conflicts. This module has no side effects.
 
+`Schedule` is an immutable state machine: `next` returns an action, and the other methods record its result.
+The *check* is the project's test command, and the *target* is the branch into which the others are merged. If
+a batch fails the check, it is bisected. If the target itself fails, the waiting branches are tried alone and
+together, in case they fix it. Separately, `ahead_of` orders the branches that have conflicts to resolve.
+
 Why: docs/decisions/coding-agents.md#the-merge-queue
 """
 
@@ -42,10 +47,10 @@ def ahead_of(own: Place, line: Iterable[Place], is_advancing: Callable[[str], bo
 
     That is an earlier one, if either of the two changes a file in which the other has a conflict.
     """
-    earlier = (each for each in sorted(line) if each.task_id != own.task_id and each < own)
-    others = (each for each in earlier if not own.attempts or each.attempts != own.attempts)
-    rivals = (each for each in others if each.conflicts & own.files or each.files & own.conflicts)
-    return next((each for each in rivals if is_advancing(each.task_id)), None)
+    earlier = (place for place in sorted(line) if place.task_id != own.task_id and place < own)
+    others = (place for place in earlier if not own.attempts or place.attempts != own.attempts)
+    overlapping = (place for place in others if place.conflicts & own.files or place.files & own.conflicts)
+    return next((place for place in overlapping if is_advancing(place.task_id)), None)
 
 
 @dataclass(frozen=True)
@@ -57,7 +62,7 @@ class Schedule(Generic[Failure]):
     recheck_target_at: float = 0
     failures: Mapping[frozenset[str], Failure] = field(default_factory=dict)  # by the branches checked
     suspects: Sequence[str] = ()  # the last branches that failed together
-    passes_without: str | None = None  # the branch after whose failure the target has passed
+    passes_without: str | None = None  # a branch that failed, after which the target alone passed
     culprit: str | None = None  # that branch, once it has failed again
     rejected: frozenset[str] = frozenset()  # their batch ended without a result, such as by a rejected push
     blocked: frozenset[str] = frozenset()  # they have left the queue to wait for a failing target
@@ -72,7 +77,8 @@ class Schedule(Generic[Failure]):
             return (Action.CHECK_TARGET, waiting) if now >= self.recheck_target_at else self._repair(waiting)
         suspects = [branch for branch in self.suspects if branch in waiting]
         if not suspects:
-            return Action.TRY, [branch for branch in waiting if branch in self.rejected][:1] or waiting
+            rejected = [branch for branch in waiting if branch in self.rejected]
+            return Action.TRY, rejected[:1] or waiting  # a rejected branch is tried alone
         if len(suspects) > 1 or frozenset(suspects) not in self.failures:
             return Action.TRY, suspects[: max(1, len(suspects) // 2)]
         if suspects[0] != self.passes_without:
@@ -82,7 +88,8 @@ class Schedule(Generic[Failure]):
             if others and is_only_suspect and frozenset(waiting) in self.failures:
                 return Action.TRY, others
             return Action.CHECK_TARGET, suspects
-        return Action.BLAME if suspects[0] == self.culprit else Action.TRY, suspects  # it may be flaky
+        # The check may be flaky, so a branch must fail a second time before it is blamed.
+        return (Action.BLAME if suspects[0] == self.culprit else Action.TRY), suspects
 
     def _repair(self, waiting: Sequence[str]) -> tuple[Action, Sequence[str]]:
         """Search for branches that fix the target. Bisection cannot find them."""

@@ -144,6 +144,7 @@ class Ticks:
             return None
         name = str(file.relative_to(self._repository.root))
         fields = self._git.text("--literal-pathspecs", "ls-tree", commit, "--", name).split()
+        # The fields are the mode, the type, the object id and the name.
         return (fields[0], fields[2], name) if fields and fields[0] in _REGULAR_FILES else None
 
     def _is_being_edited(self, file: Path) -> bool:
@@ -157,6 +158,7 @@ class Ticks:
         options = ("--no-optional-locks", "--literal-pathspecs")
         if git.run(*options, "status", "--porcelain", "--untracked-files=no", "--", name):
             return True
+        # `git status` overlooks files that are marked assume-unchanged or skip-worktree.
         is_overlooked = git.text(*options, "ls-files", "-v", "--", name).startswith(("h", "s", "S"))
         return is_overlooked and (directory / name).exists()
 

@@ -122,19 +122,19 @@ class Turns:
         `waiting` returns the ids of the tasks in the merge queue. Return its last result.
         """
         until_us = self._runtime.elapsed_us() + (BACKOFF_SECONDS_MAX + QUIET_SECONDS) * SECOND_US
-        while 0 < len(present := waiting()) < self._batch_size and self._runtime.elapsed_us() < until_us:
-            expected = False
-            for task_id in {*task_ids}.difference(present):
+        while 0 < len(in_queue := waiting()) < self._batch_size and self._runtime.elapsed_us() < until_us:
+            may_return = False
+            for task_id in {*task_ids}.difference(in_queue):
                 # Without the right to edit tasks, the task comes back when its delay ends.
                 with suppress(Forbidden, NotFound, ScopeDenied):
                     task = self._store.task(task_id)
-                    expected |= task.state in ("ready", "leased")
+                    may_return |= task.state in ("ready", "leased")
                     if task.state == "ready" and task.not_before:
                         self._store.edit_tasks([task_id], delay_seconds=0)
-            if not expected:
+            if not may_return:
                 break
             self._runtime.sleep(POLL_SECONDS)
-        return present
+        return in_queue
 
     def _expects_more(self, count: int) -> bool:
         with suppress(Forbidden, NotFound, ScopeDenied):

@@ -45,7 +45,7 @@ def add(git: Git, envelopes: Mapping[str, bytes]) -> None:
         if blob is None
     ]
     if changes:
-        _commit(git, tip, None, changes)
+        _commit(git, parent=tip, merged=None, changes=changes)
 
 
 def push(git: Git, remote: Remote, runtime: Runtime) -> None:
@@ -63,7 +63,8 @@ def push(git: Git, remote: Remote, runtime: Runtime) -> None:
                 raise
             if attempt > 1:
                 runtime.sleep(runtime.uniform(0, 0.1 * attempt))
-            if merged := theirs:
+            merged = theirs
+            if merged:
                 _merge(git, merged)
         else:
             return
@@ -87,16 +88,16 @@ def index(git: Git) -> dict[str, dict[str, list[str]]]:
     The result has the form `{commit: {file path: [blob ids]}}`. A file has several blob ids if its content
     differs between local and remote-tracking branches.
     """
-    found: dict[str, dict[str, list[str]]] = defaultdict(dict)
+    by_commit: dict[str, dict[str, list[str]]] = defaultdict(dict)
     for tip in dict.fromkeys(git.refs(REF, HEADS + BRANCH, f"refs/remotes/*/{BRANCH}").values()):
         for entry in git.fields("ls-tree", "-r", "-z", "--full-tree", tip):
             details, _, path = entry.partition("\t")
             if match := _PATH.fullmatch(path):
-                blobs = found[match[1]].setdefault(path, [])
+                blobs = by_commit[match[1]].setdefault(path, [])
                 blob = details.split()[2]
                 if blob not in blobs:
                     blobs.append(blob)
-    return dict(found)
+    return dict(by_commit)
 
 
 def _merge(git: Git, theirs: str) -> None:

@@ -2,6 +2,9 @@
 
 The unsigned statement is saved to an outbox directory before the merge task ends, so a crash cannot lose it.
 If signing or publishing fails, the merge still completes and the failed step is retried later.
+
+A `Candidate` is the agent's branch, and `Landed` says where it was merged. A *round* is one pass of an agent
+over the task: work that is sent back gets another one.
 """
 
 from __future__ import annotations
@@ -163,9 +166,11 @@ def _statement_for(
     store = candidate.context.store
     work = candidate.work
     redact = transcript.current().redact  # a command line can contain secrets
-    runs = [Run(redact(c.name), c.result, c.commit, c.tree) for c in landed.checked]
-    check = next((run for run in runs if run.tree), None)
-    method: Method = "found"
+    runs = [
+        Run(redact(checked.name), checked.result, checked.commit, checked.tree) for checked in landed.checked
+    ]
+    check = next((run for run in runs if run.tree), None)  # only the local check has a tree; CI jobs do not
+    method: Method = "found"  # the commit already had the work, unless a case below applies
     base = None
     if landed.head:
         _fetch_head(repository, landed.head)
@@ -182,10 +187,10 @@ def _statement_for(
     span = ("--topo-order", commit, f"^{base}") if base else ("--max-count=1", commit)
     (_, tree), *others = map(str.split, git.text("log", "--format=%H %T", *span, "--").splitlines())
     task, source = _earlier_round(git, candidate, landed) if landed.left_out else (candidate.task, work)
-    parts = (
+    contributions = (
         commit_message.contributions(store, task, stored_output(store, task.task_id) or {}) if task else []
     )
-    author, continued_by, repaired_by = commit_message.roles(parts)
+    author, continued_by, repaired_by = commit_message.roles(contributions)
     predicate = Predicate(
         method,
         landed.into,
@@ -295,16 +300,16 @@ def _contributors(repository: Repository, candidate: Candidate, landed: Landed, 
         elif not (returned and returned.cause == Cause.HAND_BACK):
             work = work_in(stored_output(store, task.task_id))
             submitted += [work.commit] if work else []
-    agents = _log(git, submitted, base)
-    origins = {commit.origin for commit in agents}
-    own = f"{git.env['GIT_COMMITTER_NAME']} <{git.env['GIT_COMMITTER_EMAIL']}>"
+    agent_commits = _log(git, submitted, base)
+    origins = {commit.origin for commit in agent_commits}
+    own_identity = f"{git.env['GIT_COMMITTER_NAME']} <{git.env['GIT_COMMITTER_EMAIL']}>"
     people = set[str]()
-    for commit in _log(git, heads, base) - agents:
+    for commit in _log(git, heads, base) - agent_commits:
         is_later = commit.committed_at != commit.authored_at and repository.landing.strategy != "rebase"
         has_tessera_trailer = any(key in ("Task", SOURCE_TRAILER) for key, _ in trailers_of(commit.message))
         if commit.origin not in origins and not has_tessera_trailer:
             people.add(commit.author)
-        elif is_later or commit.committer not in (commit.author, own):
+        elif is_later or commit.committer not in (commit.author, own_identity):
             people.add(commit.committer)
     return tuple(sorted(people))
 

@@ -250,22 +250,23 @@ def trusted_keys(git: Git, given: Sequence[str]) -> dict[str, str]:
     if given:
         return {key: why for entry in given for key, why in _given(git, entry).items()}
     pinned = git.fields("config", "-z", "--show-scope", "--get-all", SETTING, exit_codes=(0, 1))
-    own = _first_words(content_of(signing_directory() / _PUBLIC).decode(errors="replace"))
+    own_keys = _first_words(content_of(signing_directory() / _PUBLIC).decode(errors="replace"))
     return {
         key: f"pinned in the {scope} git config"
         for scope, value in zip(pinned[::2], pinned[1::2], strict=True)
         for key in _first_words(value)
-    } | dict.fromkeys(own, "this machine's key")
+    } | dict.fromkeys(own_keys, "this machine's key")
 
 
 def _given(git: Git, entry: str) -> dict[str, str]:
+    """Map the keys in one value of `--trust`, a key or a file of keys, to why they are trusted."""
     if PUBLIC_KEY.fullmatch(entry):
         return {entry: "given with --trust"}
     try:
-        found = _first_words(decoded_with_replacements(Path(entry).read_bytes()))
+        keys = _first_words(decoded_with_replacements(Path(entry).read_bytes()))
     except OSError:
-        found = []
-    if not found or not all(map(PUBLIC_KEY.fullmatch, found)):
+        keys = []
+    if not keys or not all(map(PUBLIC_KEY.fullmatch, keys)):
         raise InvalidRequest(
             "--trust needs a public key, or a file with one key per line."
             " To print a machine's public key, run `tessera signing-key` there"
@@ -274,7 +275,7 @@ def _given(git: Git, entry: str) -> dict[str, str]:
     file = Path(entry).absolute()
     is_inside = root and any(path.resolve().is_relative_to(root) for path in (file, file.parent))
     caveat = ", which is in this repository, so anyone who can push can change it" if is_inside else ""
-    return dict.fromkeys(found, f"listed in {entry}{caveat}")
+    return dict.fromkeys(keys, f"listed in {entry}{caveat}")
 
 
 def _first_words(text: str) -> list[str]:

@@ -1,4 +1,8 @@
-"""Verify commits against their signed provenance statements, using only a clone and public keys."""
+"""Verify commits against their signed provenance statements, using only a clone and public keys.
+
+A statement is a signed record of one *landing*: the merge of a task's work, which may add several commits.
+`Objects` also hashes every git object again, so that a valid signature covers the files' actual content.
+"""
 
 from __future__ import annotations
 
@@ -133,23 +137,27 @@ class _Verifier:
         if missing := {verdict.commit for verdict in verdicts if verdict.status == "missing"}:
             for landed in self._landings_with(missing, self._index.keys() - commits):
                 self._verify(landed)
-            verdicts = [self._verify(v.commit) if v.commit in missing else v for v in verdicts]
+            verdicts = [
+                self._verify(result.commit) if result.commit in missing else result for result in verdicts
+            ]
         return verdicts
 
     def _verify(self, commit: str) -> Verdict:
         try:
             tree = self._objects.tree_of(commit)
             signed = tuple(self._statements(commit, tree))
-            made = [one.statement.predicate for one in signed if one.statement.predicate.method != "found"]
-            landing = None if made else self._landings.get(commit)
-            if not made and landing is None:
-                found = "Tessera found a task's work in this commit, but has no record of making it"
-                return Verdict(commit, "missing", found if signed else "no statement", statements=signed)
+            predicates = [
+                one.statement.predicate for one in signed if one.statement.predicate.method != "found"
+            ]
+            covering_commit = None if predicates else self._landings.get(commit)
+            if not predicates and covering_commit is None:
+                only_found = "Tessera found a task's work in this commit, but has no record of making it"
+                return Verdict(commit, "missing", only_found if signed else "no statement", statements=signed)
             self._objects.check_tree(tree)
         except (Tampered, _Invalid) as error:
             return Verdict(commit, "failed", str(error))
-        self._landings |= {part: commit for predicate in made for part in predicate.commits}
-        return Verdict(commit, "verified", part_of=landing, statements=signed)
+        self._landings |= {part: commit for predicate in predicates for part in predicate.commits}
+        return Verdict(commit, "verified", part_of=covering_commit, statements=signed)
 
     def _landings_with(self, parts: set[str], others: Iterable[str]) -> Iterator[str]:
         """Yield each commit in `others` whose provenance statement also covers a commit in `parts`.
@@ -252,7 +260,7 @@ class Objects:
 
     def check_tree(self, tree: str) -> None:
         """Raise `Tampered` unless a tree and everything in it is intact."""
-        size = len(tree) // 2
+        size = len(tree) // 2  # of an object id in bytes
         entry_pattern = re.compile(rb"[0-7]+ [^\0]*\0.{%d}" % size, re.DOTALL)
         todo = [tree]
         seen = set[bytes]()
@@ -283,7 +291,7 @@ class Objects:
             requests.write(f"{name}\n".encode())
             requests.flush()
         header = responses.readline().split()
-        if len(header) != 3:
+        if len(header) != 3:  # git sends the id, the type and the size
             self.close()
             raise Tampered(
                 f"the {kind} {name} is missing or unreadable. Run this command again in a fresh clone"

@@ -1,4 +1,10 @@
-"""Read a pull request's CI results, comments and reviews, and select those that an agent must act on."""
+"""Read a pull request's CI results, comments and reviews, and select those that an agent must act on.
+
+Each comment has a name: `c` and its id for a comment in the conversation, `r` for the text of a review, and
+`l` for a comment on a line. A *key* is that name, usually followed by a hash of the text. The keys of the
+comments that Tessera has acted on are saved as `handled`. A *round* is one pass of an agent over the
+feedback.
+"""
 
 from __future__ import annotations
 
@@ -102,7 +108,7 @@ def unhandled_feedback(
 
     Pleasantries such as "LGTM" are skipped. So are comments from bots, unless the bot is in `listed`.
     """
-    found = Feedback()
+    feedback = Feedback()
     room = REQUESTS_CHARS_MAX
     comments = dict(sorted(_comments(activity), key=lambda entry: entry[1].created_at))
     approving = _names(activity, "approved")
@@ -117,33 +123,35 @@ def unhandled_feedback(
         if is_old or not texts.reaches_agent(forge, comment, listed):
             continue
         if name in dismissed:
-            found.dismissed[key] = comment
+            feedback.dismissed[key] = comment
             continue
         if name in approving or texts.is_for_others(forge, comment):
-            found.remarks.add(key)
+            feedback.remarks.add(key)
         word = texts.word_in(comment.body)
         if word in (texts.RETRY, texts.ACCEPT):
-            found.commands[key] = word
+            feedback.commands[key] = word
             continue
         is_edited = any(each.startswith(f"{name}:") for each in handled)
         verb = "approved, and wrote" if is_approval else "wrote"
-        parts = _quotation(forge, comment, "replaced an earlier comment" if is_edited else verb, comments)
+        request = _quotation(forge, comment, "replaced an earlier comment" if is_edited else verb, comments)
         if comment.hunk:
             hunk = "\n".join(comment.hunk.splitlines()[-HUNK_LINES_MAX:])[-LOG_CHARS_MAX:]
-            parts += "\n\n" + quoted("The comment is on the last line of this part of the diff:", hunk)
+            request += "\n\n" + quoted("The comment is on the last line of this part of the diff:", hunk)
         parent = comments.get(f"l{comment.reply_to}")
         if parent and forge.is_trusted(parent.author):
-            parts += "\n\nIt replies to this thread, in which " + _quotation(forge, parent, "wrote", comments)
+            request += "\n\nIt replies to this thread, in which " + _quotation(
+                forge, parent, "wrote", comments
+            )
         elif parent:
-            parts += "\n\nIt replies to a comment by an untrusted account, which is left out."
-            found.withheld.append(comment)
-        found.requests[key] = parts
+            request += "\n\nIt replies to a comment by an untrusted account, which is left out."
+            feedback.withheld.append(comment)
+        feedback.requests[key] = request
         if name in approving:
-            found.approving.add(key)
-        room = room - len(parts)
+            feedback.approving.add(key)
+        room = room - len(request)
         if room <= 0:
             break
-    return found
+    return feedback
 
 
 def _latest_verdicts(forge: Forge, reviews: Sequence[Review]) -> list[Review]:
@@ -215,4 +223,5 @@ def _comments_in(review: Review) -> Iterator[tuple[str, Comment]]:
 
 
 def _names(activity: Activity, verdict: Verdict) -> set[str]:
+    """Return the names of the reviews with this `verdict`, and of their line comments."""
     return {name for each in activity.reviews if each.verdict == verdict for name, _ in _comments_in(each)}

@@ -1,4 +1,8 @@
-"""The git side of a pull request: build its commits, check them, push them and clean up."""
+"""The git side of a pull request: build its commits, check them, push them and clean up.
+
+The `Candidate` is the agent's finished work. The *check* is the project's test command, which runs on this
+machine, and the *gates* are the rules that find weakened tests and secrets.
+"""
 
 from __future__ import annotations
 
@@ -135,21 +139,23 @@ class Branches:
         """
         work = candidate.work
         with self._checker.worktree(head) as worktree:
-            both = self._merge(worktree, self._replacing(head, known, work.commit), work.commit)
-            if isinstance(both, list):
-                return NeedsChanges(describe_conflicts("commits that were pushed to the pull request", both))
+            with_fixes = self._merge(worktree, self._replacing(head, known, work.commit), work.commit)
+            if isinstance(with_fixes, list):
+                return NeedsChanges(
+                    describe_conflicts("commits that were pushed to the pull request", with_fixes)
+                )
             excluded = candidate.excluded_commits(self._repository, tip)
-            final = self._merge(worktree, both, self._history.with_ancestors(tip, excluded))
-            if isinstance(final, list):
-                return NeedsChanges(describe_conflicts(self._repository.target, final))
+            with_target = self._merge(worktree, with_fixes, self._history.with_ancestors(tip, excluded))
+            if isinstance(with_target, list):
+                return NeedsChanges(describe_conflicts(self._repository.target, with_target))
             # The target is merged separately, so that the fix is easy to read.
             updated = self._merge(worktree, head, tip, sign=True)
-            if isinstance(updated, str) and self.tree(updated) == self.tree(final):
+            if isinstance(updated, str) and self.tree(updated) == self.tree(with_target):
                 return head
             source = [(SOURCE_TRAILER, work.commit)]
             message = with_trailers(texts.without_actions(message), source)
             parents = [updated] if isinstance(updated, str) else [head, tip]
-            commit = self._history.commit(self.tree(final), parents, message)
+            commit = self._history.commit(self.tree(with_target), parents, message)
             problem = submodules.check_out(worktree, commit, base=tip)
             return NeedsChanges(problem) if problem else commit
 
@@ -225,12 +231,12 @@ class Branches:
         """
         repository = self._repository
         check = BranchCheck(repository, self._checker, [candidate], tip, lambda: candidate.is_withdrawn)
-        broken = None
+        target_failure = None
         if failure := check.failure(commit):
-            broken = check.target_failure(failure)
-            failure = failure if broken else check.failure(commit)  # it may be flaky
+            target_failure = check.target_failure(failure)
+            failure = failure if target_failure else check.failure(commit)  # it may be flaky
         if failure:
-            decision = branch_check.blame(candidate, failure, repository.target, broken)
+            decision = branch_check.blame(candidate, failure, repository.target, target_failure)
             if isinstance(decision, Blocked):
                 raise decision
             return decision.why

@@ -1,6 +1,10 @@
 """Judge the CI jobs of a commit by the branch's rules.
 
 A job is *essential* if the rules require it, or if they require no job at all. Any other job is optional.
+
+An essential job that fails on the pull request is the agent's to fix, unless it also fails on the target
+branch. Then the failure is *inherited*. *Doubts* are problems that the rules allow, but that a person must
+confirm.
 """
 
 from __future__ import annotations
@@ -121,10 +125,13 @@ def named(names: Sequence[str], adjective: str = "") -> str:
     return f"the {adjective}job{'' if len(names) == 1 else 's'} {shown}{more}"
 
 
-def _problems(checks: Sequence[Check], adjective: str, but: str, *, is_waivable: bool) -> Iterator[Problem]:
+def _problems(
+    checks: Sequence[Check], adjective: str, ignored_state: str, *, is_waivable: bool
+) -> Iterator[Problem]:
+    """Yield a problem for each state of `_ENDINGS` that a job is in, apart from `ignored_state`."""
     for state, ending in _ENDINGS.items():
-        if state != but and (found := [check for check in checks if check.state == state]):
-            text = f"{named([check.name for check in found], adjective)} {ending}"
-            if state == "not started" and found[0].summary:
-                text += f" ({shortened(found[0].summary, REASON_CHARS_MAX)})"
+        if state != ignored_state and (jobs := [check for check in checks if check.state == state]):
+            text = f"{named([check.name for check in jobs], adjective)} {ending}"
+            if state == "not started" and jobs[0].summary:
+                text += f" ({shortened(jobs[0].summary, REASON_CHARS_MAX)})"
             yield Problem(text, is_waivable=is_waivable)

@@ -1,4 +1,9 @@
-"""Merge a pull request, and clean up once it has been merged."""
+"""Merge a pull request, and clean up once it has been merged.
+
+A `Visit` is one run of the task that merges the pull request, and `visit.state` is saved between runs. `seen`
+is the activity on which the decision to merge was based. If that changes before the merge, the task returns
+`Postponed` and decides again. The *forge* is the hosting service, such as GitHub.
+"""
 
 from __future__ import annotations
 
@@ -65,6 +70,7 @@ class Merger:
 
 
 def _merge(visit: Visit, seen: Activity, action: Action) -> Outcome | str | None:
+    """Ask the forge to merge. Return None if it has, the check's error text, or the outcome for now."""
     branches = visit.branches
     state = visit.state
     pull_request = seen.pull_request
@@ -73,7 +79,7 @@ def _merge(visit: Visit, seen: Activity, action: Action) -> Outcome | str | None
     branches.require_current_history(pull_request.branch, head, tip)
     merged = branches.updated(head, tip)
     if not isinstance(merged, str):
-        return Postponed()  # the next lease reports the conflict
+        return Postponed()  # the next visit reports the conflict
     checked = state.checked
     if why := visit.check(merged, tip):
         return why
@@ -196,6 +202,7 @@ def conclude(visit: Visit, pull_request: PullRequest) -> Landed | Refused:
     _report_unread(visit, pull_request, reviews)
     approvals = activity.approving_reviews(forge, reviews, head)
     checked = [Checked(check.name, head, check.state) for check in forge.checks(head)]
+    # Does the merge have the agent's latest commit? A person may have merged while the agent was working.
     is_complete = (
         visit.earlier is None
         or visit.state.is_shown
@@ -226,13 +233,20 @@ def conclude(visit: Visit, pull_request: PullRequest) -> Landed | Refused:
 def _report_unread(visit: Visit, pull_request: PullRequest, reviews: list[Review]) -> None:
     """Say so if a pull request was merged with comments that no agent has read."""
     forge = visit.forge
-    seen = Activity(pull_request, [], forge.comments(pull_request.number), reviews, Rules(), None)
-    found = visit.feedback_in(seen)
+    seen = Activity(
+        pull_request,
+        checks=[],
+        comments=forge.comments(pull_request.number),
+        reviews=reviews,
+        rules=Rules(),
+        queue_entry=None,
+    )
+    feedback = visit.feedback_in(seen)
     was_skipped = (
         visit.state.record.purpose == activity.ADDRESSES_COMMENTS
         and visit.candidate.output.get("answer") == ALREADY_LANDED
     )
-    if found.requests or found.dismissed or was_skipped:
+    if feedback.requests or feedback.dismissed or was_skipped:
         problem = "was merged before an agent had read its latest comments"
         text = f"This {problem}. If they ask for a change, it needs a new task."
         texts.comment_if_allowed(forge, pull_request.number, texts.UNREAD, "merged", text)

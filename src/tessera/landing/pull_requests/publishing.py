@@ -1,4 +1,9 @@
-"""Push an agent's work to its pull request's branch, and keep the description up to date."""
+"""Push an agent's work to its pull request's branch, and keep the description up to date.
+
+A `Visit` is one run of the task that merges the pull request. Feedback gives the agent another *round*, and
+`visit.earlier` then has the pull request's details from before that round. `candidate.reply` is set if the
+agent has only replied, and changed nothing.
+"""
 
 from __future__ import annotations
 
@@ -91,7 +96,7 @@ def _push(visit: Visit) -> Outcome | None:
             return None
         is_old = visit.earlier is not None and git.is_ancestor(work.commit, head)
         if not is_old and provenance.landed_as(git, work.commit, head, *work.bases):
-            return None  # an earlier lease has pushed it
+            return None  # an earlier visit has pushed it
     elif record.number is not None:  # deleting the branch closes the pull request
         return Postponed(visit.services.settings.poll_seconds)
     elif landed := provenance.landed_as(git, work.commit, tip, *work.bases):
@@ -106,7 +111,8 @@ def _push(visit: Visit) -> Outcome | None:
     if not isinstance(commit, str):
         return commit
     if commit == head:
-        visit.state.is_unchanged |= not visit.is_resumed
+        if not visit.is_resumed:
+            visit.state.is_unchanged = True
         return None
     if commit == tip:
         return (
@@ -141,8 +147,10 @@ def _message_of_fix(visit: Visit) -> str:
     # Commit conventions, which CI may enforce, often apply to the start of the subject.
     prefix = _SUBJECT_PREFIX.match(message)
     subject = prefix[0] + purpose if prefix else purpose[0].upper() + purpose[1:]
-    own = commit_message.contributions(visit.context.store, visit.candidate.task, visit.candidate.output)[-1]
-    names = {"Agent": own.agent, "Model": own.model, "Continued-By": None, "Repaired-By": None}
+    this_round = commit_message.contributions(
+        visit.context.store, visit.candidate.task, visit.candidate.output
+    )[-1]
+    names = {"Agent": this_round.agent, "Model": this_round.model, "Continued-By": None, "Repaired-By": None}
     trailers = [*(each for each in trailers_of(message) if each[0] not in names), *names.items()]
     return compose(subject, [visit.candidate.answer], trailers)
 
@@ -173,7 +181,8 @@ def report_round(visit: Visit, seen: Activity) -> None:
     if record.has_requests and (objectors := activity.objectors(visit.forge, seen.reviews)):
         visit.forge.request_reviews(number, objectors)
     had_comments = record.has_requests or record.purpose == activity.ADDRESSES_COMMENTS
-    state.update(purpose="", replies=record.replies + (state.is_unchanged and had_comments))
+    has_only_replied = state.is_unchanged and had_comments
+    state.update(purpose="", replies=record.replies + (1 if has_only_replied else 0))
 
 
 def _landed_without_pull_request(visit: Visit, commit: str) -> Landed:
@@ -200,6 +209,7 @@ def describe(visit: Visit, pull_request: PullRequest | None) -> PullRequest:
 
 
 def _section(visit: Visit) -> str:
+    """Return Tessera's section of the description: the issue, the summary, the cost and the approvers."""
     candidate = visit.candidate
     store = visit.context.store
     message = message_of(candidate).rstrip()

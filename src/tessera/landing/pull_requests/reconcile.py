@@ -3,6 +3,10 @@
 `next_action` is a pure function of the task, the issue, the pull request, its CI and the branch's rules. It
 does not know who changed them or in which order, so a reopening, an edit or a merge by hand is no special
 case. A merge task calls it on each visit, and the poller calls it for tasks that have stopped.
+
+`Situation` and `Progress` are the input, and `Action` is the result. The *target* is the branch into which
+the pull request would be merged. A *round* is one pass of an agent over the feedback, and their number is
+limited.
 """
 
 from __future__ import annotations
@@ -62,7 +66,7 @@ class Progress(Struct, frozen=True, kw_only=True):
     sent: frozenset[str] = frozenset()  # the kinds of problems that an agent has had for this commit
     accepted: frozenset[str] = frozenset()  # the keys of those that a person has accepted
     has_requests: bool = False  # trusted comments that no agent has seen
-    has_rounds: bool = True
+    has_rounds: bool = True  # the limit on rounds has not been reached
     wants_retry: bool = False  # a person has asked for another round
     has_only_replied: bool = False  # the agent has changed nothing for a comment, and no person has reacted
     is_unapproved: bool = False  # the agent has changed the code for an approval, and no person has reacted
@@ -108,34 +112,40 @@ def next_action(seen: Situation) -> Action:
     if pull and pull.into != seen.target:
         problem = f"the base branch of {pull.url} was changed to {pull.into}"
         return Action(Do.BLOCK, f"{problem}. Change its base back to {seen.target}, or close it.")
-    if pull is None or (now := seen.progress) is None:
+    if pull is None or (progress := seen.progress) is None:
         return Action(Do.PUBLISH)
     return (
-        _defer_to_target(now) or _respond(now) or _await_target(now) or _await_ci(now) or _conclude(now, pull)
+        _defer_to_target(progress)
+        or _respond(progress)
+        or _await_target(progress)
+        or _await_ci(progress)
+        or _conclude(progress, pull)
     )
 
 
-def _defer_to_target(now: Progress) -> Action | None:
+def _defer_to_target(progress: Progress) -> Action | None:
     """Return what must come before blaming the agent for a failed job, unless a round is due anyway."""
-    target = now.jobs.target
-    failure = now.jobs.failure()
-    is_due = now.has_requests or now.wants_retry or now.problems
-    if failure is None or failure.key in now.accepted or is_due or now.is_queued:
+    target = progress.jobs.target
+    failure = progress.jobs.failure()
+    is_due = progress.has_requests or progress.wants_retry or progress.problems
+    if failure is None or failure.key in progress.accepted or is_due or progress.is_queued:
         return None
     if target.is_repaired:
         return Action(Do.UPDATE)
-    is_unknown = len(target.pending) == len(now.jobs.own_failures()) and failure.kind not in now.sent
-    if is_unknown and now.failure_age_us < CI_WAIT_US:
+    is_unknown = (
+        len(target.pending) == len(progress.jobs.own_failures()) and failure.kind not in progress.sent
+    )
+    if is_unknown and progress.failure_age_us < CI_WAIT_US:
         return _poll_target(target, f"{failure.text}, and {target.name} has no result to compare yet")
     return None
 
 
-def _await_target(now: Progress) -> Action | None:
+def _await_target(progress: Progress) -> Action | None:
     """Return a wait if a job fails on both the pull request and its target."""
-    inherited = now.jobs.inherited()
-    if inherited is None or (inherited.is_waivable and inherited.key in now.accepted):
+    inherited = progress.jobs.inherited()
+    if inherited is None or (inherited.is_waivable and inherited.key in progress.accepted):
         return None
-    target = now.jobs.target
+    target = progress.jobs.target
     return _poll_target(target, f"{inherited.text} on {target.name} too. Repair it there", Awaited.MERGE)
 
 
@@ -143,81 +153,89 @@ def _poll_target(target: Target, text: str, awaited: Awaited = Awaited.CI) -> Ac
     return Action(Do.WAIT, text, awaited, int(target.poll_seconds * SECOND_US))
 
 
-def _respond(now: Progress) -> Action | None:
+def _respond(progress: Progress) -> Action | None:
     """Return the response to comments and problems, or None if there are none."""
-    jobs = now.jobs
-    is_running = bool(now.jobs.having("pending"))
+    jobs = progress.jobs
+    is_running = bool(progress.jobs.having("pending"))
     failure = jobs.failure()
     inherited = jobs.inherited()
-    doubts = [*jobs.doubts()]
+    to_confirm = [*jobs.doubts()]
     # Jobs get cancelled because another has failed, so they matter only without a failure.
-    found = list(now.problems)
+    problems = list(progress.problems)
     if failure:
-        found.append(failure)
+        problems.append(failure)
     elif not (is_running or inherited):
-        found += jobs.stopped()
-    if inherited and now.wants_retry:
-        found.append(inherited)
-    if now.wants_retry and (found or doubts or now.has_requests or now.has_only_replied):
-        return Action(Do.SEND_BACK, problems=(*found, *doubts))
-    if now.is_queued and not now.has_requests:
+        problems += jobs.stopped()
+    if inherited and progress.wants_retry:
+        problems.append(inherited)
+    if progress.wants_retry and (
+        problems or to_confirm or progress.has_requests or progress.has_only_replied
+    ):
+        return Action(Do.SEND_BACK, problems=(*problems, *to_confirm))
+    if progress.is_queued and not progress.has_requests:
         return Action(Do.WAIT, awaited=Awaited.MERGE_QUEUE)
-    if now.settings.merge and not (is_running or jobs.missing) and now.head_age_us >= now.settle_us:
-        found += doubts
-    unaccepted = tuple(each for each in found if each.key not in now.accepted)
-    is_new = any(each.kind and each.kind not in now.sent for each in unaccepted)
-    is_early = is_running and now.failure_age_us < CI_WAIT_US and not now.has_requests
-    if is_early and is_new and found == [failure]:  # one round can then fix all failures
-        return Action(Do.WAIT, _unfinished(jobs), Awaited.CI, CI_WAIT_US - now.failure_age_us)
-    if now.has_rounds and (now.has_requests or is_new):
+    if (
+        progress.settings.merge
+        and not (is_running or jobs.missing)
+        and progress.head_age_us >= progress.settle_us
+    ):
+        problems += to_confirm
+    unaccepted = tuple(each for each in problems if each.key not in progress.accepted)
+    is_new = any(each.kind and each.kind not in progress.sent for each in unaccepted)
+    is_early = is_running and progress.failure_age_us < CI_WAIT_US and not progress.has_requests
+    if is_early and is_new and problems == [failure]:  # one round can then fix all failures
+        return Action(Do.WAIT, _unfinished(jobs), Awaited.CI, CI_WAIT_US - progress.failure_age_us)
+    if progress.has_rounds and (progress.has_requests or is_new):
         return Action(Do.SEND_BACK, problems=unaccepted)
-    if now.has_requests or unaccepted:
+    if progress.has_requests or unaccepted:
         return Action(Do.ASK, problems=unaccepted)
-    if left := next((each for each in found if not each.is_waivable), None):
-        return Action(Do.WAIT, left.text, Awaited.MERGE if left in now.problems else Awaited.CI)
+    if unwaivable := next((each for each in problems if not each.is_waivable), None):
+        return Action(
+            Do.WAIT, unwaivable.text, Awaited.MERGE if unwaivable in progress.problems else Awaited.CI
+        )
     return None
 
 
-def _await_ci(now: Progress) -> Action | None:
+def _await_ci(progress: Progress) -> Action | None:
     """Return a wait for CI, or None if CI has finished."""
-    jobs = now.jobs
-    merges = now.settings.merge
+    jobs = progress.jobs
+    merges = progress.settings.merge
     if jobs.having("pending"):
         return Action(Do.WAIT, _unfinished(jobs), Awaited.CI)
-    is_absent = now.settings.ci and not jobs.all
+    is_absent = progress.settings.ci and not jobs.all
     if is_absent or jobs.missing:
         limit_us = CI_START_US if merges or jobs.missing else CI_WAIT_US
     else:  # a fast job can end before a slow one is listed
-        limit_us = now.settle_us if merges and now.settings.ci else 0
-    if now.head_age_us < limit_us:
-        return Action(Do.WAIT, _unreported(jobs), Awaited.CI, limit_us - now.head_age_us)
+        limit_us = progress.settle_us if merges and progress.settings.ci else 0
+    if progress.head_age_us < limit_us:
+        return Action(Do.WAIT, _unreported(jobs), Awaited.CI, limit_us - progress.head_age_us)
     return Action(Do.WAIT, _unreported(jobs), Awaited.CI_START) if is_absent and merges else None
 
 
-def _conclude(now: Progress, pull: PullRequest) -> Action:
+def _conclude(progress: Progress, pull: PullRequest) -> Action:
     """Return a merge, or a wait for people."""
-    rules = now.rules
-    jobs = now.jobs
-    if pull.is_draft or now.wants_changes:
+    rules = progress.rules
+    jobs = progress.jobs
+    if pull.is_draft or progress.wants_changes:
         return Action(Do.WAIT, "it is a draft" if pull.is_draft else "changes were requested", Awaited.REVIEW)
     if jobs.missing:  # a merge is still tried, because the token may be unable to see the job
         awaited = Awaited.CI_START
         text = _unreported(jobs)
-    elif now.approvals < rules.approvals:
+    elif progress.approvals < rules.approvals:
         awaited = Awaited.REVIEW
-        text = f"it has {now.approvals} of {rules.approvals} required approvals"
+        text = f"it has {progress.approvals} of {rules.approvals} required approvals"
     else:
-        awaited = Awaited.MERGE if now.approvals else Awaited.REVIEW
+        awaited = Awaited.MERGE if progress.approvals else Awaited.REVIEW
         text = ""
-    if not now.settings.merge:
+    if not progress.settings.merge:
         return Action(Do.WAIT, text or next((each.text for each in jobs.doubts()), ""), awaited)
-    if now.has_only_replied:  # the comment may have been "do not merge yet"
+    if progress.has_only_replied:  # the comment may have been "do not merge yet"
         return Action(Do.WAIT, "the agent has replied without changing anything", Awaited.REVIEW)
-    if now.is_unapproved:
+    if progress.is_unapproved:
         return Action(Do.WAIT, "the agent has changed it since its approval", Awaited.REVIEW)
-    if now.strategy not in (None, *rules.methods) and not rules.has_merge_queue:
+    if progress.strategy not in (None, *rules.methods) and not rules.has_merge_queue:
         advice = f"Allow it there, or set `strategy` under [landing] to one of: {', '.join(rules.methods)}."
-        return Action(Do.BLOCK, f"{pull.into} does not allow the merge method {now.strategy}. {advice}")
+        return Action(Do.BLOCK, f"{pull.into} does not allow the merge method {progress.strategy}. {advice}")
     return Action(Do.MERGE, text, awaited)
 
 

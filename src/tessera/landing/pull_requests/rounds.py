@@ -1,5 +1,9 @@
 """Observe the feedback on a pull request, and pass it on to an agent or a person.
 
+A *round* is one pass of an agent over that feedback. A `Visit` is one run of the task that merges the pull
+request. `visit.handled` has a key for each comment, answer and problem that was already acted on. The key of
+a problem ends with the commit's id, so a new commit makes the problem count again.
+
 A CI job that also fails on the target branch is not the agent's fault, so the pull request waits instead of
 being sent back. Once the target branch is repaired, it is merged into the pull request, and CI runs again.
 
@@ -72,7 +76,11 @@ class Round:
         approvals = approving_reviews(visit.forge, activity.reviews, activity.pull_request.head)
         self.approvals = {f"r{review.id}" for review in approvals}
         questions = team_tasks.own_questions(visit.context, "pull_request")
-        unhandled = [q for q in questions if not q.withdrawn_at and q.question_id not in visit.handled]
+        unhandled = [
+            question
+            for question in questions
+            if not question.withdrawn_at and question.question_id not in visit.handled
+        ]
         self._question = unhandled[-1] if unhandled else None
         self._apply_answers()
         if dismissed := self._feedback.dismissed:
@@ -156,7 +164,13 @@ class Round:
         headline = f"The pull request {self._pull_request.url} needs {need}: {self._reasons(problems)}."
         why = "\n\n".join([headline, *details])
         has_failed = bool({*kinds} - {CONFLICT})
-        return NeedsChanges(why, Cause.PULL_REQUEST, self._pull_request.head, record, has_failed)
+        return NeedsChanges(
+            why,
+            Cause.PULL_REQUEST,
+            commit=self._pull_request.head,
+            pull_request=record,
+            has_failed=has_failed,
+        )
 
     def ask(self, problems: Sequence[ci.Problem]) -> Outcome:
         """Ask a person what to do, both on the pull request and in Tessera, and wait for the answer."""
@@ -202,25 +216,27 @@ class Round:
     def _apply_answers(self) -> None:
         """Record what people have accepted: in Tessera, in a comment, or by a new approval."""
         state = self._state
-        asked = self._question
+        question = self._question
         answers = dict(self._feedback.commands)
-        if asked is not None and asked.answered_at:
-            answers[asked.question_id] = str(asked.answer)
+        if question is not None and question.answered_at:
+            answers[question.question_id] = str(question.answer)
         self._retries = [key for key, answer in answers.items() if answer == RETRY]
-        accepts = answers.keys() - self._retries
-        if (accepts or self.approvals - self._visit.handled) and (asked or self._has_only_replied):
+        accepting_keys = answers.keys() - self._retries
+        if (accepting_keys or self.approvals - self._visit.handled) and (question or self._has_only_replied):
             state.is_unchanged = False
             state.handle(*self.approvals)
-            waived = self._unread if accepts else self._objections
-            if waived and asked is not None and self._rounds >= self._visit.services.rules.rounds:
+            waived = self._unread if accepting_keys else self._objections
+            if waived and question is not None and self._rounds >= self._visit.services.rules.rounds:
                 self._leave_unread(waived, "the new comments, because a person has accepted this work")
-        if accepts or self.approvals:
+        if accepting_keys or self.approvals:
             state.update(is_unapproved=False)
-        state.handle(*accepts)
+        state.handle(*accepting_keys)
         inherited = self._jobs.inherited()
-        if accepts and asked is None and inherited and inherited.text in state.detail:  # it was reported
+        if (
+            accepting_keys and question is None and inherited and inherited.text in state.detail
+        ):  # it was reported
             state.handle(f"{ACCEPT} {inherited.key}{self._suffix}")
-        if accepts and asked is not None:
+        if accepting_keys and question is not None:
             state.handle(*(f"{ACCEPT} {key}" for key in state.asked_about))
             self.withdraw_question()
 
@@ -293,7 +309,7 @@ def merge_repaired_target(visit: Visit, pull_request: PullRequest) -> Postponed:
     """Merge the repaired target branch into a pull request and push it, so that its CI runs again."""
     assert visit.state.tip is not None
     merged = visit.branches.updated(pull_request.head, visit.state.tip)
-    if isinstance(merged, list):  # of conflicting files, which the next visit reports
+    if isinstance(merged, list):  # the conflicting files, which the next visit reports
         return Postponed()
     if visit.branches.push(merged, pull_request.branch, pull_request.head):
         visit.set_head(merged)

@@ -2,6 +2,9 @@
 
 Each time the merge task runs, it observes the forge and performs the action that `reconcile` chooses. A crash
 or a lost response therefore neither repeats nor skips a step.
+
+One such run is a `Visit`. The *forge* is the hosting service, such as GitHub, and the `Candidate` is the
+agent's finished branch.
 """
 
 from __future__ import annotations
@@ -104,37 +107,39 @@ class PullRequestTarget:
         return outcome
 
     def _step(self, visit: Visit) -> Outcome:
-        seen = _observe(visit)
-        action = next_action(seen)
+        situation = _observe(visit)
+        action = next_action(situation)
         if action.do is not Do.PUBLISH:
-            return self._perform(visit, seen, action)
+            return self._perform(visit, situation, action)
         if delivery.is_empty(visit.candidate.output) and not visit.state.is_pushed:
             return publishing.withdraw(visit)
         if not visit.state.is_pushed and (
             held := hold_for_acceptance(self._services.repository, visit.candidate)
         ):
             return publishing.close(visit, held) if isinstance(held, Refused) else held
-        is_unpublished = seen.pull_request is None and visit.state.record.head is None
+        is_unpublished = situation.pull_request is None and visit.state.record.head is None
         if is_unpublished and (unread := self._services.issue_comments.hold_early(visit.candidate)):
             return unread
-        if outcome := _hold_for_review(visit, self._review, seen.pull_request):
+        if outcome := _hold_for_review(visit, self._review, situation.pull_request):
             return outcome
         if visit.candidate.approvers():  # the review may have taken long
-            seen = _observe(visit)
-            action = next_action(seen)
+            situation = _observe(visit)
+            action = next_action(situation)
             if action.do is not Do.PUBLISH:
-                return self._perform(visit, seen, action)
+                return self._perform(visit, situation, action)
         if not visit.state.is_pushed:
             # The check may have taken long too.
             return publishing.push(visit) or self._step(visit)
-        return self._follow(visit, replace(seen, pull_request=publishing.describe(visit, seen.pull_request)))
+        return self._follow(
+            visit, replace(situation, pull_request=publishing.describe(visit, situation.pull_request))
+        )
 
-    def _follow(self, visit: Visit, seen: Situation) -> Outcome:
+    def _follow(self, visit: Visit, situation: Situation) -> Outcome:
         """Respond to the CI results and the feedback on a pull request that has the agent's work."""
-        assert seen.pull_request is not None
+        assert situation.pull_request is not None
         state = visit.state
-        pull_request = seen.pull_request
-        head = seen.pull_request.head
+        pull_request = situation.pull_request
+        head = situation.pull_request.head
         is_known = head == state.record.head and self._services.repository.clone.import_commit(head)
         if not is_known and visit.branches.fetch(pull_request.branch) != head:
             state.waiting_for = Awaited.CI  # the forge has not noticed the latest push yet
@@ -150,36 +155,36 @@ class PullRequestTarget:
         state.tip = visit.branches.tip()
         visit.branches.require_current_history(pull_request.branch, head, state.tip)
         conflicts = visit.branches.conflicts(head, state.tip)
-        if isinstance(conflicts, str):
+        if isinstance(conflicts, str):  # a merge commit that has resolved conflicts in a changelog
             if visit.branches.push(conflicts, pull_request.branch, head):
                 visit.set_head(conflicts)
             return Postponed()
         state.has_conflict = bool(conflicts)
-        details = describe_conflicts(seen.target, conflicts)
-        problems = [Problem(rounds.CONFLICT, rounds.CONFLICT, details)] if conflicts else []
-        current = rounds.Round(visit, observed)
-        action = next_action(replace(seen, progress=current.progress(problems)))
+        details = describe_conflicts(situation.target, conflicts)
+        problems = [Problem(text=rounds.CONFLICT, kind=rounds.CONFLICT, details=details)] if conflicts else []
+        feedback = rounds.Round(visit, observed)
+        action = next_action(replace(situation, progress=feedback.progress(problems)))
         if action.do is Do.MERGE:
             result = self._merger.merge(visit, observed, action)
             if not isinstance(result, str):
-                current.withdraw_question()
+                feedback.withdraw_question()
                 return result
-            problems.append(Problem(rounds.CHECK, rounds.CHECK, result))
-            action = next_action(replace(seen, progress=current.progress(problems)))
+            problems.append(Problem(text=rounds.CHECK, kind=rounds.CHECK, details=result))
+            action = next_action(replace(situation, progress=feedback.progress(problems)))
         if action.do in (Do.SEND_BACK, Do.ASK):
             merging.leave_queue(visit, observed)
         if action.do is Do.SEND_BACK:
-            return current.send_back(action.problems)
+            return feedback.send_back(action.problems)
         if action.do is Do.ASK:
-            return current.ask(action.problems)
-        current.withdraw_question()
+            return feedback.ask(action.problems)
+        feedback.withdraw_question()
         if action.do is Do.UPDATE:
             return rounds.merge_repaired_target(visit, observed.pull_request)
-        return self._perform(visit, seen, action)
+        return self._perform(visit, situation, action)
 
-    def _perform(self, visit: Visit, seen: Situation, action: Action) -> Outcome:
+    def _perform(self, visit: Visit, situation: Situation, action: Action) -> Outcome:
         """Perform an action that does not depend on feedback."""
-        pull_request = seen.pull_request
+        pull_request = situation.pull_request
         branch = visit.candidate.work.branch
         match action.do:
             case Do.RECORD_MERGE if pull_request:
@@ -239,9 +244,9 @@ def _find(visit: Visit) -> PullRequest | None:
         return forge.pull_request(record.number)
     if visit.is_first and visit.context.store.task(lease.task_id).requeued_from is None:
         return None  # the checkpoint is written before the first push
-    if found := forge.find_pull_request(record.branch, visit.services.repository.target):
-        visit.state.update(number=found.number, url=found.url)
-    return found
+    if pull_request := forge.find_pull_request(record.branch, visit.services.repository.target):
+        visit.state.update(number=pull_request.number, url=pull_request.url)
+    return pull_request
 
 
 def _cancellations(visit: Visit, comments: list[Comment]) -> list[str]:
@@ -276,7 +281,7 @@ def _hold_for_review(visit: Visit, review: Stage, pull_request: PullRequest | No
         )
     if pull_request is None or not isinstance(outcome, NeedsApproval | Postponed):
         return outcome
-    # A parked landing would not notice a merge or a close, so this one waits for the watcher instead.
+    # A task that stopped for an answer would not notice a merge or a close, so this one keeps polling.
     _read_head(visit)
     visit.read(pull_request)
     if isinstance(outcome, Postponed):

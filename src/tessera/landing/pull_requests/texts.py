@@ -1,6 +1,9 @@
 """The text that Tessera exchanges with people on a forge: descriptions, comments and commands.
 
 Text from agents is escaped so that it cannot close issues, mention users or change the page around it.
+
+Each of Tessera's own comments starts with a hidden marker, `<!-- tessera:KEY DIGEST IDS -->`. The key is the
+kind of comment, and the digest identifies its subject, so that `comment_once` never posts it twice.
 """
 
 from __future__ import annotations
@@ -147,6 +150,7 @@ def version_of(comment: Comment) -> str:
 def ids_in(forge: Forge, comments: Sequence[Comment], key: str) -> set[int]:
     """Return the `ids` of the comments that `comment_once` has posted with the tag `key`."""
     markers = (each.body.partition("-->")[0].split() for each in own_comments(forge, comments, key))
+    # The ids follow three words: "<!--", the key and the digest.
     return {int(word) for marker in markers for word in marker[3:] if word.isdecimal()}
 
 

@@ -2,6 +2,9 @@
 
 The task that merges a pull request runs repeatedly until the pull request is merged or closed. Each run is
 called a visit.
+
+If feedback sends the work back to an agent, a new merge task (or *landing*) follows. It gets the pull
+request's details from the previous one as `Visit.earlier`.
 """
 
 from __future__ import annotations
@@ -35,7 +38,7 @@ from tessera.repository.git.worktrees import name_of
 from tessera.repository.message_levels import Detail
 
 NAME_CHARS_MAX: Final = 60
-# If a watcher wakes the landing, its own delay is only a fallback. It equals the time for which it was idle.
+# If `watcher` can wake the merge task, its delay is only a fallback: the idle time, within these bounds.
 WATCHED_SECONDS_MIN: Final = 600.0
 WATCHED_SECONDS_MAX: Final = 6 * 3_600.0
 DETAIL_CHARS_MAX: Final = 400
@@ -183,17 +186,17 @@ class Visit:
 
         The task runs again when the pull request changes, and no later than `until_us`.
         """
-        saved = self.state
+        state = self.state
         poll_seconds = self.services.settings.poll_seconds
         blockers.resolve(self.context)
-        before = saved.waiting_for, saved.detail
-        saved.waiting_for = awaited
-        saved.detail = shortened(detail, DETAIL_CHARS_MAX)
-        if before != (awaited, saved.detail):
-            line = f"{self.candidate.title}: {saved.link}"
+        before = state.waiting_for, state.detail
+        state.waiting_for = awaited
+        state.detail = shortened(detail, DETAIL_CHARS_MAX)
+        if before != (awaited, state.detail):
+            line = f"{self.candidate.title}: {state.link}"
             is_routine = awaited is Awaited.CI and before[0] is not None
             self.services.say(Detail(line) if is_routine else line)
-        idle_us = self.now_us - saved.changed_at
+        idle_us = self.now_us - state.changed_at
         seconds = activity.pause_seconds(idle_us, poll_seconds)
         # The watcher needs an admin key to end the delay, and does not read issues.
         if awaited is not Awaited.ISSUE and is_admin(self.context.store):

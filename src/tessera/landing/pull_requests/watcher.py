@@ -6,6 +6,8 @@ something changes.
 No merge task visits the pull request of a task that has stopped, so `StoppedTasks` follows those. It closes
 one whose task was cancelled or replaced. If a person reopens or merges one, its task continues with a round
 that needs no agent.
+
+A merge task is also called a *landing*, and a *round* is a follow-up task for the same work.
 """
 
 from __future__ import annotations
@@ -133,7 +135,7 @@ class Watcher:
                 or self._has_new_conflict(watched, saved, tip)
             ):
                 self._store.edit_tasks([task_id], delay_seconds=0)
-                watched.state = None  # until its next lease
+                watched.state = None  # do not wake it again until it has run
 
     def _has_activity(self, watched: _Watched, saved: State, pull_request: PullRequest) -> bool:
         """Return True if the pull request's commits, CI, comments or reviews differ from `saved`.
@@ -165,7 +167,8 @@ class Watcher:
         try:
             if not clone.import_commit(saved.record.head) and self._repository.remote is not None:
                 self._repository.remote.fetch(saved.record.branch)
-            return clone.git.merges_cleanly(tip, saved.record.head) == saved.has_conflict
+            has_conflict = not clone.git.merges_cleanly(tip, saved.record.head)
+            return has_conflict != saved.has_conflict
         except (GitError, GitKilled):
             return True
 
@@ -207,7 +210,7 @@ class StoppedTasks:
         self._poll_seconds = poll_seconds
         self._say = say
         self._runtime = runtime
-        self._entries: dict[tuple[str, Status], list[_Entry]] = {}  # by the id and status that decide
+        self._entries: dict[tuple[str, Status], list[_Entry]] = {}  # by the newest task's id and status
         self._totals: object = None
 
     def poll(self, by_branch: Mapping[str, PullRequest]) -> None:
@@ -238,20 +241,24 @@ class StoppedTasks:
     def _refresh(self) -> None:
         """List the tasks again, if any has been added or has ended."""
         counts = self._store.counts().queues
-        found = filter(None, map(counts.get, (*self._queues, *map(team_tasks.queue_for, self._queues))))
+        queue_counts = filter(
+            None, map(counts.get, (*self._queues, *map(team_tasks.queue_for, self._queues)))
+        )
         totals = [
-            (each.ready + each.leased + each.waiting, each.done, each.dead, each.cancelled) for each in found
+            (each.ready + each.leased + each.waiting, each.done, each.dead, each.cancelled)
+            for each in queue_counts
         ]
         if totals != self._totals:
-            known = self._entries
+            previous = self._entries
             entries: dict[tuple[str, Status], list[_Entry]] = {}
             for task in (task for queue in self._queues for task in task_status.of_queue(self._store, queue)):
                 key = task.last.task_id, Status.TO_DO if task.status in _RUNNING else task.status
-                entries[key] = known[key] if key in known else list(self._entries_of(task))
+                entries[key] = previous[key] if key in previous else list(self._entries_of(task))
             self._entries = entries
             self._totals = totals
 
     def _entries_of(self, task: UserTask) -> Iterator[_Entry]:
+        """Yield the pull requests of `task` that no running merge task follows."""
         is_running = task.status in _RUNNING
         is_first = task.last.task_id == task.task_ids[0] == team_tasks.original_id(task.last.task_id)
         if is_first or task.status in (Status.LANDED, Status.UNCHANGED):
@@ -262,8 +269,8 @@ class StoppedTasks:
         restarts = (each.created_at for each in chain.tasks if _cause_of(each) in RESTARTS)
         restarted_at = max(restarts, default="")
         inherited = pull_request_state.inherited(chain.tasks[-1])
-        found: dict[str, _Entry | None] = (
-            {inherited.branch: _Entry(task, inherited, True)} if inherited else {}
+        by_branch: dict[str, _Entry | None] = (
+            {inherited.branch: _Entry(task, inherited, is_current=True)} if inherited else {}
         )
         # Earlier landings do not know of the feedback that the last round has already dealt with.
         last = chain.tasks[-1]
@@ -274,10 +281,10 @@ class StoppedTasks:
                 continue
             saved = pull_request_state.with_history(self._store, landing)
             if saved and (is_current or saved.record.number):
-                found[saved.record.branch] = (
+                by_branch[saved.record.branch] = (
                     None if saved.is_merged else _Entry(task, saved.record, is_current)
                 )
-        yield from (each for each in found.values() if each and not (each.is_current and is_running))
+        yield from (each for each in by_branch.values() if each and not (each.is_current and is_running))
 
     def _reconcile(self, entry: _Entry, pull_request: PullRequest) -> None:
         forge = self._forge

@@ -2,6 +2,10 @@
 
 `Reviewer` is the interface through which the review stage passes this to a reviewer agent.
 `tessera.team.agents.reviewer` implements it.
+
+The branch is a `Candidate`. Each time that it goes back to its agent, it gets another *round*, and
+`candidate.causes` gains the reason. A person who has reviewed an earlier round also gets a diff of what has
+changed since then.
 """
 
 from __future__ import annotations
@@ -53,7 +57,7 @@ AUTHOR_BYTES_MAX: Final = 200
 CONTENT_CHARS_MAX: Final = 40_000
 DESCRIPTION_BYTES_MAX: Final = 2_000
 COMMENTS_BYTES_MAX: Final = 6_000
-REASON_BYTES_MAX: Final = 200  # of a round that no comment has caused
+REASON_BYTES_MAX: Final = 200  # for a round that was sent back without a comment, as for a conflict
 FILES_NAMED_MAX: Final = 5
 
 
@@ -89,49 +93,76 @@ def merged(
             yield tip
             return
         submodules.check_out(worktree, tip, base=onto)  # a merge may not have needed them
-        git = repository.clone.git
-        work = candidate.work
-        output = git.run("diff-tree", *diffs.GIT_OPTIONS, onto, tip)
-        diff = diffs.parse(output)
-        changes = (
-            diffs.parse(git.run("diff-tree", *diffs.GIT_OPTIONS, baseline.tree, tip)) if baseline else None
-        )
-        omitted = {*_earlier_rounds(candidate), *candidate.excluded_commits(repository, onto)}
-        others = (commit for commit in work.includes if commit not in omitted)
-        unlanded = [commit for commit in others if not provenance.landed_as(git, commit, onto, *work.bases)]
-        includes = [
-            fitted(git.text("log", "-1", "--format=%h %s", c, "--"), 100) for c in unlanded[:INCLUDES_MAX]
-        ]
-        if len(unlanded) > INCLUDES_MAX:
-            includes.append(f"and {len(unlanded) - INCLUDES_MAX:,} more")
-        summary = summary_of(candidate.answer)
-        title = candidate.title
-        if call_in(candidate.task.brief).change and work.message:  # its author may have chosen a subject
-            title = work.message.partition("\n")[0]
-            summary = body_of(work.message)
-        elif candidate.causes:  # the answer describes only the last round
-            summary = body_of(work.message) or summary
-        if edits := excerpts.changes_of_tests(gating.inspection_of(repository, candidate), onto, tip):
-            names = ", ".join(places([edit.finding(Rule.EXPECTATION) for edit in edits]))
-            names = fitted(transcript.of(candidate.context).redact(names), SUMMARY_BYTES_MAX // 2)
-            summary = f"Tessera found edits of existing tests or their settings: {names}.\n\n{summary}"
-        review = Review(
-            commit=work.commit,
-            branch=work.branch,
-            title=title,
-            into=repository.target,
-            onto=onto,
-            digest=hashlib.sha256(output).hexdigest()[:16],
-            packed_diff="",
-            authors=_authors(candidate, has_others=bool(unlanded)),
-            summary=fitted(summary, SUMMARY_BYTES_MAX),
-            includes=tuple(includes),
-            is_repeat=any(cause != Cause.REVIEWER for cause in candidate.causes),
-            revision=baseline.revision if baseline else None,
-            author=_author(candidate),
-            attempt=_attempt(candidate),
-        )
-        yield Preview(worktree, tip, diff, _with_context(review, candidate, diff, changes))
+        yield _preview_of(repository, worktree, candidate, onto, tip, baseline)
+
+
+def _preview_of(
+    repository: Repository,
+    worktree: Worktree,
+    candidate: Candidate,
+    onto: str,
+    tip: str,
+    baseline: Baseline | None,
+) -> Preview:
+    """Describe `tip`, the result of merging `candidate` into the target's commit `onto`."""
+    git = repository.clone.git
+    work = candidate.work
+    output = git.run("diff-tree", *diffs.GIT_OPTIONS, onto, tip)
+    diff = diffs.parse(output)
+    since_last_review = (
+        diffs.parse(git.run("diff-tree", *diffs.GIT_OPTIONS, baseline.tree, tip)) if baseline else None
+    )
+    unlanded = _unlanded_commits(repository, candidate, onto)
+    includes = [
+        fitted(git.text("log", "-1", "--format=%h %s", commit, "--"), 100)
+        for commit in unlanded[:INCLUDES_MAX]
+    ]
+    if len(unlanded) > INCLUDES_MAX:
+        includes.append(f"and {len(unlanded) - INCLUDES_MAX:,} more")
+    title, summary = _title_and_summary(repository, candidate, onto, tip)
+    review = Review(
+        commit=work.commit,
+        branch=work.branch,
+        title=title,
+        into=repository.target,
+        onto=onto,
+        digest=hashlib.sha256(output).hexdigest()[:16],
+        packed_diff="",
+        authors=_authors(candidate, has_others=bool(unlanded)),
+        summary=fitted(summary, SUMMARY_BYTES_MAX),
+        includes=tuple(includes),
+        is_repeat=any(cause != Cause.REVIEWER for cause in candidate.causes),
+        revision=baseline.revision if baseline else None,
+        author=_author(candidate),
+        attempt=_attempt(candidate),
+    )
+    return Preview(worktree, tip, diff, _with_context(review, candidate, diff, since_last_review))
+
+
+def _unlanded_commits(repository: Repository, candidate: Candidate, onto: str) -> list[str]:
+    """Return the commits of other tasks that the branch includes, and that `onto` does not have yet."""
+    git = repository.clone.git
+    work = candidate.work
+    omitted = {*_earlier_rounds(candidate), *candidate.excluded_commits(repository, onto)}
+    others = (commit for commit in work.includes if commit not in omitted)
+    return [commit for commit in others if not provenance.landed_as(git, commit, onto, *work.bases)]
+
+
+def _title_and_summary(repository: Repository, candidate: Candidate, onto: str, tip: str) -> tuple[str, str]:
+    """Return the review's title and summary. The summary starts by naming any edits of existing tests."""
+    work = candidate.work
+    summary = summary_of(candidate.answer)
+    title = candidate.title
+    if call_in(candidate.task.brief).change and work.message:  # a lead's task, with its own subject
+        title = work.message.partition("\n")[0]
+        summary = body_of(work.message)
+    elif candidate.causes:  # the answer describes only the last round
+        summary = body_of(work.message) or summary
+    if edits := excerpts.changes_of_tests(gating.inspection_of(repository, candidate), onto, tip):
+        names = ", ".join(places([edit.finding(Rule.EXPECTATION) for edit in edits]))
+        names = fitted(transcript.of(candidate.context).redact(names), SUMMARY_BYTES_MAX // 2)
+        summary = f"Tessera found edits of existing tests or their settings: {names}.\n\n{summary}"
+    return title, summary
 
 
 def answer_to(store: Tessera, landing_id: str, review: Review) -> tuple[Verdict, str] | None:
@@ -160,6 +191,7 @@ def _author(candidate: Candidate) -> str:
 
 
 def _attempt(candidate: Candidate) -> str:
+    """Return a text such as "2 of 3" for one of several competing attempts, unless it has already won."""
     attempts = Attempts(candidate.context.store, candidate.task)
     return f"{attempts.number} of {attempts.count}" if attempts.number and not attempts.has_won else ""
 
@@ -186,12 +218,12 @@ def _authors(candidate: Candidate, *, has_others: bool) -> tuple[str, ...]:
     """
     lineage = team_tasks.lineage_of(candidate.context.store, candidate.task)
     others = [task_id for task in lineage if has_others for task_id in (*task.children, *task.depends_on)]
-    own = (
+    own_ids = (
         team_tasks.attempts_of(candidate.task)[0],
         candidate.task.task_id,
         *(task.task_id for task in lineage),
     )
-    authors = list(dict.fromkeys((*own, *others)))
+    authors = list(dict.fromkeys((*own_ids, *others)))
     while len('","'.join(authors)) > AUTHORS_CHARS_MAX:
         authors.pop()
     return tuple(authors)
@@ -211,10 +243,10 @@ def _baseline(repository: Repository, worktree: Worktree, candidate: Candidate, 
     conflict, or that the person was not shown, keep the target's content, so they are shown in full.
     """
     git = repository.clone.git
-    found = _last_decided(candidate)
-    if found is None:
+    last_decided = _last_decided(candidate)
+    if last_decided is None:
         return None
-    earlier, person = found
+    earlier, person = last_decided
     if (
         not repository.obtain(earlier.commit)
         or not git.is_ancestor(earlier.onto, onto)  # the person has reviewed it against another history
@@ -225,7 +257,9 @@ def _baseline(repository: Repository, worktree: Worktree, candidate: Candidate, 
         each for each in candidate.excluded_commits(repository, onto) if git.is_ancestor(each, earlier.commit)
     ]
     history = History(repository, lambda _: None, may_sign=False)
-    shown = {path for f in earlier.diff.files if not f.is_omitted for path in (f.path, f.old_path)}
+    shown = {
+        path for file in earlier.diff.files if not file.is_omitted for path in (file.path, file.old_path)
+    }
     try:
         worktree.reset(history.with_ancestors(onto, excluded))
         conflicts = worktree.merge(earlier.commit)
@@ -282,12 +316,13 @@ def _last_decided(candidate: Candidate) -> tuple[Review, str] | None:
 
 def _earlier_comments(candidate: Candidate) -> tuple[str, ...]:
     """Return why each earlier round was sent back, oldest first. The newest are kept if space runs out."""
-    briefs = (
+    returns = (
         returned_in(task.brief) for task in team_tasks.lineage_of(candidate.context.store, candidate.task)
     )
+    by_round = {each.times: each for each in returns if each and each.why}  # a retry repeats its round
     kept = list[str]()
     room = COMMENTS_BYTES_MAX
-    for returned in reversed({each.times: each for each in briefs if each and each.why}.values()):
+    for returned in reversed(by_round.values()):
         if room < REASON_BYTES_MAX:
             return ("[Earlier comments are omitted.]", *kept)
         is_comment = returned.cause in (Cause.PERSON, Cause.REVIEWER, Cause.REDO)

@@ -1,7 +1,8 @@
 """The review stage: first the reviewer agent decides, then a person.
 
-The stage runs before the merge queue, and again after its check if a person has yet to decide. The check also
-runs while the agent reviews. If it fails, the agent is stopped, and starts again only once the check passes.
+The stage gets a `Candidate`, an agent's finished branch, before the merge queue does. It runs again after the
+*check* (the project's test command) if a person has yet to decide, and `candidate.checked` is then set. The
+check also runs while the agent reviews. If it fails, the agent is stopped until the check passes.
 
 Each commit is merged by its own task, which also stores the review: the diff, the agent's verdict and the
 approvers. A person gives a verdict by answering a question on that task. A new commit gets a new task, so no
@@ -125,6 +126,7 @@ class ReviewStage:
         return outcome
 
     def _before_queue(self, candidate: Candidate, review: Review | None, early: EarlyCheck) -> Outcome | None:
+        """Get the review as far as it can go before the merge queue runs the check."""
         work = candidate.work
         onto = self._target()
         if provenance.landed_as(self._git, work.commit, onto, *work.bases):
@@ -167,10 +169,12 @@ class ReviewStage:
         with self._slot(context):
             if (saved is None or self._needs_agent(saved)) and (seconds := self._delay(candidate)):
                 return Postponed(seconds)
-            with preview.merged(self._workspaces, candidate, self._target(), self._say, self._runtime) as new:
-                if not isinstance(new, preview.Preview):
-                    return new
-                review = new.review
+            with preview.merged(
+                self._workspaces, candidate, self._target(), self._say, self._runtime
+            ) as trial:
+                if not isinstance(trial, preview.Preview):
+                    return trial
+                review = trial.review
                 if saved is not None and saved.digest == review.digest:
                     review = replace(saved, onto=review.onto)
                 elif saved is not None:
@@ -183,7 +187,7 @@ class ReviewStage:
                 if not self._needs_agent(review):
                     return review
                 early.start()
-                return self._ask_agent(candidate, _Session(new, early), review)
+                return self._ask_agent(candidate, _Session(trial, early), review)
 
     def _delay(self, candidate: Candidate) -> float:
         return min((self._delay_of(reviewer, candidate) for reviewer in self._reviewers), default=0)
@@ -194,6 +198,7 @@ class ReviewStage:
 
     @contextmanager
     def _slot(self, context: Context) -> Iterator[None]:
+        """Context manager that waits until fewer than `[review] count` reviews are running."""
         context.progress("waiting for a reviewer")
         checkpoint.save(context, "awaits_reviewer", True)
         while not self._slots.acquire(timeout=SLOT_POLL_SECONDS):
@@ -204,6 +209,7 @@ class ReviewStage:
             self._slots.release()
 
     def _ask_agent(self, candidate: Candidate, session: _Session, review: Review) -> Review | Postponed:
+        """Run the first reviewer agent that is available and works, and return the updated review."""
         *preferred, last = self._reviewers
         for reviewer in (each for each in preferred if not self._delay_of(each, candidate)):
             try:
@@ -254,6 +260,7 @@ class ReviewStage:
         return candidate.saved_review() or review
 
     def _decide(self, candidate: Candidate, review: Review) -> Outcome | None:
+        """Approve the branch, send it back or ask a person, depending on the verdict so far and the settings."""
         needs_person = self._settings.person or self._lacks_check
         if review.approvers and (review.was_asked or not needs_person):
             return None
@@ -273,6 +280,7 @@ class ReviewStage:
         return self._ask_person(candidate, review, approvers)
 
     def _ask_person(self, candidate: Candidate, review: Review, approvers: list[str]) -> Outcome | None:
+        """Apply a person's approval, or else ask for it. Without pull requests, the check must pass first."""
         answer = _answer(candidate.context, review)
         if answer is not None and answer[0].decision == APPROVE:
             self._approve(candidate, review, [*approvers, answer[1]])

@@ -1,4 +1,8 @@
-"""Have a person approve each change if nothing tests it, unless they have stated that there are no tests."""
+"""Have a person approve each change if nothing tests it, unless they have stated that there are no tests.
+
+The *check* is the command that tests a branch before it is merged, and a *landing* is the task that merges
+it.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +23,7 @@ def is_missing(landing: Landing, forge: Forge | None = None) -> bool:
 def release(store: Tessera, queue: str) -> None:
     """Resume the landings in `queue` that have waited for a person because there was no check."""
     with suppress(TesseraError):  # this key may not answer, so they continue after a person's verdict
-        for asked in list(blockers.all_open_questions(store, queue)):
-            review = asked.purpose == "review" and review_in(store.handover(asked.task_id).checkpoint)
+        for question in list(blockers.all_open_questions(store, queue)):
+            review = question.purpose == "review" and review_in(store.handover(question.task_id).checkpoint)
             if review and review.lacks_check:
-                blockers.withdraw(store, asked)
+                blockers.withdraw(store, question)
