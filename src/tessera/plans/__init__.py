@@ -1,4 +1,5 @@
 """Turn files, such as checklists, issue exports and spreadsheets, into tasks. Start with `importer`.
 
-A plan passes through `importer`, `doubts` (which may ask the user), `tasks` and `storing`.
+A *plan* is a to-do list in such a file. `importer` parses it, `doubts` asks the user if it may have been
+misread, `tasks` builds the enqueue requests, and `storing` sends them.
 """

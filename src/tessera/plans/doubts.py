@@ -1,8 +1,9 @@
-"""Stop at a plan that may have been misread, before any task is stored.
+"""Stop at a plan (a parsed to-do list) that may have been misread, before any task is stored.
 
-If it can be read in several ways, the user must choose one. If a line might make a task run, or start early,
-against the user's intention, the user must correct it. A line that only keeps work from running gets a
-warning instead, because nothing is lost by it.
+A *doubt* is a parser's reason to think that another format may fit the file. The user must then choose a
+*reading*: the file as parsed in one of those formats. A line is *unclear* if it might make a task run, or
+start early, against the user's intention, and the user must correct it. A line that only keeps work from
+running gets a warning instead, because nothing is lost by it.
 """
 
 from __future__ import annotations
@@ -39,14 +40,15 @@ def settled(plan: Plan, choose: Choose | None = None, stored: Callable[[], set[I
     Also raise `InvalidRequest` if the reading has an unclear line.
     """
     chosen = _chosen(plan, choose, stored)
+    # The stored items belong to `plan`. For another reading, calling `set` yields none.
     _refuse_unclear_lines(chosen, stored if chosen is plan else set)
     return chosen
 
 
 def _chosen(plan: Plan, choose: Choose | None, stored: Callable[[], set[Item]]) -> Plan:
     doubts = [doubt for doubt in plan.doubts if not (doubt.is_about_order and plan.is_sequential)]
-    known = stored() if any(doubt.items for doubt in doubts) else set()
-    doubts = [doubt for doubt in doubts if known.isdisjoint(doubt.items)]
+    stored_items = stored() if any(doubt.items for doubt in doubts) else set()
+    doubts = [doubt for doubt in doubts if stored_items.isdisjoint(doubt.items)]
     if not doubts:
         return plan
     distinct: dict[object, Plan] = {}
@@ -54,7 +56,9 @@ def _chosen(plan: Plan, choose: Choose | None, stored: Callable[[], set[Item]]) 
         with suppress(InvalidRequest):
             other = importer.parse_plan(plan.text, doubts[0].place.file, format)
             distinct.setdefault((format.partition(":")[0], *(item.place for item in other.items)), other)
-    readings = [replace(each, given_encoding=plan.given_encoding) for each in distinct.values() if each.items]
+    readings = [
+        replace(reading, given_encoding=plan.given_encoding) for reading in distinct.values() if reading.items
+    ]
     lines = [visible(f"{doubt.place}: {doubt.cause}") for doubt in doubts[:_SHOWN_MAX]]
     lines.append(
         "Choose how to read the plan:" if choose else "No task was stored. Correct the plan, or pass:"
@@ -87,19 +91,19 @@ def _refuse_unclear_lines(plan: Plan, stored: Callable[[], set[Item]]) -> None:
     not meant to be edited, so naming its format accepts it as it is.
     """
     is_export = plan.format in structured.FORMATS
-    found = [(remark.place, remark.text) for remark in plan.remarks if remark.is_unclear]
+    unclear = [(remark.place, remark.text) for remark in plan.remarks if remark.is_unclear]
     lookup = Lookup(plan.items)
-    found += (
+    unclear += (
         (item.place, text) for item in plan.items if item.is_open for text in _unclear_parts(item, lookup)
     )
-    if not found or (is_export and plan.given_format):
+    if not unclear or (is_export and plan.given_format):
         return
-    known = stored()
-    new = {item.place for item in plan.items if item.is_open and item not in known}
-    found = [(place, text) for place, text in found if place in new or not known]
-    if not found:
+    stored_items = stored()
+    new_places = {item.place for item in plan.items if item.is_open and item not in stored_items}
+    unclear = [(place, text) for place, text in unclear if place in new_places or not stored_items]
+    if not unclear:
         return
-    lines = [visible(f"{place}: {text}") for place, text in sorted(set(found))]
+    lines = [visible(f"{place}: {text}") for place, text in sorted(set(unclear))]
     more = [f"… and {len(lines) - _UNCLEAR_LINES_MAX:,} more"] if len(lines) > _UNCLEAR_LINES_MAX else []
     accept = f", or pass --format {plan.format} to run it as it is" if is_export else ""
     raise InvalidRequest(
@@ -117,10 +121,12 @@ def _unclear_parts(item: Item, lookup: Lookup) -> Iterator[str]:
     for text in settings.misplaced(item):
         if _is_setting(text, lookup):
             yield f"'{text}' has no effect. {settings.WHERE}"
-    for other in (each for reference in item.after for each in lookup.find(reference)):
-        if other.skipped == vocabulary.IN_REVIEW or str(other.skipped).startswith("unknown checkbox"):
+    for dependency in (match for reference in item.after for match in lookup.find(reference)):
+        if dependency.skipped == vocabulary.IN_REVIEW or str(dependency.skipped).startswith(
+            "unknown checkbox"
+        ):
             yield (
-                f"{item.label} depends on {other.label}, which does not run ({other.skipped})."
+                f"{item.label} depends on {dependency.label}, which does not run ({dependency.skipped})."
                 " Mark that as open or done, or remove the dependency."
             )
 

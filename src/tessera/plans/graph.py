@@ -6,6 +6,8 @@ nested items they have.
 
 An edge is stated by the author, or inferred from the layout. A cycle is broken at an inferred edge, so only
 stated edges can cause an error.
+
+A *join* is a task that does no work and only waits for others, to stay within the limit on dependencies.
 """
 
 from __future__ import annotations
@@ -50,12 +52,12 @@ def steps_of(plan: Plan) -> list[PlanStep]:
     sources = _edges(plan)
     steps: list[PlanStep] = []
     joins: dict[tuple[PlanStep, ...], PlanStep] = {}
-    last: dict[_Node, Sequence[PlanStep]] = {}  # the steps that must finish before a node is reached
+    steps_before: dict[_Node, Sequence[PlanStep]] = {}  # the steps that must finish before a node is reached
     previous: Sequence[PlanStep] = ()
     for node in _in_order(plan, sources):
-        item = plan.items[node[0]]
-        is_end = node[1]
-        before = [last[source] for source in sources[node] if last.get(source)]
+        item_index, is_end = node
+        item = plan.items[item_index]
+        before = [steps_before[source] for source in sources[node] if steps_before.get(source)]
         after = before[0] if len(before) == 1 else tuple(dict.fromkeys(chain.from_iterable(before)))
         if is_end and len(before) > 1:
             implied = {earlier for step in after for earlier in step.after}
@@ -69,7 +71,7 @@ def steps_of(plan: Plan) -> list[PlanStep]:
             after = (steps[-1],)
             if item not in plan.out_of_order:
                 previous = after
-        last[node] = after
+        steps_before[node] = after
     return _without_unused_joins(steps)
 
 
@@ -83,6 +85,7 @@ def _edges(plan: Plan) -> _Edges:
     for item, after in _resolve_references(plan).items():
         start = (index[item], False)
         end = (index[item], True)
+        # Each value is True for an inferred edge, and False for a stated one.
         sources[start] = {(index[other], True): False for other in after}
         for other in item.follows:
             sources[start].setdefault((index[other], True), True)
@@ -111,6 +114,7 @@ def _in_order(plan: Plan, sources: _Edges) -> Iterator[_Node]:
             pending.setdefault(target, {})[node] = sources[target][node]
 
     def rank(node: _Node) -> tuple[bool, int, _Node]:
+        """Order the ready nodes: those without a task first, then by priority, then by position."""
         item = plan.items[node[0]]
         return node[1] and item.is_open, -item.priority, node
 
@@ -198,16 +202,16 @@ def _resolve_references(plan: Plan) -> dict[Item, list[Item]]:
     resolved: dict[Item, list[Item]] = {item: [] for item in plan.items}
     for item in plan.items:
         for reference in item.after:
-            found = index.find(reference)
-            if len(found) == 1:
-                if item not in ancestors(found[0]):  # a parent already waits for its parts
-                    resolved[item].append(found[0])
-                if item in unfinished and found[0].skipped not in (None, DONE):
+            matches = index.find(reference)
+            if len(matches) == 1:
+                if item not in ancestors(matches[0]):  # a parent already waits for its parts
+                    resolved[item].append(matches[0])
+                if item in unfinished and matches[0].skipped not in (None, DONE):
                     plan.warn(
-                        item, f"does not wait for {found[0].label}, which is skipped ({found[0].skipped})"
+                        item, f"does not wait for {matches[0].label}, which is skipped ({matches[0].skipped})"
                     )
             elif item in unfinished:
-                plan.remarks.append(_unresolved(plan, item, str(reference), found))
+                plan.remarks.append(_unresolved(plan, item, str(reference), matches))
     return resolved
 
 
@@ -226,9 +230,9 @@ def hold_dependents(plan: Plan) -> None:
             continue  # it only marks the end of a phase
         waiting[item.parent].append(item)
         for reference in [*item.after, *item.follows]:
-            found = index.find(reference)
-            if len(found) == 1:
-                waiting[found[0]].append(item)
+            matches = index.find(reference)
+            if len(matches) == 1:
+                waiting[matches[0]].append(item)
     for item in held:  # the list grows
         for other in waiting[item]:
             if not other.skipped:
@@ -250,12 +254,12 @@ def ancestors(item: Item, count_max: int = 32) -> Iterator[Item]:
 
 def parents_first(items: Iterable[Item]) -> list[Item]:
     """Return the items with each parent before its first child. Raise `InvalidRequest` for a cycle."""
-    families = [[item, *ancestors(item, DEPTH_MAX + 1)] for item in items]
-    if item := next((family[0] for family in families if len(family) > DEPTH_MAX + 1), None):
+    chains = [[item, *ancestors(item, DEPTH_MAX + 1)] for item in items]
+    if item := next((ancestry[0] for ancestry in chains if len(ancestry) > DEPTH_MAX + 1), None):
         raise InvalidRequest(
             f"{item.place}: the parents of {item.label} form a cycle, or have more than {DEPTH_MAX} levels"
         )
-    return list(dict.fromkeys(each for family in families for each in reversed(family)))
+    return list(dict.fromkeys(member for ancestry in chains for member in reversed(ancestry)))
 
 
 class Lookup:
@@ -283,12 +287,12 @@ def _folded(text: str) -> str:
     return " ".join(unicodedata.normalize("NFC", text).casefold().split()).removeprefix("#")
 
 
-def _unresolved(plan: Plan, item: Item, reference: str, found: list[Item]) -> Remark:
+def _unresolved(plan: Plan, item: Item, reference: str, matches: list[Item]) -> Remark:
     problem = f"{item.label} depends on {reference!r}"
-    if found:
+    if matches:
         raise InvalidRequest(
-            f"{item.place}: {problem}, which is ambiguous: it matches the items at {found[0].place} and "
-            f"{found[1].place}. Give them different ids"
+            f"{item.place}: {problem}, which is ambiguous: it matches the items at {matches[0].place} and "
+            f"{matches[1].place}. Give them different ids"
         )
     if not plan.is_excerpt:
         raise InvalidRequest(

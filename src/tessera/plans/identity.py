@@ -2,7 +2,8 @@
 
 The id is a hash of the item's file, headings, parents and title, without their numbers and status marks.
 Checking the checkbox, moving the item to another line, or editing its body or dependencies does not change
-the id. Items that share all of these are numbered, and `matching` distinguishes them.
+the id. Items that share all of these are numbered, and `matching` distinguishes them (*namesakes*).
+A task's input, its *brief*, has its instructions under "do" and the item's `Source` under `SOURCE`.
 
 Earlier releases hashed the numbers and marks too. Their ids are called *verbatim*, and are still recognized.
 
@@ -71,7 +72,10 @@ class Names:
         self._is_verbatim = verbatim or plan.is_excerpt  # a tracker's titles are data
         titles = {text for item in plan.items for text in (item.title, *item.headings)}
         numbers = filter(None, map(numbering.split, titles))
-        self._counted = {each.label for each in numbers if each.is_first and " " not in each.label} | {""}
+        # Words such as "Fix" in "Fix 1:" that start a numbering in this plan. "" is a bare number.
+        self._counted = {
+            number.label for number in numbers if number.is_first and " " not in number.label
+        } | {""}
 
     def digest(self, text: str, body: str = "") -> str:
         """Hash a title without its status and its position, such as "Task 2".
@@ -89,7 +93,7 @@ class Names:
     def digests_in(self, brief: Mapping[str, object]) -> tuple[str, str]:
         """Return the `title` and `section` that a stored task's `Source` would have today."""
         text = str(brief.get("do"))
-        headings = [each for line in _SECTION.findall(text)[:1] for each in line.split(" > ")]
+        headings = [heading for line in _SECTION.findall(text)[:1] for heading in line.split(" > ")]
         title, _, body = text.partition("\n")
         return self.digest(title, body), digest(*map(self.digest, headings))
 

@@ -159,7 +159,7 @@ class Importer:
         if table is None or self.format not in (None, RECORDS, SHEET):
             raise ValueError("--column and --format sheet need a CSV or .xlsx file with a header row")
         queue = self.defaults["queue"]
-        is_new_queue = all(each.name != queue for each in store.queues())
+        is_new_queue = all(existing.name != queue for existing in store.queues())
         tasks = () if is_new_queue else all_items(store.tasks, queue, limit=PAGE_MAX)
         sheet = sheet_rows.Import(table, sheet_rows.stored_among(tasks), self.column)
         if sheet.stored and self.column is None and csv_text.has_answers(table.names):
@@ -326,10 +326,10 @@ def _is_plan(file: TaskFile, defaults: Mapping[str, str]) -> bool:
     return bool(_LINE_LIST.match(head) or _CHECKLIST.match(head))
 
 
-def _is_plain_list(plan: TaskFile) -> bool:
+def _is_plain_list(file: TaskFile) -> bool:
     """Return True if a plan is only lines of words, without any of Markdown's structure."""
-    head = plan.text.beginning.lstrip()
-    is_markdown = plan.name.lower().endswith((".md", ".markdown")) or _MARKDOWN_START.match(head)
+    head = file.text.beginning.lstrip()
+    is_markdown = file.name.lower().endswith((".md", ".markdown")) or _MARKDOWN_START.match(head)
     return bool(_LINE_LIST.match(head)) and not is_markdown and not _LIST_ITEM.search(head)
 
 

@@ -7,6 +7,9 @@ Three kinds need more: items that have moved, items that an earlier release stor
 Namesakes are numbered in file order, and the number is part of the task id. Inserting, moving or removing one
 would therefore give an item another item's task. They are compared with the stored tasks and renumbered, so
 that each item keeps its task.
+
+A task's *brief* is its input, which holds the `identity.Source` of its item. *Verbatim* sources have the ids
+that earlier releases computed. Retrying a failed task (*requeuing*) creates a new task, its *successor*.
 """
 
 from __future__ import annotations
@@ -35,7 +38,7 @@ from tessera.plans.model import DONE, Item, Plan
 from tessera.queue.models import TaskView
 from tessera.queue.state.removed_tasks import was_removed
 
-_OWN_ID: Final = re.compile(rf"{identity.ID_PREFIX}[0-9a-f]{{12}}")
+_PLAN_TASK_ID: Final = re.compile(rf"{identity.ID_PREFIX}[0-9a-f]{{12}}")
 _GENERATED_PREFIX: Final = "t_"
 BriefOf = Callable[[str], Mapping[str, Any] | None]  # returns the brief of the task with this `Source.id`
 _AFTER_BODY: Final = re.compile(r"\n\n(?:Section|Item|It is a part of): ")  # in a plan without a file
@@ -85,7 +88,7 @@ def match(
     An item that was moved within the plan file, or to another file, is matched by its title. A warning about
     the move is added to `plan`. Removed tasks are looked up for open items, and `with_done` for ticked ones.
     """
-    unclaimed = {  # a replacement overwrites its predecessor
+    unmatched = {  # by source id: the source and the id of its newest task
         source.id: (source, task.task_id)
         for task in stored.from_plans
         if (source := identity.source_in(task.brief))
@@ -93,7 +96,7 @@ def match(
     recorded = {task.task_id for task in stored.from_plans if identity.SOURCE in task.brief}
 
     def brief_of(source_id: str) -> dict[str, Any] | None:
-        task = stored.latest(unclaimed[source_id][1]) if source_id in unclaimed else None
+        task = stored.latest(unmatched[source_id][1]) if source_id in unmatched else None
         return task.brief if task else None
 
     @cache
@@ -101,31 +104,33 @@ def match(
         return source_id not in recorded and stored.is_taken(source_id)
 
     sources, verbatim = (
-        renumber_namesakes(plan, identity.named_sources(plan, verbatim=each), brief_of, is_taken)
-        for each in (False, True)
+        renumber_namesakes(plan, identity.named_sources(plan, verbatim=is_verbatim), brief_of, is_taken)
+        for is_verbatim in (False, True)
     )
     wanted = {item for item in sources if item.is_open or (with_done and item.skipped == DONE)}
-    found: dict[Item, str] = {}
+    task_ids: dict[Item, str] = {}
     current = {source.id for source in sources.values()}
-    earlier = [(item, source) for item, source in verbatim.items() if source.id not in current]
-    for item, source in (*earlier, *sources.items()):
-        if item not in found and source.id in unclaimed:
-            found[item] = unclaimed.pop(source.id)[1]
-        elif item not in found and item in wanted and is_taken(source.id):
-            found[item] = source.id
+    # Ids from earlier releases are tried first, unless they are now another item's.
+    earlier_ids = [(item, source) for item, source in verbatim.items() if source.id not in current]
+    for item, source in (*earlier_ids, *sources.items()):
+        if item not in task_ids and source.id in unmatched:
+            task_ids[item] = unmatched.pop(source.id)[1]
+        elif item not in task_ids and item in wanted and is_taken(source.id):
+            task_ids[item] = source.id
     # In a tracker's export, another key is another issue, even if it has the same title.
-    movable = [item for item in sources if item not in found and not (plan.is_excerpt and item.key)]
+    movable = [item for item in sources if item not in task_ids and not (plan.is_excerpt and item.key)]
     for is_open in (True, False):  # an item is often moved when it is ticked
         missing = {item: sources[item] for item in movable if item.is_open is is_open and not item.is_group}
-        taken = set(found.values())
-        found |= _moved(plan, missing, [each for each in unclaimed.values() if each[1] not in taken], stored)
-    found |= _legacy(plan, [item for item in sources if item.is_open and item not in found], stored)
-    return found | _replacements(plan, found, stored), sources
+        taken = set(task_ids.values())
+        spare = [(source, task_id) for source, task_id in unmatched.values() if task_id not in taken]
+        task_ids |= _moved(plan, missing, spare, stored)
+    task_ids |= _legacy(plan, [item for item in sources if item.is_open and item not in task_ids], stored)
+    return task_ids | _replacements(plan, task_ids, stored), sources
 
 
-def _replacements(plan: Plan, found: dict[Item, str], stored: StoredTasks) -> dict[Item, str]:
-    """Return the newest task of each item whose task in `found` has been removed."""
-    newest = {item: task_id for item, task_id in found.items() if stored.latest(task_id) is None}
+def _replacements(plan: Plan, task_ids: dict[Item, str], stored: StoredTasks) -> dict[Item, str]:
+    """Return the newest task of each item whose task in `task_ids` has been removed."""
+    newest = {item: task_id for item, task_id in task_ids.items() if stored.latest(task_id) is None}
     sources = identity.sources_of(plan) if newest else {}
     for item in newest:
         while stored.is_taken(task_id := identity.replacement_id(sources[item].id, newest[item])):
@@ -154,71 +159,73 @@ def earlier_parts(
     Map each of them to its list items, and those to their task ids. An item without a task is left out if
     it is finished, and otherwise maps to None. `claimed` are the ids of the tasks of the plan's own items.
     """
-    found = match(replace(plan, items=plan.list_items, remarks=[]), stored)[0] if plan.list_items else {}
-    found = {item: task_id for item, task_id in found.items() if task_id not in claimed}
-    owners = {line: item for item in plan.items for span in item.spans for line in span} if found else {}
+    task_ids = match(replace(plan, items=plan.list_items, remarks=[]), stored)[0] if plan.list_items else {}
+    task_ids = {item: task_id for item, task_id in task_ids.items() if task_id not in claimed}
+    owners = {line: item for item in plan.items for span in item.spans for line in span} if task_ids else {}
     parts: dict[Item, dict[Item, str | None]] = defaultdict(dict)
     for part in plan.list_items:
         owner = owners.get(part.place.line)
-        if owner and (part.is_open or part in found):
-            parts[owner][part] = found.get(part)
+        if owner and (part.is_open or part in task_ids):
+            parts[owner][part] = task_ids.get(part)
     return {item: ids for item, ids in parts.items() if any(ids.values())}
 
 
 def _moved(
     plan: Plan,
     missing: dict[Item, identity.Source],
-    unclaimed: list[tuple[identity.Source, str]],
+    unmatched: list[tuple[identity.Source, str]],
     stored: StoredTasks,
 ) -> dict[Item, str]:
     """Find the task ids of plan items that were moved to another heading, parent or file.
 
     Moving an item changes its computed id. So the items whose id matched no task (`missing`) are paired by
-    title with the tasks that matched no item (`unclaimed`).
+    title with the tasks that matched no item (`unmatched`).
     """
-    if not missing or not unclaimed:
+    if not missing or not unmatched:
         return {}
     names = identity.Names(plan)
     texts = {line.strip("# ") for line in plan.text.split("\n")}
     texts |= {text for item in plan.items for text in item.headings[-1:]}
     headings = {"", *map(identity.text_digest, texts), *map(names.digest, texts)}
-    former_name = _former_name(missing, [source for source, _ in unclaimed])
+    former_name = _former_name(missing, [source for source, _ in unmatched])
     candidates: dict[tuple[str, str, str], list[str]] = defaultdict(list)
-    for source, task_id in reversed(unclaimed):
+    for source, task_id in reversed(unmatched):
         title, section = names.digests_in(stored.by_id[task_id].brief)  # the source may be verbatim
         # If its heading is gone, one section has replaced another.
         sections = {source.section, section, *([""] if source.heading in headings else [])}
         for key in product([source.file], {source.title, title}, sections):
             candidates[key].append(task_id)
     traits_of = cache(lambda task_id: Traits.of_brief(stored.by_id[task_id].brief))
-    found: dict[str, Item] = {}
+    item_by_task: dict[str, Item] = {}
     for is_same_section in (True, False):
-        matched = set(found.values())
+        matched = set(item_by_task.values())
         for item, source in missing.items():
-            ids = candidates[former_name or source.file, source.title, source.section * is_same_section]
-            while ids and ids[-1] in found:
+            ids = candidates[
+                former_name or source.file, source.title, source.section if is_same_section else ""
+            ]
+            while ids and ids[-1] in item_by_task:
                 ids.pop()
             if ids and item not in matched:
-                own = Traits.of_item(item, source)
+                item_traits = Traits.of_item(item, source)
                 for task_id in reversed(ids):
-                    if task_id not in found and not own.excludes(traits_of(task_id)):
-                        found[task_id] = item
+                    if task_id not in item_by_task and not item_traits.excludes(traits_of(task_id)):
+                        item_by_task[task_id] = item
                         break
-    for task_id, item in found.items():
+    for task_id, item in item_by_task.items():
         if item.is_open:
             plan.warn(item, f"seems to have moved, and is still the task {task_id}. Reword it for a new task")
-    return {item: task_id for task_id, item in found.items()}
+    return {item: task_id for task_id, item in item_by_task.items()}
 
 
-def _former_name(missing: dict[Item, identity.Source], unclaimed: Sequence[identity.Source]) -> str | None:
+def _former_name(missing: dict[Item, identity.Source], unmatched: Sequence[identity.Source]) -> str | None:
     """Detect a renamed plan file, and return its old name or None.
 
-    `missing` and `unclaimed` are the plan items and stored tasks that could not be matched by id. A file
+    `missing` and `unmatched` are the plan items and stored tasks that could not be matched by id. A file
     counts as renamed if it no longer exists and its tasks have the same titles and sections as most of
     `missing`.
     """
     wanted = {(source.section, source.title) for source in missing.values()}
-    shared = Counter(source.file for source in unclaimed if (source.section, source.title) in wanted)
+    shared = Counter(source.file for source in unmatched if (source.section, source.title) in wanted)
     root = identity.repository_of(Path(next(iter(missing)).place.file).resolve()) or Path.cwd()
     files = (file for file, count in shared.most_common() if count > max(1, len(missing) / 2))
     return next((file for file in files if not (root / file).exists()), None)
@@ -239,7 +246,7 @@ def _legacy(plan: Plan, missing: Sequence[Item], stored: StoredTasks) -> dict[It
         if identity.SOURCE not in task.brief and task.task_id not in listed
     }
     first: dict[str, Item] = {}
-    found: dict[Item, str] = {}
+    task_ids: dict[Item, str] = {}
     for item in missing:
         old = by_line.get(item.place.line)
         if old is None or items_per_line[item.place.line] > 1 or not _has_title(old.text, item):
@@ -255,8 +262,8 @@ def _legacy(plan: Plan, missing: Sequence[Item], stored: StoredTasks) -> dict[It
         other = first.setdefault(task_id, item)
         latest = stored.latest(task_id)
         if other is item or (other.headings == item.headings and (latest is None or latest.state == "done")):
-            found[item] = task_id
-    return found
+            task_ids[item] = task_id
+    return task_ids
 
 
 def _is_from_plan(task: TaskView) -> bool:
@@ -266,7 +273,7 @@ def _is_from_plan(task: TaskView) -> bool:
     """
     if task.task_id.startswith(_GENERATED_PREFIX):
         return identity.SOURCE in task.brief and task.requeued_from is None
-    return bool(_OWN_ID.fullmatch(task.task_id))
+    return bool(_PLAN_TASK_ID.fullmatch(task.task_id))
 
 
 def _has_title(text: str, item: Item) -> bool:
@@ -371,58 +378,63 @@ def _namesake_ids(
             stored[source_id] = traits
     if not stored:
         return {}
-    found = _pair_namesakes(group, stored)
-    _warn_if_doubtful(plan, group, found, stored)
-    own = {item: source.id for item, source in group.items() if item not in found}
-    found |= {item: source_id for item, source_id in own.items() if source_id not in stored}
-    used = {*stored, *found.values()}
+    ids_by_item = _pair_namesakes(group, stored)
+    _warn_if_doubtful(plan, group, ids_by_item, stored)
+    default_ids = {item: source.id for item, source in group.items() if item not in ids_by_item}
+    ids_by_item |= {item: source_id for item, source_id in default_ids.items() if source_id not in stored}
+    used = {*stored, *ids_by_item.values()}
     ids = (identity.id_of(name, number) for number in count(1))
-    unused = (each for each in ids if each not in used and not brief_of(each))
-    displaced = sorted((item for item in own if item not in found), key=lambda item: not item.is_open)
-    return found | dict(zip(displaced, unused, strict=False))  # open items first, which leaves no gaps
+    unused = (candidate for candidate in ids if candidate not in used and not brief_of(candidate))
+    displaced = sorted(
+        (item for item in default_ids if item not in ids_by_item), key=lambda item: not item.is_open
+    )
+    return ids_by_item | dict(zip(displaced, unused, strict=False))  # open items first, which leaves no gaps
 
 
 def _pair_namesakes(group: dict[Item, identity.Source], stored: dict[str, Traits | None]) -> dict[Item, str]:
     """Pair namesakes with the ids in `stored`: by their traits where possible, and otherwise by order."""
     items = {item: Traits.of_item(item, source) for item, source in group.items()}
-    left = dict(stored)
-    found = dict[Item, str]()
+    unpaired = dict(stored)
+    ids_by_item = dict[Item, str]()
 
     def pair(alike: list[Item], ids: list[str]) -> None:
         if len(alike) != len(ids):  # their order proves nothing, so first keep the numbers that they have
             offered = set(ids)
             take((item, group[item].id) for item in alike if group[item].id in offered)
-        take(zip([item for item in alike if item in items], filter(left.__contains__, ids), strict=False))
+        take(zip([item for item in alike if item in items], filter(unpaired.__contains__, ids), strict=False))
 
     def take(pairs: Iterable[tuple[Item, str]]) -> None:
         for item, source_id in pairs:
-            if not items[item].excludes(left[source_id]):
-                found[item] = source_id
-                del items[item], left[source_id]
+            if not items[item].excludes(unpaired[source_id]):
+                ids_by_item[item] = source_id
+                del items[item], unpaired[source_id]
 
     for evidence in _EVIDENCE:
         shared: dict[object, tuple[list[Item], list[str]]] = defaultdict(lambda: ([], []))
-        for item, own in items.items():
-            shared[evidence(own)][0].append(item)
-        for source_id, traits in left.items():
+        for item, item_traits in items.items():
+            shared[evidence(item_traits)][0].append(item)
+        for source_id, traits in unpaired.items():
             if traits and (value := evidence(traits)):
                 shared[value][1].append(source_id)
         for alike, ids in shared.values():
             pair(alike, ids)
-    pair(list(items), [source.id for source in group.values() if source.id in left])
-    return found
+    pair(list(items), [source.id for source in group.values() if source.id in unpaired])
+    return ids_by_item
 
 
 def _warn_if_doubtful(
-    plan: Plan, group: dict[Item, identity.Source], found: dict[Item, str], stored: dict[str, Traits | None]
+    plan: Plan,
+    group: dict[Item, identity.Source],
+    ids_by_item: dict[Item, str],
+    stored: dict[str, Traits | None],
 ) -> None:
     """Warn if an open item got a task that may belong to a ticked namesake, which got none."""
     ticked = {
         Traits.of_item(item, source): item
         for item, source in group.items()
-        if item.skipped == DONE and item not in found
+        if item.skipped == DONE and item not in ids_by_item
     }
-    for item, source_id in found.items() if ticked else ():
+    for item, source_id in ids_by_item.items() if ticked else ():
         traits = stored[source_id]
         other = ticked.get(traits) if traits else next(iter(ticked.values()))
         if other and item.is_open and item.place < other.place:
@@ -462,7 +474,7 @@ def task_ids_by_name(store: Tessera, name: str) -> list[str]:
         raise NotFound(f"the task does not exist: no task has the id {number}. {advice}")
     return [
         *numbered.values(),
-        *(each.task_id for each in tasks if each.task_id.endswith(f"-issue-{number}")),
+        *(issue_task.task_id for issue_task in tasks if issue_task.task_id.endswith(f"-issue-{number}")),
     ]
 
 
@@ -489,6 +501,9 @@ def _counts_differently(task: TaskView, number: str) -> bool:
     text = str(task.brief.get("do"))
     source = identity.source_in(task.brief)
     key = source.key if source else ""
-    own = [key, numbering.parts(text.partition("\n")[0]).value, *_ITEM_KEY.findall(text)]
-    numbers = {str(identity.number_in(task.brief)), *(each.lstrip("0") for each in own if each.isdecimal())}
+    written = [key, numbering.parts(text.partition("\n")[0]).value, *_ITEM_KEY.findall(text)]
+    numbers = {
+        str(identity.number_in(task.brief)),
+        *(value.lstrip("0") for value in written if value.isdecimal()),
+    }
     return number in numbers and len(numbers) > 1

@@ -1,4 +1,7 @@
-"""The format-independent data model of a parsed plan."""
+"""The format-independent data model of a parsed plan: a to-do list whose open items become tasks.
+
+An item's *parts* are the items nested under it. A *reading* is the result of parsing the file in one format.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +44,7 @@ class Item:
     follows: list[Item] = field(default_factory=list)
     parent: Item | None = None  # its title and body are context for this item
     is_group: bool = False  # only context and order, such as a phase; otherwise it runs after its parts
-    alone: list[str] = field(default_factory=list)
+    alone: list[str] = field(default_factory=list)  # the resources that its task locks
     is_report: bool = False  # it asks only for an answer, not for changes
     effect_class: str | None = None
     box: int | None = None  # the column of the character inside its `[ ]`, if it has a checkbox

@@ -68,12 +68,12 @@ def split(title: str) -> Number | None:
     The label may be any word. Unless it is a known one, punctuation must follow the number, so that "Add 3
     buttons" and "3 buttons are missing" are not numbered.
     """
-    found = _NUMBERED.match(title)
-    if found is None:
+    match = _NUMBERED.match(title)
+    if match is None:
         return None
-    number = Number((found["label"] or found["suffix"] or "").lower(), found["value"], title[found.end() :])
+    number = Number((match["label"] or match["suffix"] or "").lower(), match["value"], title[match.end() :])
     is_id = not number.label and "." in number.value
-    return number if found["stop"] is not None or number.kind or is_id else None
+    return number if match["stop"] is not None or number.kind or is_id else None
 
 
 def parts(title: str) -> Number:

@@ -1,4 +1,8 @@
-"""Format a plan for display: its task tree, summary and warnings, and what an edit would change."""
+"""Format a plan for display: its task tree, summary and warnings, and what an edit would change.
+
+`Counts` is the result of comparing the plan with the stored tasks. A *join* is a task that only waits for
+others, and is shown as their number. A task's instructions are under "do" in its input, the *brief*.
+"""
 
 from __future__ import annotations
 
@@ -90,9 +94,9 @@ def summary(
     if counts and counts.closed:
         line += f", {len(counts.closed):,} cancelled"
     unfinished = [task for task in planned if not counts or counts.statuses.get(task.item) not in NOT_RUN]
-    free = sum("depends_on" not in task.request for task in unfinished)
-    if free > 1:
-        line += f"; {free:,} may run at the same time"
+    independent = sum("depends_on" not in task.request for task in unfinished)
+    if independent > 1:
+        line += f"; {independent:,} may run at the same time"
         line += " (--sequential runs them in order)" if advise else ""
     if planned:
         return visible(line)
@@ -188,8 +192,8 @@ def changes_of(planned: Sequence[PlannedTask], counts: Counts, removed: Sequence
 
 def out_of_turn(planned: Sequence[PlannedTask], counts: Counts) -> Item | None:
     """Return an item that the file lists before an equal one that was queued earlier, and so starts first."""
-    free = (task.item for task in planned if not task.request.get("depends_on") and not task.is_join)
-    queued = [item for item in free if item in counts.unstarted and item in counts.numbers]
+    independent = (task.item for task in planned if not task.request.get("depends_on") and not task.is_join)
+    queued = [item for item in independent if item in counts.unstarted and item in counts.numbers]
     for item, later in pairwise(queued):
         if item.priority == later.priority and counts.numbers[item] > counts.numbers[later]:
             return item

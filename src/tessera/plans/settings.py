@@ -1,4 +1,8 @@
-"""Parse the settings at the end of a plan item's title, such as `after=T001` and `report=true`."""
+"""Parse the settings at the end of a plan item's title, such as `after=T001` and `report=true`.
+
+`id=` names the item, and `after=` lists the items that it waits for. `alone=` locks a resource, `effect=`
+sets the side effects that the task may have, and `report=true` asks for an answer instead of changes.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +23,8 @@ _PATH: Final = "path:"
 
 def stripped(title: str) -> str:
     """Return a title without its trailing settings."""
-    count = len(list(takewhile(_SETTING.fullmatch, title.split()[:0:-1])))
+    last_words_first = reversed(title.split()[1:])  # the first word is never a setting
+    count = len(list(takewhile(_SETTING.fullmatch, last_words_first)))
     return title.rsplit(None, count)[0] if count else title
 
 

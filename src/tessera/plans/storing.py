@@ -1,6 +1,9 @@
 """Compare a plan with its stored tasks, enqueue the new ones, and update those that are still queued.
 
 Every write is idempotent and dependencies are stored first, so an interrupted run can simply be repeated.
+
+A task's *brief* is its input, with the instructions under "do". A *join* is a task that only waits for
+others. A coding task that is done is still *landing* until its commits are merged into the *target* branch.
 """
 
 from __future__ import annotations
@@ -149,7 +152,7 @@ class _Changes:
         self._edited: dict[str, PlannedTask] = {}
         self._cancelled: dict[str, str] = {}  # the reason for each id
         self._fingerprints: dict[str, int] = {}
-        self._overtaken: list[str] = []  # in a chosen order, what the previous item does not wait for
+        self._overtaken: list[str] = []  # in a sequential run: unfinished tasks that the last item passed
         self._last_number = max((identity.number_in(task.brief) for task in stored.from_plans), default=0)
         self.counts = Counts()
         matched, self._sources = matching.match(plan, stored)
@@ -165,7 +168,9 @@ class _Changes:
             if self.counts.statuses.get(item.merged_into or item) in (None, *WRITTEN):
                 self._close(item, [matched.get(item), *parts.get(item, {}).values()])
         listed.update(task_id for ids in parts.values() for task_id in ids.values() if task_id)
-        unlisted = [each.task_id for each in stored.from_plans if each.task_id not in listed]
+        unlisted = [
+            stored_task.task_id for stored_task in stored.from_plans if stored_task.task_id not in listed
+        ]
         self.counts.unmatched_landings = self._landing(unlisted)
         for old in self._unfinished(unlisted):
             if old.task_id in history.dropped:
@@ -200,7 +205,7 @@ class _Changes:
                 task.task_id = old.task_id
                 self.counts.statuses[task.item] = self._refuse_change(task.item, old.task_id)
             elif after := task.request.get("depends_on"):
-                task.request["depends_on"] = [kept.get(each, each) for each in after]
+                task.request["depends_on"] = [kept.get(dependency, dependency) for dependency in after]
         for task_id in sorted(ended & self.counts.closed.keys()):
             self.counts.unmatched_landings.append(self.counts.closed.pop(task_id))
 
@@ -223,6 +228,7 @@ class _Changes:
         self.counts.refused.append(self._plan.remarks[-1].text)
 
     def _refuse_change(self, item: Item, task_id: str) -> Status:
+        """Warn that an edit cannot reach a task that has started or ended. Return the item's status."""
         if self._store.task(task_id).state in ENDED_STATES:
             self._refuse(
                 item, f"is not queued, so changes do not reach it. Use: tessera retry {task_id} -m TEXT"
@@ -253,12 +259,12 @@ class _Changes:
         self._add(task, stored_id)
 
     def _unfinished(self, task_ids: Iterable[str | None]) -> list[TaskView]:
-        found = (self._stored.unfinished(task_id) for task_id in task_ids if task_id)
-        return [task for task in found if task and task.queue == self._queue]
+        tasks = (self._stored.unfinished(task_id) for task_id in task_ids if task_id)
+        return [task for task in tasks if task and task.queue == self._queue]
 
     def _landing(self, task_ids: Iterable[str | None]) -> list[TaskView]:
-        found = (self._stored.latest(task_id) for task_id in task_ids if task_id)
-        return [task for task in found if task and self._is_landing(task)]
+        tasks = (self._stored.latest(task_id) for task_id in task_ids if task_id)
+        return [task for task in tasks if task and self._is_landing(task)]
 
     def _is_landing(self, task: TaskView) -> bool:
         return task.state == "done" and task.task_id in self._history.landing
@@ -267,6 +273,7 @@ class _Changes:
         return not tasks or (self._may_edit and not any(map(self._has_started, tasks)))
 
     def _add(self, task: PlannedTask, stored_id: str | None) -> None:
+        """Translate a planned task's dependencies to their stored ids, and record what to write for it."""
         request = task.request
         is_held = not self._holding.isdisjoint(request.get("depends_on", ()))
         after = [self._ids[name] for name in request.get("depends_on", ()) if name in self._ids]
@@ -335,7 +342,8 @@ class _Changes:
             return []
         task = self._stored.latest(task_id)
         awaited = task.depends_on if task else ()
-        return [each for each in after if each not in awaited and self._fingerprint([each])]
+        # The fingerprint of a finished task is 0.
+        return [other for other in after if other not in awaited and self._fingerprint([other])]
 
     def _id_for(self, task: PlannedTask, status: Status, task_id: str) -> str:
         """Return `task_id`, or another id if the item needs a new task and that one is taken."""
@@ -360,6 +368,7 @@ class _Changes:
         return join is not None and join.state != "cancelled"
 
     def _status(self, task: PlannedTask, stored_id: str | None, after: list[str], is_held: bool) -> Status:
+        """Compare an item with its stored task, and record any edit or cancellation that it needs."""
         if stored_id is None:
             return Status.NEW
         old = self._stored.latest(stored_id)
@@ -378,7 +387,7 @@ class _Changes:
         has_new_rules = (
             is_held
             or self._fingerprint(after) != self._fingerprint(old.depends_on)
-            or any(each not in self._landing(old.depends_on) for each in self._landing(after))
+            or any(landing not in self._landing(old.depends_on) for landing in self._landing(after))
             or request.get("effect_class", "read") != old.effect_class
             or request.get("recipient") not in (None, recipient_of(old.labels))
             or (source is not None and list(source.alone) != task.item.alone)

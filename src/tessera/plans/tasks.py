@@ -2,6 +2,8 @@
 
 A task can have only a limited number of dependencies. One that needs more waits for a *join*: a task that
 does no work, and only waits for others.
+
+A task's *brief* is its input: the agent's instructions under "do", and a reference to the plan item.
 """
 
 from __future__ import annotations

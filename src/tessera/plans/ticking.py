@@ -97,23 +97,24 @@ def _find(plan: Plan, source: identity.Source, is_task: IsTask, brief_of: matchi
     same title, provided that its new id does not belong to another task. Exactly one item must match.
     """
     same_title: list[tuple[Item, identity.Source]] = []
-    readings = product((plan.items, plan.list_items), (False, True))  # those of earlier releases come last
+    # Try the current items and ids first. Earlier releases stored each list entry, or hashed titles verbatim.
+    readings = product((plan.items, plan.list_items), (False, True))
     for items, verbatim in readings:
         named = identity.named_sources(replace(plan, items=items), source.file, verbatim=verbatim)
         alike = ((item, name, other) for item, name, other in named if other.title == source.title)
         same_title += matching.renumber_namesakes(plan, alike, brief_of).items()
-        if found := [item for item, other in same_title if other.id == source.id]:
+        if matches := [item for item, other in same_title if other.id == source.id]:
             break
     else:
         taken_lines = {item.place.line for item, other in same_title if is_task(other.id)}
         first_by_line = {item.place.line: item for item, _ in reversed(same_title)}
-        found = [item for line, item in first_by_line.items() if line not in taken_lines]
-    if len(found) != 1:
+        matches = [item for line, item in first_by_line.items() if line not in taken_lines]
+    if len(matches) != 1:
         raise InvalidRequest(
             f"cannot find the task's checkbox in {source.file}: its line was reworded or removed. If the "
             "file still lists the task, tick its checkbox by hand"
         )
-    return found[0]
+    return matches[0]
 
 
 def _finished_with(plan: Plan, item: Item) -> list[Item]:
@@ -130,6 +131,7 @@ def _finished_with(plan: Plan, item: Item) -> list[Item]:
     return [
         item,
         *takewhile(
-            lambda each: each.is_group and not (each.skipped or open_parts[each]), graph.ancestors(item)
+            lambda parent: parent.is_group and not (parent.skipped or open_parts[parent]),
+            graph.ancestors(item),
         ),
     ]

@@ -94,20 +94,20 @@ def likely_state_of(name: str) -> str | None:
 
 def split_tag(title: str) -> tuple[str, str | None]:
     """Return a title without a status such as "(in progress)" or "[DEFERRED]", and that status or None."""
-    for found in filter(None, (pattern.search(title) for pattern in _TAGS)):
-        tag = _TAG_NOTE.split(found["tag"], 1)[0]
-        is_marked = tag.isupper() or found.groupdict().get("emoji")
+    for match in filter(None, (pattern.search(title) for pattern in _TAGS)):
+        tag = _TAG_NOTE.split(match["tag"], 1)[0]
+        is_marked = tag.isupper() or match.groupdict().get("emoji")
         state = state_of(tag)
         if state and (is_marked or not _AMBIGUOUS.fullmatch(_words(tag))):
             is_partial = re.search(r"(?<!100)%|^\d+/\d+ ", tag)  # "80% complete"
-            return (title[: found.start()] + title[found.end() :]).strip(), OPEN if is_partial else state
+            return (title[: match.start()] + title[match.end() :]).strip(), OPEN if is_partial else state
     return title, None
 
 
 def tags(title: str) -> list[str]:
     """Return the parts of a title that may be a status, such as "parked" in "Add export (parked: no API)"."""
-    found = filter(None, (pattern.search(title) for pattern in _TAGS))
-    return [_TAG_NOTE.split(each["tag"], 1)[0] for each in found]
+    matches = filter(None, (pattern.search(title) for pattern in _TAGS))
+    return [_TAG_NOTE.split(match["tag"], 1)[0] for match in matches]
 
 
 def priority_of(name: str) -> int | None:

@@ -1,7 +1,9 @@
-"""Read plans written in Markdown or plain text.
+"""Read plans (to-do lists) written in Markdown or plain text.
 
 `parser` turns the text into a `Document`, `detection` chooses a format, and that format's reader in
-`_READERS` returns the plan.
+`_READERS` returns the `Plan`. Besides its items, a plan has *remarks*, which are notes and warnings for the
+user, and *doubts*, which are signs of a misreading that the user is asked about. An item's *background* is
+the text around it that belongs to no item.
 """
 
 from __future__ import annotations
@@ -28,8 +30,9 @@ from tessera.plans.markdown.document import Document
 from tessera.plans.markdown.parser import parse
 from tessera.plans.model import WHOLE, Item, Place, Plan, Remark
 
-_SELF_CONTAINED: Final = (tool_formats.BACKLOG, WHOLE)  # the task is the whole file
-_WITHOUT_BACKGROUND: Final = (*_SELF_CONTAINED, spec_kit.NAME, plain_lists.LINES)
+_WHOLE_FILE_FORMATS: Final = (tool_formats.BACKLOG, WHOLE)  # the task is the whole file
+_FORMATS_WITHOUT_BACKGROUND: Final = (*_WHOLE_FILE_FORMATS, spec_kit.NAME, plain_lists.LINES)
+_TITLE_CHARS_MAX: Final = 200
 _NUMBERED: Final = re.compile(r"[*_]{0,2}(?:Step \d|\d+[.)])", re.I)
 
 
@@ -40,22 +43,31 @@ def read(text: str, file: str, format: str | None = None) -> Plan:
     default it is detected, and the plan may have `doubts`. Raise `InvalidRequest` if `text` cannot be parsed.
     """
     document = parse(text, file)
-    chosen = format or detection.format_of(document)
-    name, _, heading = chosen.partition(":")
-    part = document.below(heading) if heading else document
-    if heading and not (part.sections[1:] or part.entries or part.tables):
+    full_format = format or detection.format_of(document)
+    format_name, _, heading = full_format.partition(":")
+    selection = document.below(heading) if heading else document
+    # Section 0 is always present, and has no heading.
+    if heading and not (selection.sections[1:] or selection.entries or selection.tables):
         raise InvalidRequest(f"{file}: there is no list or section below a heading {heading!r}")
-    plan = _READERS[name](part)
-    plan.format = chosen
-    plan.remarks += document.remarks if name not in _SELF_CONTAINED else ()
-    plan.remarks += (Remark(doubt.place, doubt.cause, format is not None) for doubt in document.doubts)
-    if name not in _WITHOUT_BACKGROUND:
+    plan = _READERS[format_name](selection)
+    plan.format = full_format
+    if format_name not in _WHOLE_FILE_FORMATS:
+        plan.remarks += document.remarks
+    # If the user chose the format, no question is asked, so the doubts become warnings.
+    plan.remarks += (
+        Remark(doubt.place, doubt.cause, is_warning=format is not None) for doubt in document.doubts
+    )
+    if format_name not in _FORMATS_WITHOUT_BACKGROUND:
         items.attach_background(document, plan.items)
+    # An item with `spans` covers several list entries, which an earlier import may have stored as separate
+    # tasks.
     if any(item.spans for item in plan.items):
         plan.list_items = _list_items(replace(document, remarks=[], doubts=[]))
     hold_dependents(plan)
     if document.is_sequential is None:
-        plan.is_sequential |= bool(heading) and all(each.marker[:1].isdigit() for each in part.entries[:1])
+        # Below a selected heading, the tasks run in order unless the list starts with a bullet.
+        if heading and (not selection.entries or selection.entries[0].marker[:1].isdigit()):
+            plan.is_sequential = True
         plan.unordered_steps = _unordered_steps(document, plan)
     else:
         plan.is_sequential = document.is_sequential
@@ -69,8 +81,9 @@ def read(text: str, file: str, format: str | None = None) -> Plan:
 def _read_whole(document: Document) -> Plan:
     """Read the whole file as one task, which is named after its first heading or line."""
     text = "\n".join(document.lines).strip()
-    first = next(filter(str.strip, document.lines[document.start :]), PurePath(document.file).name)
-    title = document.sections[1].title if len(document.sections) > 1 else first.strip()[:200]
+    first_line = next(filter(str.strip, document.lines[document.start :]), PurePath(document.file).name)
+    has_heading = len(document.sections) > 1  # section 0 is the text before the first heading
+    title = document.sections[1].title if has_heading else first_line.strip()[:_TITLE_CHARS_MAX]
     item = Item(document.place(0), title, body=text, spans=[range(1, len(document.lines) + 1)])
     return Plan(WHOLE, [item] if text else [])
 
@@ -89,14 +102,14 @@ def _unordered_steps(document: Document, plan: Plan) -> Place | None:
     Return the file and line of the first numbered task. Return None if fewer than two open tasks are
     numbered, or if any of them has a dependency.
     """
-    numbered = {document.place(entry.line) for entry in document.entries if entry.marker[:1].isdigit()}
-    found = [
+    numbered_places = {document.place(entry.line) for entry in document.entries if entry.marker[:1].isdigit()}
+    steps = [
         item
         for item in plan.items
-        if item.is_open and (item.place in numbered or _NUMBERED.match(item.title))
+        if item.is_open and (item.place in numbered_places or _NUMBERED.match(item.title))
     ]
-    has_order = any(item.after or item.follows for item in found)
-    return found[0].place if len(found) > 1 and not has_order else None
+    has_order = any(item.after or item.follows for item in steps)
+    return steps[0].place if len(steps) > 1 and not has_order else None
 
 
 _READERS: Final[dict[str, Callable[[Document], Plan]]] = {

@@ -2,6 +2,8 @@
 
 OpenSpec's `tasks.md` and the `fix_plan.md` of the Ralph agent loop are checklists too. In the format `steps`,
 each `- [ ] **Step 1: …**` is followed by prose and code.
+
+An `Entry` is a list item as written in the file. The readers turn entries into the plan's `Item`s.
 """
 
 from __future__ import annotations
@@ -38,21 +40,23 @@ def read_checklist(document: Document) -> Plan:
 
     A task waits for the tasks nested under it. Below an item such as "Task 2", they are its steps instead.
     """
-    found = items.of_boxes(document, has_steps=lambda entry: entry.mark == "" and _is_one_change(entry.text))
-    items.report_ignored(document, found, has_notes=marks.is_design(document))
+    by_entry = items.of_boxes(
+        document, has_steps=lambda entry: entry.mark == "" and _is_one_change(entry.text)
+    )
+    items.report_ignored(document, by_entry, has_notes=marks.is_design(document))
     tables.report_ignored(document)
     if _has_plain_lines(document):
         line = next(section.prose[0] for section in document.sections if section.prose)
         document.warn(line, "Lines without a checkbox are not tasks in this file.")
-    items.attach_to_lone_items(document, found)
-    _skip_criteria(document, found)
-    placed = _place_summaries(document, found)
-    listed = items.finish(document, found)
-    items.merge_details(document, found)
+    items.attach_to_lone_items(document, by_entry)
+    _skip_criteria(document, by_entry)
+    phase_summaries = _place_summaries(document, by_entry)
+    plan_items = items.finish(document, by_entry)
+    items.merge_details(document, by_entry)
     return Plan(
         CHECKLIST,
-        listed + dependencies.order_phases(document, listed, placed),
-        is_sequential=_is_ordered(document, found),
+        plan_items + dependencies.order_phases(document, plan_items, phase_summaries),
+        is_sequential=_is_ordered(document, by_entry),
     )
 
 
@@ -79,6 +83,7 @@ def read_with_priorities(document: Document) -> Plan:
 
 
 def _is_one_change(title: str) -> bool:
+    """Return True for a title such as "Task 2" or "Step 2", whose nested checkboxes are only its steps."""
     number = numbering.split(title)
     is_id = number is not None and number.label in ("t", "us")  # these only name an item
     return bool(
@@ -87,11 +92,11 @@ def _is_one_change(title: str) -> bool:
     )
 
 
-def _is_ordered(document: Document, found: dict[Entry, Item]) -> bool:
+def _is_ordered(document: Document, by_entry: dict[Entry, Item]) -> bool:
     """Return True if the items are the successive steps of one change, and state no order of their own."""
-    if any(item.after or item.given_key or item.alone for item in found.values()):
+    if any(item.after or item.given_key or item.alone for item in by_entry.values()):
         return False
-    titles = [entry.text for entry, item in found.items() if not item.is_group and not item.parent]
+    titles = [entry.text for entry, item in by_entry.items() if not item.is_group and not item.parent]
     if len(titles) > 1 and 2 * sum(map(_implies_order, titles)) > len(titles):
         return True
     return not marks.is_list(document) and (marks.is_design(document) or marks.has_tracker(document))
@@ -107,15 +112,15 @@ def _implies_order(title: str) -> bool:
     return number.kind is numbering.Kind.PHASE or (not number.label and not number.value.isdigit())
 
 
-def _skip_criteria(document: Document, found: dict[Entry, Item]) -> None:
+def _skip_criteria(document: Document, by_entry: dict[Entry, Item]) -> None:
     """Skip checkboxes such as acceptance criteria, unless the file has no others."""
     roles = marks.criteria_roles(document)
     criteria = [
         item
-        for entry, item in found.items()
+        for entry, item in by_entry.items()
         if marks.role_above(entry) in roles and not numbering.split(entry.text)
     ]
-    if len(criteria) < len(found) and (unticked := [item for item in criteria if item.is_open]):
+    if len(criteria) < len(by_entry) and (unticked := [item for item in criteria if item.is_open]):
         document.warn(
             unticked[0].place.line - 1,
             f"Criteria are background for the tasks ({len(unticked)}, from here). Move one to run it.",
@@ -124,31 +129,36 @@ def _skip_criteria(document: Document, found: dict[Entry, Item]) -> None:
             item.skipped = CRITERION
 
 
-def _place_summaries(document: Document, found: dict[Entry, Item]) -> dict[Item, Section]:
+def _place_summaries(document: Document, by_entry: dict[Entry, Item]) -> dict[Item, Section]:
     """Map each checkbox that stands for a phase to that phase.
 
     If the phase has a checklist, that has the tasks, unless the summary is ticked.
     """
-    named = [each for each in document.sections if dependencies.is_phase(each.title) and not each.is_title]
-    summaries = sections.tracking_boxes(document, named)
-    placed = {}
+    phases = [
+        candidate
+        for candidate in document.sections
+        if dependencies.is_phase(candidate.title) and not candidate.is_title
+    ]
+    summaries = sections.tracking_boxes(document, phases)
+    phase_of = {}
     is_tracked = marks.has_tracker(document)
-    for section in named:
+    for section in phases:
         boxes = [
             box
             for box in sections.boxes_in(document, section)
-            if box in found and found[box].skipped not in (CRITERION, PLACEHOLDER)
+            if box in by_entry and by_entry[box].skipped not in (CRITERION, PLACEHOLDER)
         ]
         has_tasks = any(map(sections.is_work, boxes))
-        own = [found[box] for box in summaries.get(section, ()) if box in found]
-        for box in boxes if own and all(item.skipped == DONE for item in own) else ():
-            found[box].skipped = found[box].skipped or DONE
-        for item in own:
-            placed[item] = section
+        summary_items = [by_entry[box] for box in summaries.get(section, ()) if box in by_entry]
+        if summary_items and all(item.skipped == DONE for item in summary_items):
+            for box in boxes:
+                by_entry[box].skipped = by_entry[box].skipped or DONE
+        for item in summary_items:
+            phase_of[item] = section
             item.skipped = item.skipped or ("its section lists the tasks" if has_tasks else None)
-        if not (boxes or own or is_tracked or sections.stated_state(document, section)):
+        if not (boxes or summary_items or is_tracked or sections.stated_state(document, section)):
             document.warn(section.line, f"'{section.title[:60]}' has no checkbox, so it does not run.")
-    return placed
+    return phase_of
 
 
 def _has_plain_lines(document: Document) -> bool:
@@ -171,17 +181,17 @@ def read_steps(document: Document) -> Plan:
 
     Text before a section's first step becomes shared context for all steps in that section.
     """
-    found = items.of_boxes(document)
-    below = items.loose_text(document, found)
+    by_entry = items.of_boxes(document)
+    text_below = items.loose_text(document, by_entry)
     groups: dict[Section, Item] = {}
-    for entry, item in found.items():
+    for entry, item in by_entry.items():
         section = entry.section
         item.headings = section.path
-        items.attach_text(document, item, below.get(entry, []))
-        if item.parent is None and section.level and section in below:
+        items.attach_text(document, item, text_below.get(entry, []))
+        if item.parent is None and section.level and section in text_below:
             if section not in groups:
-                document.attached.update(below[section])
-                groups[section] = items.of_section(document, section, below[section], is_group=True)
+                document.attached.update(text_below[section])
+                groups[section] = items.of_section(document, section, text_below[section], is_group=True)
             item.parent = groups[section]
-    steps = [*groups.values(), *items.finish(document, found)]
+    steps = [*groups.values(), *items.finish(document, by_entry)]
     return Plan(STEPS, sorted(steps, key=lambda item: item.place.line), is_sequential=True)

@@ -1,6 +1,8 @@
 """Find the dependencies between the items of a Markdown plan.
 
 They are stated in words, such as "depends on T002-T004", or implied by phases, such as `## Phase 2: API`.
+
+A name that matches no item may become a *doubt*: a sign of a misreading, which the user is asked about.
 """
 
 from __future__ import annotations
@@ -47,8 +49,8 @@ _VERSIONS: Final = ("", "v", "version", "release")
 
 def key_of(title: str) -> str | None:
     """Return the id that starts a title, such as "T012" or "1.2"."""
-    found = _KEY.match(title)
-    return found[1].removeprefix("#") if found else None
+    match = _KEY.match(title)
+    return match[1].removeprefix("#") if match else None
 
 
 class Index:
@@ -70,8 +72,8 @@ class Index:
     def titled(self, text: str) -> list[Item]:
         """Return the items whose titles `text` lists, or [] if any is unknown."""
         names = [text] if words(text) in self._titles else re.split(r"[,;]", text)
-        found = [self._titles.get(words(name)) for name in names]
-        return [item for item in found if item] if all(found) else []
+        matches = [self._titles.get(words(name)) for name in names]
+        return [item for item in matches if item] if all(matches) else []
 
     def is_missing(self, name: str) -> bool:
         """Return True if `name` looks like an id in this file, such as "T099", but matches no item."""
@@ -82,16 +84,16 @@ class Index:
 
         An id or range that cannot be resolved is yielded as a string.
         """
-        while (gap := self._separator.match(text, start)) and (found := _RANGE.match(text, gap.end())):
-            start = found.end()
-            first = found[1].removeprefix("#")
-            last = (found[2] or found[1]).removeprefix("#")
+        while (gap := self._separator.match(text, start)) and (id_range := _RANGE.match(text, gap.end())):
+            start = id_range.end()
+            first = id_range[1].removeprefix("#")
+            last = (id_range[2] or id_range[1]).removeprefix("#")
             if last.isdigit() and first.startswith("T"):  # T002-004
                 last = first[: -len(last)] + last
             low = self._positions.get(first)
             high = self._positions.get(last)
             if low is None or high is None or not 0 <= high - low < _RANGE_MAX:
-                yield found[0]
+                yield id_range[0]
             elif first.startswith("T"):  # these ids are not always in order
                 yield from (item for item in self._keyed[low : high + 1] if _is_between(item, first, last))
             else:
@@ -169,18 +171,24 @@ def order_phases(document: Document, items: list[Item], summaries: Mapping[Item,
     """
     phases: dict[tuple[str, ...], list[Item]] = defaultdict(list)
     titles = {section.path for section in document.sections if section.is_title}
-    homes = {
-        item: summaries[each] for item in items for each in (*ancestors(item), item) if each in summaries
+    summarized = {
+        item: summaries[summary]
+        for item in items
+        for summary in (*ancestors(item), item)
+        if summary in summaries
     }
-    for item in sorted(items, key=lambda item: homes[item].line if item in homes else item.place.line):
-        path = homes[item].path if item in homes else item.headings
-        depth = max((at for at, title in enumerate(path, 1) if is_phase(title)), default=0)
-        if depth and path[:depth] not in titles:
+    for item in sorted(
+        items, key=lambda item: summarized[item].line if item in summarized else item.place.line
+    ):
+        path = summarized[item].path if item in summarized else item.headings
+        depth = max((level for level, title in enumerate(path, 1) if is_phase(title)), default=0)
+        if depth and path[:depth] not in titles:  # the innermost phase, unless that is the file's title
             phases[path[:depth]].append(item)
     if len(phases) < 2 or document.is_sequential is False:
         return []
     _check_stated_order(document)
     versions = [[int(part) for part in re.findall(r"\d{1,9}", path[-1].split(":")[0])[:3]] for path in phases]
+    # A roadmap may list its versions in descending order. They then run from the bottom up.
     is_newest_first = all(later > earlier for later, earlier in pairwise(versions))
     ends: list[Item] = []
     for headings, members in reversed(phases.items()) if is_newest_first else phases.items():
@@ -208,13 +216,13 @@ def _check_stated_order(document: Document) -> None:
     """Add a doubt for a phase that says it depends on a later one."""
     phases = [
         Item(
-            document.place(each.line),
-            each.title,
-            numbering.parts(each.title).value,
-            document.text(each.prose),
+            document.place(section.line),
+            section.title,
+            numbering.parts(section.title).value,
+            document.text(section.prose),
         )
-        for each in document.sections
-        if is_phase(each.title)
+        for section in document.sections
+        if is_phase(section.title)
     ]
     index = Index(phases)
     for phase in phases:

@@ -1,7 +1,10 @@
 """Detect the format of a Markdown or text plan, and find reasons to doubt the result.
 
-A doubt never changes how the file is read: `plans.doubts` asks the user about it, before any task is stored.
-The number of tasks alone is never a reason. See docs/decisions/plans.md.
+Such a reason is a `Doubt`. It never changes how the file is read: `plans.doubts` asks the user about it,
+before any task is stored. The number of tasks alone is never a reason. See docs/decisions/plans.md.
+
+A *series* is a run of numbered sections, and its *units* are those that would become tasks (see `sections`).
+Throughout, `list_name` is the format that fits the file's checkboxes, table, lines or bullets.
 """
 
 from __future__ import annotations
@@ -65,12 +68,12 @@ def format_of(document: Document) -> str:
     for name, matches in _TOOL_FORMATS.items():
         if matches(document):
             return name
-    listed = list_format(document)
-    found = sections.find_series(document)
-    if found and _are_tasks(document, found[0], listed):
+    list_name = list_format(document)
+    series = sections.find_series(document)
+    if series and _are_tasks(document, series[0], list_name):
         return sections.NAME
-    if listed and _lists_work(document, listed):
-        return listed
+    if list_name and _lists_work(document, list_name):
+        return list_name
     heading = _heading_of_steps(document)
     return f"{plain_lists.BULLETS}:{heading}" if heading else WHOLE
 
@@ -81,14 +84,16 @@ def list_format(document: Document) -> str | None:
     return checklists.variant(document) if name == checklists.CHECKLIST else name
 
 
-def _are_tasks(document: Document, best: sections.Series, listed: str | None) -> bool:
+def _are_tasks(document: Document, best: sections.Series, list_name: str | None) -> bool:
     """Return True if numbered sections are the tasks, and False if the file's checklist or table is."""
-    grouping = sum(any(map(sections.is_work, sections.boxes_in(document, unit))) for unit in best.units)
+    units_with_boxes = sum(
+        any(map(sections.is_work, sections.boxes_in(document, unit))) for unit in best.units
+    )
     trackers = sections.tracking_boxes(document, best.sections + best.units)
     is_list = marks.is_list(document)
     is_weak = best.is_weak
-    if is_weak and grouping:  # some sections contain checkboxes that could be the tasks
-        is_common = 2 * grouping >= len(best.units)
+    if is_weak and units_with_boxes:  # some sections contain checkboxes that could be the tasks
+        is_common = 2 * units_with_boxes >= len(best.units)
         if is_common or trackers or not marks.is_design(document):
             return False
     if outside := _boxes_outside(document, best):
@@ -96,7 +101,7 @@ def _are_tasks(document: Document, best: sections.Series, listed: str | None) ->
             return bool(trackers) and all(box.mark for box in outside)
         is_minor = is_list or 3 * best.size < len(document.lines)
         return len(best.units) > 1 and not (is_minor and is_weak)
-    if is_weak and listed == tables.NAME and (rows := tables.states(document)):
+    if is_weak and list_name == tables.NAME and (rows := tables.states(document)):
         if sections.states_in_tables(document, best.units):
             return True
         if len(rows) > len(best.units) or is_list:
@@ -104,26 +109,26 @@ def _are_tasks(document: Document, best: sections.Series, listed: str | None) ->
     return not (
         is_weak
         and is_list
-        and listed == plain_lists.BULLETS
+        and list_name == plain_lists.BULLETS
         and not plain_lists.bullets_are_details(document)
     )
 
 
-def _boxes_outside(document: Document, found: sections.Series) -> list[Entry]:
+def _boxes_outside(document: Document, series: sections.Series) -> list[Entry]:
     """Return the checkboxes that could be tasks, and neither are in a series' sections nor stand for one."""
-    inside = (sections.boxes_in(document, unit) for unit in found.units)
-    trackers = sections.tracking_boxes(document, found.sections + found.units)
+    inside = (sections.boxes_in(document, unit) for unit in series.units)
+    trackers = sections.tracking_boxes(document, series.sections + series.units)
     explained = {box for boxes in (*inside, *trackers.values()) for box in boxes}
     return [box for box in document.boxes if box not in explained and sections.is_work(box)]
 
 
-def _lists_work(document: Document, listed: str) -> bool:
-    """Return False if the list that the format `listed` reads only explains or verifies work."""
+def _lists_work(document: Document, list_name: str) -> bool:
+    """Return False if the list that the format `list_name` reads only explains or verifies work."""
     is_design = marks.is_design(document) and not marks.is_list(document)
-    if listed == plain_lists.BULLETS:
+    if list_name == plain_lists.BULLETS:
         return not (is_design or plain_lists.bullets_are_details(document))
-    if listed in (plain_lists.LINES, tables.NAME):
-        return not is_design or (listed == tables.NAME and bool(tables.states(document)))
+    if list_name in (plain_lists.LINES, tables.NAME):
+        return not is_design or (list_name == tables.NAME and bool(tables.states(document)))
     return not set(map(marks.role_above, document.boxes)) <= marks.criteria_roles(document)
 
 
@@ -134,37 +139,37 @@ def _heading_of_steps(document: Document) -> str | None:
         name = entry.label or entry.section.title
         if entry.parent is None and marks.role_of(name) is marks.Role.WORK:
             lists[name].append(entry)
-    numbered = [name for name, found in lists.items() if all(each.marker[:1].isdigit() for each in found)]
+    numbered = [name for name, entries in lists.items() if all(step.marker[:1].isdigit() for step in entries)]
     return numbered[0] if len(numbered) == 1 and len(lists[numbered[0]]) > 1 else None
 
 
 def doubts(document: Document, plan: Plan) -> Iterator[Doubt]:
     """Yield the reasons to doubt a plan whose format was detected. Minor ones become its warnings."""
-    listed = list_format(document)
+    list_name = list_format(document)
     if plan.format == WHOLE:
-        yield _not_a_list(document, listed)
+        yield _not_a_list(document, list_name)
     elif plan.format == sections.NAME:
-        yield from _rival_sections(document, listed)
-    elif plan.format == listed:
+        yield from _rival_sections(document, list_name)
+    elif plan.format == list_name:
         yield from _rival_steps(document, plan)
         yield from _odd_items(document, plan)
         yield from _missing_order(document, plan)
 
 
-def _not_a_list(document: Document, listed: str | None) -> Doubt:
+def _not_a_list(document: Document, list_name: str | None) -> Doubt:
     line = 0
     cause = "this looks like a document, not a list of tasks"
     if checklists.is_checklist(document):
         line = document.boxes[0].line
         cause = "the only checkboxes are criteria for finished work"
-    elif listed == plain_lists.BULLETS and document.entries and not marks.is_design(document):
+    elif list_name == plain_lists.BULLETS and document.entries and not marks.is_design(document):
         line = document.entries[0].line
         cause = "the bullets could be tasks, or details of their headings"
-    others = (listed or (plain_lists.BULLETS if document.entries else plain_lists.LINES), sections.NAME)
+    others = (list_name or (plain_lists.BULLETS if document.entries else plain_lists.LINES), sections.NAME)
     return Doubt(document.place(line), cause, others)
 
 
-def _rival_sections(document: Document, listed: str | None) -> Iterator[Doubt]:
+def _rival_sections(document: Document, list_name: str | None) -> Iterator[Doubt]:
     """Doubt numbered sections that could be chapters, or that compete with checkboxes or other sections."""
     best, *rivals = sections.find_series(document)
     boxes = _boxes_outside(document, best)
@@ -174,9 +179,9 @@ def _rival_sections(document: Document, listed: str | None) -> Iterator[Doubt]:
         yield Doubt(document.place(boxes[0].line), cause, (checklists.CHECKLIST,))
     if best.rank is sections.Rank.POSSIBLE:
         cause = "these numbered sections could be tasks, or the chapters of a document"
-        yield Doubt(document.place(best.sections[0].line), cause, (listed,) if listed else ())
+        yield Doubt(document.place(best.sections[0].line), cause, (list_name,) if list_name else ())
     for first in (
-        each.sections[0] for each in rivals if each.rank >= best.rank - 1 and 2 * each.size > best.size
+        rival.sections[0] for rival in rivals if rival.rank >= best.rank - 1 and 2 * rival.size > best.size
     ):
         cause = f"the tasks could be these sections, or those from line {best.sections[0].line + 1}"
         yield Doubt(
@@ -191,17 +196,19 @@ def _rival_steps(document: Document, plan: Plan) -> Iterator[Doubt]:
     if marks.is_list(document) or marks.has_tracker(document):
         return
     boxed = {box.section for box in document.boxes}
-    numbered = [each for each in document.entries if each.marker[:1].isdigit() and each.section not in boxed]
-    steps = [each for each in numbered if not each.parent and marks.role_above(each) is marks.Role.WORK]
-    count = sum(sections.is_work(box) for box in document.boxes if not box.mark)
-    if 0 < 2 * count < len(steps):
+    numbered = [
+        entry for entry in document.entries if entry.marker[:1].isdigit() and entry.section not in boxed
+    ]
+    steps = [entry for entry in numbered if not entry.parent and marks.role_above(entry) is marks.Role.WORK]
+    open_boxes = sum(sections.is_work(box) for box in document.boxes if not box.mark)
+    if 0 < 2 * open_boxes < len(steps):
         above = (steps[0].label or "", *reversed(steps[0].section.path))
         heading = next((title for title in above if marks.role_of(title) is marks.Role.WORK), "")
         cause = "either this numbered list or the checkboxes could be the tasks"
         yield Doubt(document.place(steps[0].line), cause, (f"{plain_lists.BULLETS}:{heading}",))
-    for best in sections.find_series(document)[:1] if count else ():
+    for best in sections.find_series(document)[:1] if open_boxes else ():
         has_boxes = sections.tracking_boxes(document, best.units) or any(
-            sections.boxes_in(document, each) for each in best.sections
+            sections.boxes_in(document, section) for section in best.sections
         )
         if not has_boxes and best.rank >= sections.Rank.PHASE and len(best.units) > 1:
             cause = "either these sections or the checkboxes could be the tasks"
@@ -210,20 +217,26 @@ def _rival_steps(document: Document, plan: Plan) -> Iterator[Doubt]:
 
 def _odd_items(document: Document, plan: Plan) -> Iterator[Doubt]:
     """Doubt the lines or bullets that do not read as tasks. A checkbox says that its item is one."""
-    found = [item for item in plan.items if item.is_open or item.skipped == plain_lists.LABEL]
+    candidates = [item for item in plan.items if item.is_open or item.skipped == plain_lists.LABEL]
     signs_of = {plain_lists.LINES: _signs_in_line, plain_lists.BULLETS: _signs_in_bullet}.get(plan.format)
-    odd = {
-        at: f"{item.label} looks like {name}, not a task"
-        for at, item in enumerate(found)
+    causes = {
+        index: f"{item.label} looks like {name}, not a task"
+        for index, item in enumerate(candidates)
         if signs_of
-        for name, applies in signs_of(document, item, found[0]).items()
+        for name, applies in signs_of(document, item, candidates[0]).items()
         if applies
     }
-    for at, cause in odd.items():
-        plan.remarks.append(Remark(found[at].place, cause, is_warning=True))
-        if len(odd) * _TASKS_PER_ODDITY_MAX >= len(found):
-            concerned = found[at : at + 1] if found[at].is_open else found[max(0, at - 2) : at + 3]
-            yield Doubt(found[at].place, cause, (plain_lists.BULLETS, sections.NAME), items=tuple(concerned))
+    for index, cause in causes.items():
+        plan.remarks.append(Remark(candidates[index].place, cause, is_warning=True))
+        if len(causes) * _TASKS_PER_ODDITY_MAX >= len(candidates):
+            concerned = (
+                candidates[index : index + 1]
+                if candidates[index].is_open
+                else candidates[max(0, index - 2) : index + 3]
+            )
+            yield Doubt(
+                candidates[index].place, cause, (plain_lists.BULLETS, sections.NAME), items=tuple(concerned)
+            )
 
 
 def _signs_in_line(document: Document, item: Item, first: Item) -> dict[str, object]:

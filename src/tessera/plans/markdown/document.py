@@ -1,4 +1,8 @@
-"""A parsed Markdown file, as used by the parsers of the plan formats. Line indexes start at 0."""
+"""A parsed Markdown file, as used by the parsers of the plan formats. Line indexes start at 0.
+
+While they read a `Document`, the parsers collect on it `remarks`, which are notes and warnings for the user,
+and `doubts`, which are signs of a misreading that the user is asked about.
+"""
 
 from __future__ import annotations
 
@@ -115,9 +119,12 @@ class Document:
 
         return replace(
             self,
-            sections=[self.sections[0], *(each for each in self.sections if is_below(*each.path[:-1]))],
-            entries=[each for each in self.entries if is_below(*each.section.path, each.label)],
-            tables=[each for each in self.tables if is_below(*each.section.path)],
+            sections=[
+                self.sections[0],
+                *(section for section in self.sections if is_below(*section.path[:-1])),
+            ],
+            entries=[entry for entry in self.entries if is_below(*entry.section.path, entry.label)],
+            tables=[table for table in self.tables if is_below(*table.section.path)],
         )
 
     def section_at(self, line: int) -> Section:

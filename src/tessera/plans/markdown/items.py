@@ -2,6 +2,9 @@
 
 An item gets its title and body from its entry. It may also get the entries below it that are only its
 details, and the text around it, as its description or as background.
+
+An `Entry` is a list item as written in the file, and an `Item` is the piece of work that is made from it. An
+item's `skipped` is the reason why it gets no task, or None.
 """
 
 from __future__ import annotations
@@ -71,7 +74,8 @@ def of_boxes(
     for step, owner in owners.items():
         if step.mark is not None:
             items[owner].spans.append(span_of(step))
-            items[owner].step_boxes += [(step.line + 1, step.box)] if step.box and not step.mark else []
+            if step.box and not step.mark:
+                items[owner].step_boxes.append((step.line + 1, step.box))
     return items
 
 
@@ -95,9 +99,9 @@ def of_entries(document: Document, chosen: Collection[Entry]) -> dict[Entry, Ite
             owners[entry] = owner
             lines[owner] += [*entry.lines, *([entry.line] if entry.line != owner.line else [])]
     items: dict[Entry, Item] = {}
-    for entry, own in lines.items():
+    for entry, entry_lines in lines.items():
         title = entry.text
-        body = document.text(list(set(own)), entry.indent)
+        body = document.text(list(set(entry_lines)), entry.indent)
         if not title or entry.line in document.code:
             title, _, body = f"{title}\n{body}".strip().partition("\n")
         headings = (*entry.section.path, entry.label) if entry.label else entry.section.path
@@ -151,10 +155,10 @@ def finish(document: Document, items: dict[Entry, Item]) -> list[Item]:
 
     `items` maps each Markdown list entry to the plan item that was made from it.
     """
-    found = list(items.values())
+    plan_items = list(items.values())
     keys = [dependencies.key_of(item.title) or entry.marker[:-1] or None for entry, item in items.items()]
     counts = Counter(keys)
-    for item in found:
+    for item in plan_items:
         if item.parent and item.parent.skipped == DROPPED:
             item.skipped = item.skipped or DROPPED
         document.remarks += settings.take(item)
@@ -163,15 +167,16 @@ def finish(document: Document, items: dict[Entry, Item]) -> list[Item]:
                 item.place.line - 1,
                 "alone= and effect= have no effect on a group. Put them on each of its items.",
             )
-    explicit = {item.key for item in found}
-    for item, key in zip(found, keys, strict=True):
+    explicit = {item.key for item in plan_items}
+    for item, key in zip(plan_items, keys, strict=True):
         if item.key is None and counts[key] == 1 and key not in explicit:
             item.key = key
-    dependencies.link(document, found)
-    return found
+    dependencies.link(document, plan_items)
+    return plan_items
 
 
 def _why_skipped(document: Document, entry: Entry, item: Item, by_box: str | None) -> str | None:
+    """Return the reason to skip an item, or None. `by_box` is the reason that its checkbox gives."""
     if by_box == DONE or item.skipped:
         return item.skipped or DONE
     if marks.is_struck(item.title):
@@ -221,20 +226,24 @@ def merge_details(document: Document, found: dict[Entry, Item]) -> None:
     lead_ins: dict[str | None, Entry] = {}  # the bullet to which each such line belongs
     parents = {item.parent for item in found.values()}
     for entry, item in found.items():
+        # `found` has each entry's item. `above` is the previous entry of the same list, or else the parent.
         above = latest.get((entry.section, entry.parent), entry.parent)
         if above and above.label in (None, *lead_ins) and _is_introduced(document, entry, above):
             lead_ins = {entry.label: above}
             attach_text(document, found[above], list(range(max([above.line, *above.lines]) + 1, entry.line)))
         if owner := lead_ins.get(entry.label):
             item.id_headings, item.headings = item.headings, entry.section.path
+        # A bullet below a line such as "It can:" is a detail of the entry that the line belongs to.
         is_detail = owner and owner is above and entry.marker[-1:] != owner.marker[-1:]
         is_plain = item.is_open and not (item in parents or item.given_key or item.after or item.alone)
         if above and is_plain and not found[above].is_group and (is_detail or _COMMIT.match(item.title)):
             item.skipped = "part of the item above"
             item.merged_into = found[above]
-            item.follows += [] if above is entry.parent else [found[above]]
+            if above is not entry.parent:
+                item.follows.append(found[above])
             found[above].body += f"\n{entry.marker} {item.title}\n{item.body}".rstrip()
-            found[above].step_boxes += [(item.place.line, item.box)] if item.box else []
+            if item.box:
+                found[above].step_boxes.append((item.place.line, item.box))
         elif not is_detail:
             latest[entry.section, entry.parent] = entry
 
@@ -267,12 +276,12 @@ def loose_text(document: Document, items: dict[Entry, Item]) -> dict[Entry | Sec
             loose[entry.section] += [entry.line, *entry.lines]
         elif entry.parent is None:
             top[entry.section].append(entry)
-    found: dict[Entry | Section, list[int]] = defaultdict(list)
+    by_owner: dict[Entry | Section, list[int]] = defaultdict(list)
     for section, lines in loose.items():
         for line in sorted(set(lines)):
             count = bisect(top[section], line, key=lambda entry: entry.line)
-            found[top[section][count - 1] if count else section].append(line)
-    return found
+            by_owner[top[section][count - 1] if count else section].append(line)
+    return by_owner
 
 
 def attach_text(document: Document, item: Item, lines: list[int]) -> None:
@@ -309,15 +318,17 @@ def attach_background(document: Document, items: list[Item]) -> None:
     for entry in document.entries:
         if entry.line in starts or (entry.parent and entry.parent.line in owned):
             owned.update((entry.line, *entry.lines))
-    homes = {item: document.section_at(item.place.line - 1) for item in tasks}
-    holding = {section for home in set(homes.values()) for section in home.lineage}
+    section_of = {item: document.section_at(item.place.line - 1) for item in tasks}
+    with_items = {section for item_section in set(section_of.values()) for section in item_section.lineage}
     lines: dict[Section, list[int]] = defaultdict(list)
     for section in document.sections:
-        holder = next((each for each in section.lineage if each in holding), document.sections[0])
+        holder = next(
+            (enclosing for enclosing in section.lineage if enclosing in with_items), document.sections[0]
+        )
         loose = range(section.line, section.children[0].line if section.children else section.end)
         # The headings above an item are part of its instructions already.
         has_heading = section is holder and section.level
-        lines[holder] += (at for at in loose[bool(has_heading) :] if at not in owned)
+        lines[holder] += (at for at in (loose[1:] if has_heading else loose) if at not in owned)
 
     @cache
     def texts_above(section: Section) -> tuple[str, ...]:
@@ -325,5 +336,5 @@ def attach_background(document: Document, items: list[Item]) -> None:
         has_words = any(words(line) for line in text.split("\n") if not line.startswith("#"))
         return (*(texts_above(section.parent) if section.parent else ()), *([text] if has_words else ()))
 
-    for item, home in homes.items():
-        item.background = texts_above(home)
+    for item, item_section in section_of.items():
+        item.background = texts_above(item_section)

@@ -54,7 +54,9 @@ def of_box(mark: str) -> str | None:
     """
     if not mark:
         return None
-    return DONE if mark[0] in "xXvV√" + _TICKS else DROPPED if mark == "-" else f"unknown checkbox [{mark}]"
+    if mark[0] in "xXvV√" + _TICKS:
+        return DONE
+    return DROPPED if mark == "-" else f"unknown checkbox [{mark}]"
 
 
 def is_struck(text: str) -> bool:
@@ -176,7 +178,11 @@ def role_of(title: str) -> Role | None:
 def roles_above(entry: Entry) -> Iterator[Role]:
     """Yield the roles of the bullet, label and headings above a list item, innermost first."""
     bullet = entry.parent.text if entry.parent and entry.parent.mark is None else None
-    titles = (bullet, entry.label, *(each.title for each in entry.section.lineage if not each.is_title))
+    titles = (
+        bullet,
+        entry.label,
+        *(section.title for section in entry.section.lineage if not section.is_title),
+    )
     return filter(None, map(role_of, filter(None, titles)))
 
 
@@ -199,12 +205,16 @@ def is_design(document: Document) -> bool:
     """Return True if the file explains one change, with headings such as "Context" and "Risks"."""
     roles = [role_of(section.title) for section in document.sections if section.level > 1]
     explaining = sum(role in EXPLAINING for role in roles)
-    return explaining + (Role.CHECKS in roles) + bool(document.code) > 1
+    signs = explaining + int(Role.CHECKS in roles) + int(bool(document.code))
+    return signs >= 2
 
 
 def is_list(document: Document) -> bool:
     """Return True if the file's name or title calls it a list of separate wishes, such as a roadmap."""
-    titles = (PurePath(document.file).stem, *(each.title for each in document.sections[:2] if each.is_title))
+    titles = (
+        PurePath(document.file).stem,
+        *(section.title for section in document.sections[:2] if section.is_title),
+    )
     return any(_LIST.search(words(title)) for title in titles)
 
 

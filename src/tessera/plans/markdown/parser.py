@@ -26,7 +26,7 @@ _LABEL: Final = re.compile(r"(?:\*\*|__)([^*_]{1,60})(?:\*\*|__):?|(\w[^.:|]{0,6
 _ORDER: Final = re.compile(r"<!--\s*+(?:tessera:\s*+)?(?:order:\s*+)?(sequential|parallel)\s*+-->", re.I)
 _HEADING_MAX: Final = 300  # characters; headings are copied into every item below them
 _DEPTH_MAX: Final = 30  # of lists, each of which takes two of the parser's levels
-_LAZY_LINES_MAX: Final = 8
+_LAZY_LINES_MAX: Final = 8  # lines that continue a block quote without a `>`
 _FENCE: Final = re.compile(r" {0,3}```([\w+-]*+)\s*")
 _ITEM: Final = re.compile(r"\s*(?:[-*+]|\d+[.)])\s")
 _FIELD: Final = re.compile(r"[\w-]+:(?:\s|$)")
@@ -57,6 +57,7 @@ def parse(text: str, file: str) -> Document:
 
 
 def _parse(lines: list[str], source: list[str], file: str) -> Document:
+    """Parse the lines in `source`, which are the file's `lines` or a repaired copy of them."""
     document = Document(file, lines, front_matter_length(lines))
     document.is_sequential = _front_matter_is_sequential(lines[: document.start])
     _Builder(document).add(_block_tokens([""] * document.start + source[document.start :], file))
@@ -98,7 +99,8 @@ class _Builder:
                 self.document.tables[-1].rows.append((span.start, []))
             elif token.type == "inline" and tokens[index - 1].type in ("th_open", "td_open"):
                 table = self.document.tables[-1]
-                (table.rows[-1][1] if table.rows else table.columns).append(token.content)
+                cells = table.rows[-1][1] if table.rows else table.columns
+                cells.append(token.content)
             elif token.type == "hr" and not self.open:
                 self.last = self.label = None
 
@@ -157,6 +159,7 @@ class _Builder:
         return entry
 
     def _text(self, span: range) -> None:
+        """Assign each line of a paragraph to a list item or to the section. A checkbox starts a new item."""
         owner = self.open[-1] if self.open else None
         for index in span:
             line = self.document.lines[index]
@@ -167,6 +170,8 @@ class _Builder:
                 owner = self._entry(index, marker, self._enclosing(indent))
                 if self.open:
                     self.open[-1] = owner
+            # An unindented line continues the item only if that has a bullet, and the line is no tag or
+            # label.
             elif owner and not (line[:1].strip() and (not owner.marker or _is_separate(line))):
                 owner.lines.append(index)
             elif line.strip():
@@ -176,6 +181,7 @@ class _Builder:
                 self.section.prose.append(index)
 
     def _keep(self, span: range) -> None:
+        """Assign lines to the enclosing list item, or else to the section's prose."""
         if self.open:
             self.open[-1].lines += (index for index in span if index != self.open[-1].line)
         else:
@@ -218,15 +224,15 @@ def _is_separate(line: str) -> bool:
 
 def _block_tokens(lines: list[str], file: str) -> list[Token]:
     """Return the block tokens of a file. Raise `InvalidRequest` if it is nested too deeply."""
-    found = _parser().parse("\n".join(_without_tilde_underlines(lines)) + "\n")
-    for token in found:
+    tokens = _parser().parse("\n".join(_without_tilde_underlines(lines)) + "\n")
+    for token in tokens:
         # Past its limit, the parser silently discards the rest of the file.
         if token.level > 2 * _DEPTH_MAX + 1 and token.map:
             raise InvalidRequest(
                 f"{file}:{token.map[0] + 1}: lists or quotes are nested more than {_DEPTH_MAX} levels deep. "
                 "Reduce the nesting."
             )
-    return found
+    return tokens
 
 
 def _with_nested_fences(lines: list[str]) -> list[str]:
@@ -288,9 +294,10 @@ def _quote(state: rules_block.StateBlock, start: int, end: int, silent: bool) ->
     if not _starts_with(state, start, ">"):
         return False
     stop = start + 1
-    lazy = 0
-    while not silent and stop < end and lazy < _LAZY_LINES_MAX and not state.isEmpty(stop):
-        lazy += not _starts_with(state, stop, ">") or state.sCount[stop] < state.blkIndent
+    lazy_lines = 0
+    while not silent and stop < end and lazy_lines < _LAZY_LINES_MAX and not state.isEmpty(stop):
+        if not _starts_with(state, stop, ">") or state.sCount[stop] < state.blkIndent:
+            lazy_lines += 1
         stop += 1
     return rules_block.blockquote(state, start, stop, silent)
 
@@ -367,7 +374,7 @@ def front_matter_fields(lines: list[str], file: str, offset: int = 0) -> dict[st
             f"{file}:1: the front matter exceeds {_FRONT_MATTER_CHARS_MAX:,} characters. Shorten it."
         )
     try:
-        found = yaml.BaseLoader(source).get_single_data()
+        fields = yaml.BaseLoader(source).get_single_data()
     except (yaml.YAMLError, RecursionError) as error:
         mark = getattr(error, "problem_mark", None)
         line = offset + (mark.line + 2 if mark else 1)
@@ -376,4 +383,4 @@ def front_matter_fields(lines: list[str], file: str, offset: int = 0) -> dict[st
             f"{file}:{line}: the front matter is not valid YAML ({cause}). "
             "Put values that contain punctuation in quotes."
         ) from None
-    return found if isinstance(found, dict) else {}
+    return fields if isinstance(fields, dict) else {}

@@ -42,9 +42,9 @@ def read_bullets(document: Document) -> Plan:
     A bullet is skipped if it is marked as done, is part of a table of contents, or is under a heading such as
     "Notes".
     """
-    found = items.of_entries(document, {entry for entry in document.entries if entry.parent is None})
-    has_tasks = not all(map(_is_note, found.values()))
-    for entry, item in found.items():
+    by_entry = items.of_entries(document, {entry for entry in document.entries if entry.parent is None})
+    has_tasks = not all(map(_is_note, by_entry.values()))
+    for entry, item in by_entry.items():
         item.skipped = (
             item.skipped
             or marks.of_box(entry.mark or "")
@@ -64,9 +64,9 @@ def read_bullets(document: Document) -> Plan:
             prose[0],
             f"Every top-level bullet is read as a task. Other lines ignored: {len(prose)}, from here.",
         )
-    listed = items.finish(document, found)
-    items.merge_details(document, found)
-    return Plan(BULLETS, listed + dependencies.order_phases(document, listed))
+    plan_items = items.finish(document, by_entry)
+    items.merge_details(document, by_entry)
+    return Plan(BULLETS, plan_items + dependencies.order_phases(document, plan_items))
 
 
 def bullets_are_details(document: Document) -> bool:
@@ -74,17 +74,17 @@ def bullets_are_details(document: Document) -> bool:
     top = [entry for entry in document.entries if entry.parent is None]
     fields = {(entry.section, field[1]) for entry in top if (field := _FIELD.match(entry.text))}
     names = Counter(name for _, name in fields)
-    holding = {entry.section for entry in top if entry.section.level > 1}
-    described = sum(any(not _is_label(document, line) for line in each.prose) for each in holding)
+    with_bullets = {entry.section for entry in top if entry.section.level > 1}
+    described = sum(any(not _is_label(document, line) for line in section.prose) for section in with_bullets)
     is_explained = any(marks.role_above(entry) in marks.EXPLAINING for entry in top)
     is_illustrated = (
-        len(holding) > 1 and bool(document.code or document.tables) and not marks.is_list(document)
+        len(with_bullets) > 1 and bool(document.code or document.tables) and not marks.is_list(document)
     )
     return (
         is_explained
         or is_illustrated
-        or 2 * described > len(holding) > 1
-        or max(names.values(), default=0) > max(1, len(holding) / 2)
+        or 2 * described > len(with_bullets) > 1
+        or max(names.values(), default=0) > max(1, len(with_bullets) / 2)
     )
 
 
@@ -124,11 +124,13 @@ def is_line_list(document: Document) -> bool:
     if document.has_commented_list or (document.is_markdown and (document.code or document.tables)):
         return False
     if top := [entry for entry in document.entries if entry.parent is None and entry.marker]:
-        lazy = [document.lines[line] for entry in top for line in entry.lines if line not in document.code]
-        count = sum(not _PROSE.search(text) for text in texts + lazy if text[:1].strip())
+        continuations = [
+            document.lines[line] for entry in top for line in entry.lines if line not in document.code
+        ]
+        task_like = sum(not _PROSE.search(text) for text in texts + continuations if text[:1].strip())
         is_first = any(section.prose and section.prose[0] < top[0].line for section in document.sections)
-        is_minor = count >= len(top) or all(entry.indent for entry in top)
-        return is_first and count > 1 and is_minor and not has_headings and not document.code
+        is_minor = task_like >= len(top) or all(entry.indent for entry in top)
+        return is_first and task_like > 1 and is_minor and not has_headings and not document.code
     return not has_headings or 3 * sum(bool(_PROSE.search(text)) for text in texts) <= len(texts)
 
 
@@ -141,7 +143,7 @@ def read_lines(document: Document) -> Plan:
     bullets = {entry.line for entry in document.entries if entry.marker}
     boxes = {entry.line: entry for entry in document.boxes}
     section = document.sections[0]
-    found: dict[Entry, Item] = {}
+    by_entry: dict[Entry, Item] = {}
     details: dict[Item, list[int]] = {}
     last: Item | None = None
     for index in range(document.start, len(document.lines)):
@@ -162,17 +164,17 @@ def read_lines(document: Document) -> Plan:
                 last.title = box.text
                 last.box = box.box
                 last.skipped = marks.of_box(box.mark or "")
-            found[Entry(index, 0, "", text, section)] = last
+            by_entry[Entry(index, 0, "", text, section)] = last
     for item, lines in details.items():
         item.body = document.text(lines)
         if item.skipped == LABEL:  # with its details, it describes work
             item.skipped = marks.of_text(item.title) or items.under_heading(item)
         document.remark(lines[0], "Bullets are read as details of the line above them.")
-    if found and document.is_markdown and len(sections) > 1:
+    if by_entry and document.is_markdown and len(sections) > 1:
         document.warn(
-            next(iter(found)).line, "This file has no list, so every line except headings is a task."
+            next(iter(by_entry)).line, "This file has no list, so every line except headings is a task."
         )
-    return Plan(LINES, items.finish(document, found))
+    return Plan(LINES, items.finish(document, by_entry))
 
 
 def _is_heading(document: Document, section: Section) -> bool:

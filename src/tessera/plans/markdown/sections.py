@@ -3,6 +3,9 @@
 A document may number several things. A *series* is a run of sibling sections with the same word before their
 numbers. That word, the heading above the series and the sections' content give it a rank. The series with the
 highest rank holds the tasks.
+
+A series' *units* are the sections that become tasks. A *tracking box* is a checkbox elsewhere in the file
+that stands for a section, such as "[ ] Phase 2" in a summary.
 """
 
 from __future__ import annotations
@@ -23,6 +26,7 @@ from tessera.plans.model import DONE, DROPPED, Item, Plan
 
 NAME: Final = "task-headings"
 _STATUS: Final = re.compile(r"[-*>\s]*+(?i:status|estado|statut|статус|状态)(?:\*\*)? ?[:\uff1a][*\s]*+(.*)")
+_TITLE_PREFIX_CHARS: Final = 12  # of a section's title that a checkbox or table row must repeat
 _BOX: Final = re.compile(r"\[([ xX])\] ")
 _PATH: Final = re.compile(r"[\w-]\.(?:[a-z]{2,4}|[ch])(?:`|\]|:\d|$)|\w/[\w-]+\.[a-z]{1,4}\b", re.M)
 VERB: Final = re.compile(
@@ -35,44 +39,49 @@ VERB: Final = re.compile(
 
 def read(document: Document) -> Plan:
     """Return a plan with one item for each section, with its steps and criteria as the body, in order."""
-    found = find_series(document)
-    units = found[0].units if found else _commonest_level(document)
+    series = find_series(document)
+    units = series[0].units if series else _commonest_level(document)
     trackers = tracking_boxes(document, units)
-    rows = states_in_tables(document, units)
+    table_states = states_in_tables(document, units)
     state_of = cache(lambda section: stated_state(document, section))
-    made: dict[Entry, Item] = {}
+    by_entry: dict[Entry, Item] = {}
     for section in units:
         item = items.of_section(document, section, list(range(section.line + 1, section.end)), is_group=False)
-        own = _deciding_boxes(boxes_in(document, section))
-        outside = trackers.get(section, [])
-        above = (state_of(each) for each in section.lineage)
+        own_boxes = _deciding_boxes(boxes_in(document, section))
+        outside_boxes = trackers.get(section, [])
+        stated_states = (state_of(enclosing) for enclosing in section.lineage)
         item.skipped = (
-            next(filter(None, above), None)
-            or _done_if_all_ticked(own)
-            or _done_if_all_ticked(outside)
-            or rows.get(section)
+            next(filter(None, stated_states), None)
+            or _done_if_all_ticked(own_boxes)
+            or _done_if_all_ticked(outside_boxes)
+            or table_states.get(section)
         )
-        item.spans = [range(section.line + 1, section.end + 1), *(items.span_of(box) for box in outside)]
-        item.step_boxes = [(box.line + 1, box.box) for box in own + outside if box.box and not box.mark]
+        item.spans = [
+            range(section.line + 1, section.end + 1),
+            *(items.span_of(box) for box in outside_boxes),
+        ]
+        item.step_boxes = [
+            (box.line + 1, box.box) for box in own_boxes + outside_boxes if box.box and not box.mark
+        ]
         marker = f"{numbering.parts(section.title).value}."
-        made[Entry(section.line, 0, marker, section.title, section)] = item
+        by_entry[Entry(section.line, 0, marker, section.title, section)] = item
     _report_neighbours(document, units)
-    return Plan(NAME, items.finish(document, made), is_sequential=True)
+    return Plan(NAME, items.finish(document, by_entry), is_sequential=True)
 
 
 def tracking_boxes(document: Document, sections: Sequence[Section]) -> dict[Section, list[Entry]]:
     """Find the checkboxes that stand for one of `sections`, such as "Phase 2" in a summary of the plan."""
     named = _by_name(sections)
     labels = {section: numbering.parts(section.title).label for section in sections}
-    found: dict[Section, list[Entry]] = defaultdict(list)
+    trackers: dict[Section, list[Entry]] = defaultdict(list)
     for box in document.boxes:
         if not marks.is_criterion(box) and (section := _named(named, box.text)):
-            around = {labels[each] for each in box.section.lineage if each in labels}
+            around = {labels[enclosing] for enclosing in box.section.lineage if enclosing in labels}
             # A release or a milestone may list its phases. In other sections, the checkboxes are steps.
             is_phase = numbering.parts(section.title).kind is numbering.Kind.PHASE
             if not around or (is_phase and labels[section] not in around):
-                found[section].append(box)
-    return found
+                trackers[section].append(box)
+    return trackers
 
 
 def stated_state(document: Document, section: Section) -> str | None:
@@ -80,7 +89,7 @@ def stated_state(document: Document, section: Section) -> str | None:
     stop = section.children[0].line if section.children else section.end
     lines = (at for at in range(section.line if section.level else 0, stop) if at not in document.code)
     line, status = next(
-        ((at, found[1]) for at in lines if (found := _STATUS.match(document.lines[at]))), (0, "")
+        ((at, match[1]) for at in lines if (match := _STATUS.match(document.lines[at]))), (0, "")
     )
     state = marks.of_status(re.sub(r"^\W+(?=\w)", "", status))  # "✅ Approved" is not done
     if section.level and not section.is_title:
@@ -99,7 +108,7 @@ def _commonest_level(document: Document) -> list[Section]:
     """Return the sections of the level that has the most, without those that explain or verify."""
     levels: dict[int, list[Section]] = defaultdict(list)
     for section in document.sections[1:]:
-        roles = {marks.role_of(each.title) for each in section.lineage if not each.is_title}
+        roles = {marks.role_of(enclosing.title) for enclosing in section.lineage if not enclosing.is_title}
         if not section.is_title and roles <= {None, marks.Role.WORK}:
             levels[section.level].append(section)
     return max(levels.values(), key=len, default=[])
@@ -121,7 +130,7 @@ def _by_name(sections: Sequence[Section]) -> dict[object, Section | None]:
     named: dict[object, Section | None] = {}
     for section in sections:
         number = numbering.parts(section.title)
-        for name in ((number.label, number.value), (number.value, words(number.rest)[:12])):
+        for name in ((number.label, number.value), (number.value, words(number.rest)[:_TITLE_PREFIX_CHARS])):
             named[name] = None if name in named else section
     return named
 
@@ -129,7 +138,7 @@ def _by_name(sections: Sequence[Section]) -> dict[object, Section | None]:
 def _named(named: dict[object, Section | None], text: str) -> Section | None:
     if number := numbering.split(text):
         by_label = named.get((number.label, number.value)) if number.label else None
-        return by_label or named.get((number.value, words(number.rest)[:12]))
+        return by_label or named.get((number.value, words(number.rest)[:_TITLE_PREFIX_CHARS]))
     return None
 
 
@@ -143,7 +152,8 @@ def states_in_tables(document: Document, units: Sequence[Section]) -> dict[Secti
 def _report_neighbours(document: Document, units: Sequence[Section]) -> None:
     """Name the sections between and after the tasks that are not tasks, although they might be meant so."""
     holding = {section for unit in units for section in unit.lineage}
-    for parent, first in {unit.parent: unit for unit in reversed(units)}.items():
+    first_by_parent = {unit.parent: unit for unit in reversed(units)}
+    for parent, first in first_by_parent.items():
         for section in parent.children if parent else ():
             if section not in holding and section.line > first.line and not marks.role_of(section.title):
                 is_nested = section.level > 2 and not (parent and parent.is_title)
@@ -196,22 +206,22 @@ class Series:
 def find_series(document: Document) -> list[Series]:
     """Return the document's series, most plausible first."""
     finder = _Finder(document)
-    found: list[Series] = []
-    current: dict[object, tuple[Series, set[str]]] = {}
+    all_series: list[Series] = []
+    latest: dict[object, tuple[Series, set[str]]] = {}  # by label or rank: a series and its numbers so far
     for section in finder.ranked(document.sections[0]):
         rank = finder.ranks[section]
         number = numbering.parts(section.title)
         key = number.label if rank >= Rank.PHASE else rank
-        is_repeated = key in current and rank >= Rank.PHASE and number.value in current[key][1]
-        if key not in current or (is_repeated and section.parent is not current[key][0].sections[-1].parent):
-            found.append(Series(rank))
-            current[key] = found[-1], set()
-        series, values = current[key]
+        is_repeated = key in latest and rank >= Rank.PHASE and number.value in latest[key][1]
+        if key not in latest or (is_repeated and section.parent is not latest[key][0].sections[-1].parent):
+            all_series.append(Series(rank))
+            latest[key] = all_series[-1], set()
+        series, values = latest[key]
         values.add(number.value)
         series.sections.append(section)
         series.units += finder.units(section)
         series.rank = max(series.rank, finder.ranks[series.units[-1]])
-    return sorted(found, key=lambda series: (-series.rank, -series.size))
+    return sorted(all_series, key=lambda series: (-series.rank, -series.size))
 
 
 def boxes_in(document: Document, section: Section) -> list[Entry]:
@@ -237,7 +247,7 @@ class _Finder:
         self._rank_children(document.sections[0], None)
         # Steps that start again in each section are the parts of one change, whatever its heading says.
         stepped = {box.section for box in document.boxes if _is_first_step(box) and box.section.level}
-        self.ranks |= {each: Rank.TASK for each in stepped if len(stepped) > 1 or self.ranks[each]}
+        self.ranks |= {section: Rank.TASK for section in stepped if len(stepped) > 1 or self.ranks[section]}
 
     def ranked(self, parent: Section) -> Iterator[Section]:
         """Yield the outermost sections below `parent` that may be work."""
@@ -247,19 +257,19 @@ class _Finder:
     def units(self, section: Section) -> list[Section]:
         """Return the tasks in a ranked section: its numbered subsections, or else the section itself."""
         inner = [] if self.ranks[section] is Rank.TASK else list(self.ranked(section))
-        if not any(self.ranks[each] >= Rank.PHASE for each in inner):
+        if not any(self.ranks[child] >= Rank.PHASE for child in inner):
             inner = [
-                each
-                for each in inner
-                if numbering.parts(each.title).label or "." in numbering.parts(each.title).value
+                child
+                for child in inner
+                if numbering.parts(child.title).label or "." in numbering.parts(child.title).value
             ]
             # Sections that are numbered from "1." again, or are verified together, are mere steps.
             has_own_boxes = len(boxes_in(self._document, section)) > sum(
-                len(boxes_in(self._document, each)) for each in inner
+                len(boxes_in(self._document, child)) for child in inner
             )
             if has_own_boxes or 2 * Series(Rank.NONE, inner).size < section.end - section.line:
                 inner = []
-        return [unit for each in inner for unit in self.units(each)] or [section]
+        return [unit for child in inner for unit in self.units(child)] or [section]
 
     def _rank_children(self, parent: Section, role: marks.Role | None) -> None:
         runs: dict[str, list[Section]] = defaultdict(list)
@@ -270,8 +280,10 @@ class _Finder:
         for run in runs.values():
             self.ranks |= dict.fromkeys(run, self._rank(run, role))
         for child in parent.children:
-            own = None if child.is_title else marks.role_of(child.title)
-            self._rank_children(child, marks.Role.WORK if self.ranks[child] > Rank.POSSIBLE else own or role)
+            child_role = None if child.is_title else marks.role_of(child.title)
+            self._rank_children(
+                child, marks.Role.WORK if self.ranks[child] > Rank.POSSIBLE else child_role or role
+            )
 
     def _rank(self, run: list[Section], above: marks.Role | None) -> Rank:
         number = numbering.parts(run[0].title)

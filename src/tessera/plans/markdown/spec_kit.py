@@ -29,7 +29,7 @@ _WAITS: Final = re.compile(
 _HEDGE: Final = re.compile(
     r"\b(?:no|not|may|independent\w*|parallel|but|or|because)\b| [-\u2013\u2014] ", re.I
 )
-_RUN_MAX: Final = 50
+_RUN_MAX: Final = 50  # parallel tasks that others wait for directly, without a placeholder
 _RELATION: Final = re.compile(r"\b(?:(depends? on|requires?|after)|blocks?|before)\b|→", re.I)
 
 
@@ -49,37 +49,37 @@ def matches(document: Document) -> bool:
 
 def read(document: Document) -> Plan:
     """Read a spec-kit `tasks.md` file into a plan, with one group of tasks for each phase heading."""
-    found = items.of_boxes(document)
-    items.report_ignored(document, found, has_notes=True)
+    by_entry = items.of_boxes(document)
+    items.report_ignored(document, by_entry, has_notes=True)
     starts: dict[Section, int] = {}  # one warning for each section
-    has_tasks = {entry.section for entry in found if _TASK.match(entry.text)}
-    for entry, item in found.items():
+    has_tasks = {entry.section for entry in by_entry if _TASK.match(entry.text)}
+    for entry, item in by_entry.items():
         if has_tasks and entry.section not in has_tasks and not item.skipped and not item.is_group:
             item.skipped = "not a numbered task"
             document.warn(
                 starts.setdefault(entry.section, entry.line),
                 "This section has no task ids, so it is skipped. To run an item, number it like T099.",
             )
-    tasks = items.finish(document, found)
-    phases = _phases(document, found)
+    tasks = items.finish(document, by_entry)
+    phases = _phases(document, by_entry)
     stories = _order_phases(phases)
-    _read_dependency_notes(document, found, stories)
+    _read_dependency_notes(document, by_entry, stories)
     barriers = [barrier for members in phases.values() for barrier in _order_tasks(document, members)]
     return Plan(NAME, sorted([*phases, *barriers, *tasks], key=lambda item: item.place.line))
 
 
-def _phases(document: Document, found: dict[Entry, Item]) -> dict[Item, list[Item]]:
+def _phases(document: Document, by_entry: dict[Entry, Item]) -> dict[Item, list[Item]]:
     """Create a parent item for each phase (a section such as "Phase 1: Setup") to group its tasks.
 
     Return a map from each parent item to its unfinished top-level tasks.
     """
-    below = items.loose_text(document, found)
+    below = items.loose_text(document, by_entry)
     sections: dict[Section, list[Item]] = defaultdict(list)
-    for entry, item in found.items():
+    for entry, item in by_entry.items():
         if item.parent is None:
             sections[next(filter(_is_phase, entry.section.lineage))].append(item)
     phases: dict[Item, list[Item]] = {}
-    has_open_parts = {item.parent for item in found.values() if not item.skipped}
+    has_open_parts = {item.parent for item in by_entry.values() if not item.skipped}
     for section, members in sections.items():
         phase = items.of_section(document, section, below.get(section, []), is_group=True)
         phase.title = phase.title or "Tasks"
@@ -100,30 +100,30 @@ def _order_phases(phases: dict[Item, list[Item]]) -> dict[str, Item]:
     its phase.
     """
     stories: dict[str, Item] = {}
-    shared: list[Item] = []  # the latest phase that is not a story
-    since: list[Item] = []
+    last_shared: list[Item] = []  # the latest phase that is not a story
+    story_phases: list[Item] = []  # those that follow it
     for phase, members in phases.items():
         tags = {tag[1] if (tag := _STORY_TAG.search(item.title)) else None for item in members}
         named = _STORY.search(phase.title)
         is_tagged = len(tags) == 1 and not re.search(r"setup|foundation|polish", phase.title, re.I)
-        story = named[1] if named else tags.pop() if is_tagged else None
+        story = named[1] if named else (tags.pop() if is_tagged else None)
         if not members:
             continue
         if story is None:
-            phase.follows += since or shared
-            shared = [phase]
-            since = []
+            phase.follows += story_phases or last_shared
+            last_shared = [phase]
+            story_phases = []
         else:
-            phase.follows += [*shared, *([stories[story]] if story in stories else [])]
-            since.append(phase)
+            phase.follows += [*last_shared, *([stories[story]] if story in stories else [])]
+            story_phases.append(phase)
             stories[story] = phase
     return stories
 
 
-def _read_dependency_notes(document: Document, found: dict[Entry, Item], stories: dict[str, Item]) -> None:
+def _read_dependency_notes(document: Document, by_entry: dict[Entry, Item], stories: dict[str, Item]) -> None:
     """Apply notes such as "US2 depends on US1" and "T004 blocks T005" from sections about dependencies."""
-    index = dependencies.Index(list(found.values()))
-    notes = [(entry.section, entry.line, entry.text) for entry in document.entries if entry not in found]
+    index = dependencies.Index(list(by_entry.values()))
+    notes = [(entry.section, entry.line, entry.text) for entry in document.entries if entry not in by_entry]
     notes += [
         (section, line, document.lines[line]) for section in document.sections for line in section.prose
     ]
@@ -132,7 +132,8 @@ def _read_dependency_notes(document: Document, found: dict[Entry, Item], stories
             continue
         for later, earlier in _story_order(text[:500], stories) + _task_order(text[:500], index):
             if earlier.place.line < later.place.line:
-                later.follows += [] if later.skipped else [earlier]
+                if not later.skipped:
+                    later.follows.append(earlier)
             elif earlier is not later and not earlier.skipped and not later.skipped:
                 document.warn(
                     line,
@@ -177,11 +178,13 @@ def _order_tasks(document: Document, members: list[Item]) -> list[Item]:
     """
     barriers: list[Item] = []
     before: list[Item] = []
-    run: list[Item] = []
+    parallel_batch: list[Item] = []
     postponed: set[Item] = set()  # these wait for a later task, which must not wait for them in turn
     for item in members:
         for other in [
-            each for each in (*item.after, *item.follows) if isinstance(each, Item) and not each.skipped
+            awaited
+            for awaited in (*item.after, *item.follows)
+            if isinstance(awaited, Item) and not awaited.skipped
         ]:
             if other.place.line > item.place.line and item.parent not in list(ancestors(other)):
                 item.after.remove(other)
@@ -192,8 +195,8 @@ def _order_tasks(document: Document, members: list[Item]) -> list[Item]:
             elif other.place.line > item.place.line or other in postponed:
                 postponed.add(item)
         is_parallel = "[P]" in item.title
-        if run and (not is_parallel or (_is_test(run[-1]) and not _is_test(item))):
-            before, run = run, []
+        if parallel_batch and (not is_parallel or (_is_test(parallel_batch[-1]) and not _is_test(item))):
+            before, parallel_batch = parallel_batch, []
         if is_parallel and len(before) > _RUN_MAX:
             barriers.append(
                 Item(item.place, "The tests above", follows=[*before], parent=item.parent, is_group=True)
@@ -202,7 +205,7 @@ def _order_tasks(document: Document, members: list[Item]) -> list[Item]:
         item.follows += before
         if item not in postponed:
             if is_parallel:
-                run.append(item)
+                parallel_batch.append(item)
             else:
                 before = [item]
     return barriers

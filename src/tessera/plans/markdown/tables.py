@@ -1,4 +1,8 @@
-"""Markdown tables with a task in each row."""
+"""Read a plan (a to-do list) from Markdown tables with a task in each row.
+
+Each useful column has a *role*, such as "title" or "status", which is recognized by its name or its cells. A
+*legend* is a table that only explains status symbols.
+"""
 
 from __future__ import annotations
 
@@ -49,7 +53,7 @@ def read(document: Document) -> Plan:
     tables = [(table, _roles(table)) for table in document.tables]
     has_status = any(_has_status(roles) for _, roles in tables)
     legend = {symbol: meaning for table in document.tables for symbol, meaning in _legend(table).items()}
-    found: dict[Item, str] = {}
+    after_cells: dict[Item, str] = {}
     for table, roles in tables:
         if _is_reference(table):
             document.remark(table.line, "This table is ignored, because it is a legend or a history.")
@@ -69,11 +73,13 @@ def read(document: Document) -> Plan:
             arrow = _PART.match(title)
             values["title"] = title[arrow.end() :] if arrow else title
             item = _item(document, table, line, values)
-            item.parent, parent = (parent, parent) if arrow else (None, item)
+            item.parent = parent if arrow else None  # "↳" marks a part of the last row without one
+            if not arrow:
+                parent = item
             others = (at for at in range(len(cells)) if at not in (roles["title"], roles.get("status")))
             item.body = "\n".join(f"{table.columns[at]}: {cells[at]}" for at in others if words(cells[at]))
             document.remarks += settings.take(item)
-            found[item] = values.get("after", "")
+            after_cells[item] = values.get("after", "")
             if not item.skipped and not marks.is_known(values.get("status", "")):
                 document.stop(line, marks.unknown_status(values["status"]))
     if document.entries:
@@ -81,8 +87,8 @@ def read(document: Document) -> Plan:
             document.entries[0].line,
             f"Only table rows are tasks in this file. List items ignored: {len(document.entries)}.",
         )
-    _link(document, found)
-    return Plan(NAME, [*found, *dependencies.order_phases(document, list(found))])
+    _link(document, after_cells)
+    return Plan(NAME, [*after_cells, *dependencies.order_phases(document, list(after_cells))])
 
 
 def states(document: Document) -> list[tuple[str, str | None]]:
@@ -191,6 +197,7 @@ def _item(document: Document, table: Table, line: int, values: dict[str, str]) -
     )
     item.key = _LINK.sub(r"\1", values.get("key", "")).strip("*`#. ") or dependencies.key_of(item.title)
     priority = values.get("priority", "")
+    # The numbers count like P0 to P4: 0 is the most urgent, and 2 is the default priority of 0.
     item.priority = 2 - int(priority) if re.fullmatch("[0-9]{1,3}", priority) else marks.priority(priority)
     if box:
         item.box = document.lines[line].index(f"[{box[1]}]") + 1
@@ -205,11 +212,11 @@ def _item(document: Document, table: Table, line: int, values: dict[str, str]) -
     return item
 
 
-def _link(document: Document, found: dict[Item, str]) -> None:
+def _link(document: Document, after_cells: dict[Item, str]) -> None:
     """Add each row's dependencies, which its "Depends on" cell gives as ids, ranges or titles."""
-    index = dependencies.Index(list(found))
-    named = {words(name): item for item in found for name in (item.title, item.key) if name}
-    for item, cell in found.items():
+    index = dependencies.Index(list(after_cells))
+    named = {words(name): item for item in after_cells for name in (item.title, item.key) if name}
+    for item, cell in after_cells.items():
         for name in [cell] if words(cell) in named else re.split(r"[,;]", cell):
             if item.skipped or words(name) in _NOTHING:
                 continue

@@ -76,21 +76,21 @@ def read_backlog_directory(files: list[tuple[str, str]]) -> Plan:
 
 
 def _is_backlog_task(lines: list[str]) -> bool:
-    is_numbered = any(
-        _BACKLOG_ID.match(line) for line in lines
-    )  # the pages of documentation sites have ids too
+    # The pages of documentation sites have ids too, but without a number.
+    is_numbered = any(_BACKLOG_ID.match(line) for line in lines)
     return is_numbered and parser.front_matter_names(lines) >= {"title", "status"}
 
 
 def _backlog_plan(files: list[tuple[str, list[str]]]) -> Plan:
     plan = Plan(BACKLOG, is_excerpt=True)
-    found = [_backlog_task(name, lines, plan.remarks) for name, lines in files]
-    found.sort(key=lambda task: numbering.position(parser.front_matter_text(task[1], "ordinal")))
+    tasks = [_backlog_task(name, lines, plan.remarks) for name, lines in files]
+    tasks.sort(key=lambda task: numbering.position(parser.front_matter_text(task[1], "ordinal")))
     # Ids are compared by number, because files keep referring to "task-7" after the prefix changes.
+    # If an id is used twice, the open task sorts last and wins.
     by_id = {
-        _id_number(item.key or ""): item for item, _ in sorted(found, key=lambda task: not task[0].skipped)
+        _id_number(item.key or ""): item for item, _ in sorted(tasks, key=lambda task: not task[0].skipped)
     }
-    for item, fields in found:
+    for item, fields in tasks:
         if by_id[_id_number(item.key or "")] is not item and item.skipped:
             item.key = None  # the id of an archived task is reused
         item.after += (
@@ -102,7 +102,7 @@ def _backlog_plan(files: list[tuple[str, list[str]]]) -> Plan:
                 item.parent = parent
             elif parent and parent is not item:
                 parent.after.append(item)
-    plan.items = parents_first(item for item, _ in found)
+    plan.items = parents_first(item for item, _ in tasks)
     return plan
 
 
@@ -146,7 +146,7 @@ def read_todos(document: Document) -> Plan:
     for span in _todo_spans(document):
         lines = [document.lines[at] for at in span]
         lines[0] = lines[0].replace("-", " ", 1)
-        lines = [_TODO_CONTENT.sub(lambda found: found[1] + _quoted(found[2]), line, 1) for line in lines]
+        lines = [_TODO_CONTENT.sub(lambda match: match[1] + _quoted(match[2]), line, 1) for line in lines]
         fields = parser.front_matter_fields(["---", *lines, "---"], document.file, span.start - 1)
         key, content, status = (
             parser.front_matter_text(fields, name) for name in ("id", "content", "status")
@@ -183,7 +183,7 @@ def has_task_elements(document: Document) -> bool:
 def read_task_elements(document: Document) -> Plan:
     """Return a plan with one item for each element, in order. Raise `InvalidRequest` if one is not closed."""
     starts = list(_element_starts(document))
-    found: dict[Entry, Item] = {}
+    by_entry: dict[Entry, Item] = {}
     for start, limit in zip(starts, [*starts[1:], len(document.lines)], strict=False):
         stop = next((at + 1 for at in range(start, limit) if "</task>" in document.lines[at]), None)
         if stop is None:
@@ -197,8 +197,8 @@ def read_task_elements(document: Document) -> Plan:
         item.skipped = marks.of_status(attributes.get("status", "")) or marks.of_text(title)
         if attributes.get("type", "").startswith("checkpoint"):
             item.body += f"\n\n{_CHECKPOINT}"
-        found[Entry(start, 0, "", title, document.sections[0])] = item
-    return Plan(TASK_ELEMENTS, items.finish(document, found), is_sequential=True)
+        by_entry[Entry(start, 0, "", title, document.sections[0])] = item
+    return Plan(TASK_ELEMENTS, items.finish(document, by_entry), is_sequential=True)
 
 
 def _element_starts(document: Document) -> Iterator[int]:
@@ -226,10 +226,10 @@ def read_kiro(document: Document) -> Plan:
     If a task has subtasks and no description, only its subtasks are run. Optional tasks, written `[ ]*`, are
     skipped.
     """
-    found = items.of_boxes(document, lambda mark: None if mark in _KIRO_UNFINISHED else marks.of_box(mark))
-    items.report_ignored(document, found, has_notes=True)
+    by_entry = items.of_boxes(document, lambda mark: None if mark in _KIRO_UNFINISHED else marks.of_box(mark))
+    items.report_ignored(document, by_entry, has_notes=True)
     numbered: dict[str, Item] = {}
-    for item in found.values():
+    for item in by_entry.values():
         if number := dependencies.key_of(item.title):
             numbered[number] = item
             item.parent = item.parent or numbered.get(number.rpartition(".")[0])  # parts may be unindented
@@ -237,11 +237,11 @@ def read_kiro(document: Document) -> Plan:
             item.parent.is_group = True
         if item.parent and item.parent.skipped == "optional":
             item.skipped = item.skipped or item.parent.skipped
-    for entry, item in found.items():
+    for entry, item in by_entry.items():
         if entry.mark in _KIRO_UNFINISHED and not item.skipped and not item.is_group:
             document.remark(
                 entry.line,
                 f"[{entry.mark}] means started or queued in Kiro, so this task will run. Tick it to skip it.",
                 is_warning=entry.mark == "-",
             )
-    return Plan(KIRO, items.finish(document, found), is_sequential=True)
+    return Plan(KIRO, items.finish(document, by_entry), is_sequential=True)

@@ -1,4 +1,4 @@
-"""Enqueue the records of a file.
+"""Enqueue the records of a file: its JSON objects, rows or lines, each of which is one task.
 
 Up to 1,000 tasks are stored atomically. A larger file is stored in batches, and an interrupted run can be
 resumed.
@@ -45,7 +45,9 @@ class Sender:
 
     def store_atomically(self, tasks: list[FileTask]) -> list[str]:
         """Store up to 1,000 tasks and return their ids. Errors identify a task by its index."""
-        return self._send([_encoded(each, each.task, f"tasks[{index}]") for index, each in enumerate(tasks)])
+        return self._send(
+            [_encoded(entry, entry.task, f"tasks[{index}]") for index, entry in enumerate(tasks)]
+        )
 
     def store_in_batches(self, tasks: Iterable[FileTask], run: str, stored: int) -> Generator[list[str]]:
         """Store any number of tasks, and yield the ids of each batch. If interrupted, print how to resume.
@@ -88,10 +90,11 @@ class Sender:
             response = self._store.door.call("enqueue_batch", body)
         except TesseraError as error:
             raise type(error)(_with_places(error.detail, batch), **error.extra) from error
-        if isinstance(response, EnqueuedBatchElsewise):
+        if isinstance(response, EnqueuedBatchElsewise):  # some tasks already exist with different inputs
             for index in response.other_briefs:
                 self._warn(f"{response.task_ids[index]} ({batch[index].place}) already exists")
-                self._conflicts += json.decode(batch[index].body).get("task_id") == response.task_ids[index]
+                if json.decode(batch[index].body).get("task_id") == response.task_ids[index]:
+                    self._conflicts += 1
         return list(response.task_ids)
 
     def _warn(self, message: str) -> None:
@@ -116,7 +119,7 @@ def validated(entry: FileTask) -> FileTask:
 
 def _encoded(entry: FileTask, task: Any, where: str) -> _EncodedTask:
     if entry.is_stored:
-        return _EncodedTask(entry.place, b"", task["task_id"])
+        return _EncodedTask(entry.place, body=b"", stored_id=task["task_id"])
     return _EncodedTask(entry.place, strict_json(task, where))
 
 

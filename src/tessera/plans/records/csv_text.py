@@ -59,6 +59,7 @@ def first_row(beginning: list[str], separators: str = SEPARATORS) -> tuple[str, 
     first = min(number for _, number, _ in rows)
     wide = {number for _, number, cells in rows if sum(map(bool, cells)) > 1}
     header = min(wide, default=first)
+    # Skip the rows above a table only if they are titles, each of which has an empty row below it.
     if header + 1 in wide and not any(number + 1 in filled for number in filled if number < header):
         first = header
     return max((row for row in rows if row[1] == first), key=lambda row: len(row[2]))

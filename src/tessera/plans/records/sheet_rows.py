@@ -6,6 +6,9 @@ The other columns stay in the file, so a worker never sees them. A task's label 
 
 They identify the import's `--column`, the whole row, the cells that the task was made of, and the names of
 the columns that it reads. Version 0.8 wrote only the first two, so there the task's input stands for CONTENT.
+
+`--column` names the column with each task's text, or is a template with several `{name}` fields. A task's
+*brief* is its input.
 """
 
 from __future__ import annotations
@@ -76,7 +79,7 @@ def stored_among(tasks: Iterable[TaskView]) -> Stored:
     by_label: dict[str, StoredRow] = {}
     for task in tasks:
         label = (task.labels or {}).get(text_tasks.ROW_LABEL, "")
-        _, key, content, columns, *_ = f"{label}:::".split(":")
+        _, key, content, columns, *_ = f"{label}:::".split(":")  # missing parts become ""
         if not key or task.parent_id is not None:
             continue
         if label not in by_label:
@@ -98,14 +101,14 @@ class Template:
         self._words = words
         self._names = table.names
         used = [words] if _columns_named(table.names, words) else _FIELD.findall(words)
-        found = {name: _columns_named(table.names, name) for name in used}
-        if set(map(len, found.values())) != {1}:
+        matches = {name: _columns_named(table.names, name) for name in used}
+        if set(map(len, matches.values())) != {1}:
             raise ValueError(
                 "--column needs a column's name, or a template in which each {name} is one column. "
                 f"The columns in row {table.header_row} are: {', '.join(map(repr, table.names))}. "
                 "If that row is a title, add an empty row below it"
             )
-        self._indexes = {name: index for name, (index,) in found.items()}
+        self._indexes = {name: index for name, (index,) in matches.items()}
         self.used = list(dict.fromkeys(self._indexes.values()))
 
     def filled(self, cells: list[str]) -> str:
@@ -151,14 +154,14 @@ class Import:
     @classmethod
     def of_unknown_template(cls, table: Table, stored: list[StoredRow]) -> Import:
         """Return the import that `stored` is from, by the columns that its newest label names."""
-        found = cls(table, {}, None)
-        found.stored = stored
-        found._is_json = False
+        result = cls(table, stored={}, words=None)
+        result.stored = stored
+        result._is_json = False
         marks = [_name_mark(table, index) for index in range(len(table.names))]
         named = stored[-1].columns
         wanted = [named[start : start + _NAME_DIGITS] for start in range(0, len(named), _NAME_DIGITS)]
-        found.used = [*map(marks.index, wanted)] if all(marks.count(mark) == 1 for mark in wanted) else []
-        return found
+        result.used = [*map(marks.index, wanted)] if all(marks.count(mark) == 1 for mark in wanted) else []
+        return result
 
     def lacks_text(self, row: Row) -> bool:
         """Return True if a row gets no task, because all the cells for its words are empty."""
@@ -170,14 +173,14 @@ class Import:
         Unchanged rows keep their tasks. The others, in order, get the remaining tasks with their content.
         """
         by_key = {task.key: task for task in reversed(self.stored)}
-        found = {}
+        by_number = {}
         changed = []
         for row in rows:
             if row.key in by_key:
-                found[row.number] = by_key[row.key]
+                by_number[row.number] = by_key[row.key]
             else:
                 changed.append(row)
-        taken = {task.task_id for task in found.values()}
+        taken = {task.task_id for task in by_number.values()}
         spare = defaultdict(list)
         best_first = sorted(self.stored, key=lambda task: task.state == "cancelled")
         for task in reversed(best_first):  # `pop` takes the last
@@ -185,14 +188,14 @@ class Import:
                 spare[task.content].append(task)
         for row in changed if spare and self.used else ():
             if tasks := spare.get(_digest(self._input(row))) or spare.get(self._content(row)):
-                found[row.number] = tasks.pop()
-        return found
+                by_number[row.number] = tasks.pop()
+        return by_number
 
     def tasks(self) -> Iterator[FileTask]:
         """Yield a task for each row. One that is stored has its id, and need not be sent again."""
         table = self._table
         rows = list(rows_of(table)) if self.stored else rows_of(table)
-        found = self.match(rows) if self.stored else {}
+        by_number = self.match(rows) if self.stored else {}
         columns = ""
         if self._template:
             table.use_only(self.used)
@@ -209,10 +212,15 @@ class Import:
                 task |= text_tasks.fields(self._template.filled(row.cells), task.get("labels"))
             label = f"{self.sources[0]}:{row.key}:{self._content(row)}:{columns}"
             task["labels"] = {**task.get("labels", {}), text_tasks.ROW_LABEL: label}
-            own = found.get(row.number)
-            is_stored = own is not None and task.setdefault("task_id", own.task_id) == own.task_id
-            if own and is_stored:
-                task["brief"] = own.brief or task["brief"]  # a dry run shows the task as it was edited
+            stored_task = by_number.get(row.number)
+            is_stored = (
+                stored_task is not None
+                and task.setdefault("task_id", stored_task.task_id) == stored_task.task_id
+            )
+            if stored_task and is_stored:
+                task["brief"] = (
+                    stored_task.brief or task["brief"]
+                )  # a dry run shows the task as it was edited
             yield FileTask(f"row {row.number}", task, is_stored)
 
     def _input(self, row: Row) -> list[tuple[str, str]] | None:
@@ -230,16 +238,17 @@ class Import:
 
 def imports_of(table: Table, stored: Stored) -> list[Import]:
     """Return every import that has stored tasks, for a command that was not given the `--column`."""
-    known = [Import(table, stored, None)]
+    known = [Import(table, stored, words=None)]
     for name in filter(None, table.names) if stored else ():
         with suppress(ValueError):  # several columns have the name
             known.append(Import(table, stored, name))
-    sources = {source for each in known for source in each.sources}
+    sources = {source for candidate in known for source in candidate.sources}
     others = [Import.of_unknown_template(table, stored[source]) for source in stored if source not in sources]
-    return [each for each in known if each.stored] + others
+    return [candidate for candidate in known if candidate.stored] + others
 
 
 def _name_mark(table: Table, index: int) -> str:
+    """Return the short digest that stands for a column's name in a label."""
     return _digest(_normal_name(table.names, index))[:_NAME_DIGITS]
 
 

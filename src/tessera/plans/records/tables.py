@@ -200,15 +200,15 @@ class Table:
                 raise ValueError(f"row {number}, {column.place}: {error}") from error
         if not task.keys() >= REQUIRED:
             raise ValueError(f"row {number}: the {min(REQUIRED - task.keys())} cell is empty")
-        given = task.setdefault("brief", brief)
-        if given is brief:
+        brief_cell = task.setdefault("brief", brief)
+        if brief_cell is brief:
             return task
-        if duplicates := given.keys() & brief.keys():
+        if duplicates := brief_cell.keys() & brief.keys():
             raise ValueError(
                 f"row {number}: {min(duplicates)!r} is set twice, in its own column and in the JSON of the "
                 "`brief` column: remove one"
             )
-        return {**task, "brief": {**given, **brief}}
+        return {**task, "brief": {**brief_cell, **brief}}
 
 
 def fields_among(names: Set[str]) -> frozenset[str]:
@@ -222,25 +222,24 @@ def has_header(beginning: str) -> bool:
     return _row_naming(REQUIRED, lines, SEPARATORS) is not None
 
 
-def _header(beginning: list[str], given: Set[str], separators: str) -> tuple[str, int, list[str]]:
+def _header(beginning: list[str], passed_fields: Set[str], separators: str) -> tuple[str, int, list[str]]:
     """Find the CSV header row, and return the separator, the row's number and the column names.
 
-    The header is recognized by its `queue` and `kind` columns. Either column may be absent if `given`, the
-    set of fields passed on the command line, includes it. If both are absent, the header is guessed from the
-    file's layout.
+    The header is recognized by its `queue` and `kind` columns. Either column may be absent if it is among the
+    `passed_fields` from the command line. If both are absent, the header is guessed from the file's layout.
     """
-    required = REQUIRED - given
-    found = _row_naming(REQUIRED, beginning, separators) or (
+    required = REQUIRED - passed_fields
+    header = _row_naming(REQUIRED, beginning, separators) or (
         _row_naming(required, beginning, separators) if required else first_row(beginning, separators)
     )
-    if found is None:
+    if header is None:
         raise ValueError(
             f"cannot read the file as JSON or CSV: none of the first {TITLE_ROWS_MAX} rows has the"
             f" column{'s' * (len(required) > 1)} {' and '.join(sorted(required, reverse=True))}"
             ". Add a header row, or pass "
             f"{' and '.join(f'--{name}' for name in sorted(required, reverse=True))}"
         )
-    return found
+    return header
 
 
 def _row_naming(fields: Set[str], beginning: list[str], separators: str) -> tuple[str, int, list[str]] | None:
@@ -285,12 +284,12 @@ def _letters(index: int) -> str:
 
 
 def _integer(cell: str) -> int:
-    found = _INTEGER.fullmatch(cell)
-    if found is None:
+    match = _INTEGER.fullmatch(cell)
+    if match is None:
         raise ValueError(
             f"{shortened(cell, 40)!r} is not an integer: write it without separators, such as 1000"
         )
-    return int(found[1])
+    return int(match[1])
 
 
 def _duration(cell: str) -> float:

@@ -1,4 +1,7 @@
-"""Read tasks from a JSON, JSON Lines, CSV or .xlsx file."""
+"""Read tasks from a JSON, JSON Lines, CSV or .xlsx file.
+
+A task's *brief* is its input. The keys or columns that are not task fields, such as `priority`, go into it.
+"""
 
 from __future__ import annotations
 
@@ -58,7 +61,7 @@ class TaskFile:
         self.table: Table | None = None
         self._in_briefs: set[str] = set()
         self._has_closed_issues = False
-        self._array: str | None = None
+        self._array: str | None = None  # the jq path of an array that probably holds the tasks
 
     @property
     def warnings(self) -> list[str]:
@@ -104,7 +107,7 @@ class TaskFile:
             return
         try:
             for number, (line, document) in enumerate(documents(self.text.read)):
-                self._examine(document, is_first=not number)
+                self._examine(document, is_first=number == 0)
                 yield FileTask(f"line {line}", self._completed(_with_integer_priority(document)))
         except (NotText, DocumentTooLarge):
             raise

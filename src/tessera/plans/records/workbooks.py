@@ -78,7 +78,7 @@ def read(
     """
     try:
         with warnings.catch_warnings(action="ignore"):  # about features that have no effect on the values
-            names, found = _candidates(file, name, on_progress)
+            names, worksheets = _candidates(file, name, on_progress)
     except TooLarge:
         raise
     except Exception as error:  # the parser raises many classes of exceptions
@@ -86,14 +86,14 @@ def read(
             f"cannot read the workbook ({str(error).partition(chr(10))[0]}). "
             "Open it in a spreadsheet program, and save it as .xlsx without a password"
         ) from error
-    if len(found) > 1:
-        found = list(filter(fits, found))
-    if len(found) == 1:
-        return found[0]
-    problem = "several worksheets" if found else "no worksheet"
+    if len(worksheets) > 1:
+        worksheets = list(filter(fits, worksheets))
+    if len(worksheets) == 1:
+        return worksheets[0]
+    problem = "several worksheets" if worksheets else "no worksheet"
     raise ValueError(
         f"the workbook has {problem} with matching rows. Pass --worksheet with one of: "
-        + ", ".join(map(repr, [each.name for each in found] or names))
+        + ", ".join(map(repr, [sheet.name for sheet in worksheets] or names))
     )
 
 
@@ -108,15 +108,15 @@ def _candidates(
             chosen = [sheet for sheet in sheets if sheet.sheet_state == "visible"]
         else:
             chosen = [sheet for sheet in sheets if sheet.title.casefold() == name.casefold()]
-        found = []
+        filled = []
         for sheet in chosen:
             if rows := _rows(file, sheet, on_progress):
-                found.append(Worksheet(sheet.title, rows))
-            if sum(len(each.rows) * len(each.rows[0]) for each in found) > CELLS_MAX:
+                filled.append(Worksheet(sheet.title, rows))
+            if sum(len(worksheet.rows) * len(worksheet.rows[0]) for worksheet in filled) > CELLS_MAX:
                 raise TooLarge(
                     f"the worksheets have more than {CELLS_MAX:,} cells: name one with --worksheet"
                 )
-    return [sheet.title for sheet in sheets], found
+    return [sheet.title for sheet in sheets], filled
 
 
 def _check_expansion(file: BinaryIO) -> None:
@@ -143,6 +143,8 @@ def _opened(file: BinaryIO, *, data_only: bool) -> closing[Any]:
 
 def _rows(file: BinaryIO, sheet: Any, on_progress: ProgressCallback) -> list[list[str]]:
     """Read a worksheet. Only a second pass has the results of formulas, where a missing one looks empty."""
+    # In openpyxl, a cell's `data_type` is "f" for a formula, "e" for an error, and "n" for a number or
+    # nothing.
     rows = []
     formulas = {}
     for index, cells in _bounded_rows(sheet, on_progress):
@@ -256,7 +258,7 @@ def write(file: BinaryIO, name: str, rows: Iterable[Iterable[str]]) -> None:
 
 
 def _storable(text: str) -> str:
-    escaped = _NEEDS_ESCAPE.sub(lambda found: f"_x{ord(found[0]):04X}_", text)
+    escaped = _NEEDS_ESCAPE.sub(lambda match: f"_x{ord(match[0]):04X}_", text)
     return (
         escaped if len(escaped.encode("utf-16-le")) <= _CELL_BYTES_HELD else cut_to_cell(escaped) + _SHORTENED
     )

@@ -1,4 +1,7 @@
-"""Assemble a plan from entries that refer to each other by id, in any order."""
+"""Assemble a plan (a to-do list) from an export's entries, which refer to each other by id, in any order.
+
+An item's `skipped` is the reason why it gets no task, or None, and `after` has the items that it waits for.
+"""
 
 from __future__ import annotations
 

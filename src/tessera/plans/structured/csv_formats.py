@@ -124,9 +124,8 @@ def rows_below(text: str, file: str, head: Header) -> Iterator[Row]:
             for name, cell in zip(head.names, cells, strict=False):
                 if cell := cell.strip():
                     named.setdefault(name, []).append(cell.replace("\r\n", "\n").replace("\r", "\n"))
-            is_header = [*map(_column_name, cells[:3])] == head.names[
-                :3
-            ]  # joined exports repeat their header
+            # Concatenated exports repeat their header.
+            is_header = [*map(_column_name, cells[:3])] == head.names[:3]
             if named and number > head.number and not is_header:
                 record = {name: cell for name, cell in zip(head.written, cells, strict=False) if cell}
                 yield Row(place, named, record)
@@ -183,9 +182,9 @@ def read_jira(rows: Iterable[Row]) -> Plan:
         builder.add(
             Entry(
                 item,
-                row.text("parent", "parent_id", "parent_key", "custom_field_(epic_link)", "epic_link"),
-                row.values_of(*_JIRA_AFTER),
-                row.values_of(*_JIRA_BEFORE),
+                parent=row.text("parent", "parent_id", "parent_key", "custom_field_(epic_link)", "epic_link"),
+                after=row.values_of(*_JIRA_AFTER),
+                before=row.values_of(*_JIRA_BEFORE),
                 names=[key, number, row.text("custom_field_(epic_name)", "epic_name")],
                 is_epic=row.text("issue_type", "work_type").lower() == "epic",
                 priority=row.text("priority"),

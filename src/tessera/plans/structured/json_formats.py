@@ -250,11 +250,11 @@ def read_ralph(documents: list[Any], file: str) -> Plan:
     The stories run one after another by priority, unless the file lists dependencies.
     """
     builder = Builder(RALPH)
-    found = objects(documents, Place(file, 1))
-    if found and _is_story(found[0]):
-        found = [Record(stories=found)]
-        found[0].place = Place(file, 1)
-    for document in found:
+    records = objects(documents, Place(file, 1))
+    if records and _is_story(records[0]):
+        records = [Record(stories=records)]
+        records[0].place = Place(file, 1)
+    for document in records:
         name = next((name for name in _RALPH_STORIES if name in document), None)
         if name is None:
             raise InvalidRequest(
@@ -330,12 +330,17 @@ def read_trello(documents: list[Any], file: str) -> Plan:
             cards, key=lambda card: (_trello_position(lists.get(card.text("idList"))), _trello_position(card))
         ):
             column = lists.get(card.text("idList"))
-            own = sorted(card.records("checklists") or checklists[card.text("id")], key=_trello_position)
+            card_checklists = sorted(
+                card.records("checklists") or checklists[card.text("id")], key=_trello_position
+            )
             item = Item(
                 card.place,
                 card.text("name"),
                 key=card.text("shortLink", "id") or None,
-                body=body(card.text("desc"), [(each.text("name"), _trello_boxes(each)) for each in own]),
+                body=body(
+                    card.text("desc"),
+                    [(boxes.text("name"), _trello_boxes(boxes)) for boxes in card_checklists],
+                ),
                 skipped=_trello_skipped(builder, card, column),
             )
             builder.add(Entry(item))
@@ -470,13 +475,13 @@ def read_github(documents: list[Any], file: str) -> Plan:
     builder = Builder(GITHUB, is_excerpt=True)
     for issue in objects(documents, Place(file, 1)):
         labels = [
-            each.text("name") if isinstance(each, Record) else str(each)
-            for each in _github_nodes(issue, "labels")
+            node.text("name") if isinstance(node, Record) else str(node)
+            for node in _github_nodes(issue, "labels")
         ]
         comments = [
-            ("Comment", each.text("body"))
-            for each in _github_nodes(issue, "comments")
-            if isinstance(each, Record)
+            ("Comment", node.text("body"))
+            for node in _github_nodes(issue, "comments")
+            if isinstance(node, Record)
         ]
         item = Item(
             issue.place,
@@ -508,8 +513,8 @@ def _github_skipped(builder: Builder, issue: Record) -> str | None:
 
 
 def _github_priority(labels: list[str]) -> int:
-    found = filter(None, map(_GITHUB_PRIORITY_LABEL.fullmatch, labels))
-    return max((vocabulary.priority_of("".join(match.groups(""))) or 0 for match in found), default=0)
+    matches = filter(None, map(_GITHUB_PRIORITY_LABEL.fullmatch, labels))
+    return max((vocabulary.priority_of("".join(match.groups(""))) or 0 for match in matches), default=0)
 
 
 def _github_nodes(issue: Record, name: str) -> list[Any]:

@@ -51,7 +51,7 @@ def json_error(documents: list[Any], file: str, formats: Sequence[str]) -> Inval
 
 def largest_array(document: Any) -> str | None:
     """Return the jq path of the longest array of objects in the top two levels of an object."""
-    found: list[tuple[int, str]] = []
+    arrays: list[tuple[int, str]] = []
     level = [("", document)]
     for _ in range(2):
         level = [
@@ -60,12 +60,12 @@ def largest_array(document: Any) -> str | None:
             if isinstance(parent, dict)
             for name, value in parent.items()
         ]
-        found += [
+        arrays += [
             (len(value), path)
             for path, value in level
             if isinstance(value, list) and value and isinstance(value[0], dict)
         ]
-    return max(found)[1] if found else None
+    return max(arrays)[1] if arrays else None
 
 
 def refuse_other_data(text: str, file: str, formats: Sequence[str]) -> None:
