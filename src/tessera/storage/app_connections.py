@@ -1,4 +1,9 @@
-"""The interface for reaching a store through an application's own database connection."""
+"""The interface for reaching a store through an application's own database connection.
+
+An application can enqueue a task inside its own transaction by inserting a row into the store's *inbox*
+table. After the commit, Tessera *delivers* the row: it turns it into a task. `postgres/application_inbox.py`
+implements this interface.
+"""
 
 from __future__ import annotations
 
@@ -76,7 +81,7 @@ class InboxForTests(AppInbox, Protocol):
 
 def is_sqlalchemy(connection: object) -> bool:
     """Return True for one of SQLAlchemy's objects, without importing it."""
-    return any(each.__module__.startswith("sqlalchemy.") for each in type(connection).__mro__)
+    return any(base.__module__.startswith("sqlalchemy.") for base in type(connection).__mro__)
 
 
 def is_async(connection: Any) -> bool:

@@ -13,7 +13,7 @@ three optional files adapt it, matching statements by name:
 - `statements_postgres.sql` and `statements_d1.sql` replace a statement on that database.
 - `locks_postgres.sql` holds SQL that locks the rows which a query is about to read.
 
-A feature's `fragments.sql` names SQL that any statement can include, as `{name}` or `{name(argument)}`.
+A subpackage's `fragments.sql` names SQL that any statement can include, as `{name}` or `{name(argument)}`.
 
 `{TaskFacts}` stands for the fields of that row type (see `_expand_row_types`).
 
@@ -41,7 +41,7 @@ from tessera.core.rows import Row
 from tessera.storage.dialects import SQLITE, Dialect, translate
 
 PACKAGE = Path(__file__).parent.parent
-# The packages that define SQL statements.
+# The subpackages, called *features* here, that define SQL statements.
 FEATURES = (
     "storage/tables",
     "access",
@@ -131,10 +131,10 @@ class Statements(Mapping[str, Statement]):
         self._read: dict[str, Statement] = {}
 
     def __getitem__(self, name: str) -> Statement:
-        found = self._read.get(name)
-        if found is None:
-            found = self._read[name] = self._statement(name)
-        return found
+        statement = self._read.get(name)
+        if statement is None:
+            statement = self._read[name] = self._statement(name)
+        return statement
 
     def __iter__(self) -> Iterator[str]:
         return iter(self._blocks)
@@ -212,9 +212,9 @@ def _blocks(features: Iterable[str], package: Path, stem: str) -> dict[str, Bloc
 def _row_type(feature: str, name: str) -> type[Row]:
     """Find the row class `name` in any subpackage's `rows.py`, preferring the subpackage `feature`."""
     for directory in (feature, "core", *FEATURES):
-        found = getattr(import_module(f"tessera.{directory.replace('/', '.')}.rows"), name, None)
-        if isinstance(found, type) and issubclass(found, Row):
-            return found
+        candidate = getattr(import_module(f"tessera.{directory.replace('/', '.')}.rows"), name, None)
+        if isinstance(candidate, type) and issubclass(candidate, Row):
+            return candidate
     raise ValueError(f"row type {name}, used by a statement in {feature}, is not defined in any rows.py")
 
 
@@ -228,7 +228,7 @@ def _expanded(block: Block) -> str:
 
 def _sql(text: str) -> str:
     lines = (line.strip() for line in text.splitlines() if line and not line.startswith("--"))
-    return _FRAGMENT.sub(lambda found: fragment(*found.groups("")), " ".join(lines).rstrip("; "))
+    return _FRAGMENT.sub(lambda match: fragment(*match.groups("")), " ".join(lines).rstrip("; "))
 
 
 def _statement(name: str, block: Block, dialect: Dialect) -> Statement:
@@ -244,7 +244,7 @@ def _statement(name: str, block: Block, dialect: Dialect) -> Statement:
     places = {param: f"{dialect.place}{place}" for place, param in enumerate(params, 1)}
     return Statement(
         name=name,
-        text=_PARAMETER.sub(lambda found: places[found[1]], sql),
+        text=_PARAMETER.sub(lambda match: places[match[1]], sql),
         params=params,
         bind=_binder(params),
         row=row_type,
@@ -274,8 +274,8 @@ def _expand_row_types(sql: str, row_type: Callable[[str], type[Row]]) -> str:
         {:RowType[]}    :a::bigint[], :b::text[]
     """
 
-    def fields(found: re.Match[str]) -> str:
-        prefix, name, array = found.groups()
+    def fields(match: re.Match[str]) -> str:
+        prefix, name, array = match.groups()
         return ", ".join(
             f"{prefix}{field}::{_POSTGRES_TYPES[kind]}[]" if array else prefix + field
             for field, kind in field_types(row_type(name)).items()
@@ -289,13 +289,13 @@ def field_types(row: type[Row]) -> dict[str, type]:
 
     This parses the annotation strings instead of evaluating them, because a field name may shadow a type.
     """
-    words = {
-        name: word
+    annotations = {
+        name: annotation
         for kind in reversed(row.__mro__)
-        for name, word in getattr(kind, "__annotations__", {}).items()
+        for name, annotation in getattr(kind, "__annotations__", {}).items()
     }
-    named: dict[str, type] = {"int": int, "str": str, "bytes": bytes, "float": float}
-    return {field: named[words[field].partition(" ")[0]] for field in row.__struct_fields__}
+    types_by_name: dict[str, type] = {"int": int, "str": str, "bytes": bytes, "float": float}
+    return {field: types_by_name[annotations[field].partition(" ")[0]] for field in row.__struct_fields__}
 
 
 def name_columns(sql: str, fields: Sequence[str]) -> str:
@@ -337,5 +337,5 @@ def _outermost(sql: str) -> str:
     return sql
 
 
-def _mask(found: re.Match[str]) -> str:
-    return "#" * len(found[0])
+def _mask(match: re.Match[str]) -> str:
+    return "#" * len(match[0])

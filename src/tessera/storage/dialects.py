@@ -55,7 +55,7 @@ class Rule(Struct, frozen=True):
             return sql
         return re.sub(
             f"{self.pattern}|(?P<skipped>{STRING_OR_COMMENT})",
-            lambda found: found["skipped"] or found.expand(self.replacement),
+            lambda match: match["skipped"] or match.expand(self.replacement),
             sql,
         )
 
@@ -156,5 +156,5 @@ def migration_for_sqlite(script: str) -> str:
 @cache
 def migration_for_postgres(script: str) -> str:
     """Translate a migration for PostgreSQL."""
-    script = re.sub(_TABLE_STATEMENT, lambda found: translate(found[0], _POSTGRES_TABLES), script)
+    script = re.sub(_TABLE_STATEMENT, lambda match: translate(match[0], _POSTGRES_TABLES), script)
     return translate(script, POSTGRES.rules)

@@ -181,10 +181,10 @@ def _file_system_type(path: str) -> str:
     else:
         mounts = _macos_mounts()
         path = _macos_name(path)
-    above = [mount for mount in mounts if f"{path}/".startswith(f"{mount.directory.rstrip('/')}/")]
+    enclosing = [mount for mount in mounts if f"{path}/".startswith(f"{mount.directory.rstrip('/')}/")]
     # A mount can hide a deeper one, so the device decides first. On btrfs and overlays, none may match.
-    above.sort(key=lambda mount: (mount.device == device, len(mount.directory)))
-    return above[-1].kind if above else ""
+    enclosing.sort(key=lambda mount: (mount.device == device, len(mount.directory)))
+    return enclosing[-1].kind if enclosing else ""
 
 
 def _linux_mounts() -> Iterator[Mount]:

@@ -4,6 +4,10 @@ On these databases every query costs a round trip, so the engine locks and reads
 operation runs. Only the package that implements an operation knows which rows it needs. That package declares
 them in a `Hints` constant named `POSTGRES` or `D1`, in its `locking.py` or `prefetch.py`. The SQLite engine
 uses no hints.
+
+A *job* is an operation that waits to run. Its `args` are normally `(caller, request)`, and such a pair is a
+*call*. A *serial* is a task's row number. An *optimistic* request runs on rows that this process has cached,
+and the server aborts its transaction if they are out of date.
 """
 
 from __future__ import annotations
@@ -71,7 +75,7 @@ class Kind(IntEnum):
     ROWS = auto()  # an entry of a `locks_postgres.sql`; the key is its name, followed by its parameters
     BUDGET_FLAGS = auto()
     BUDGET_NAMES = auto()
-    PERMITS = auto()  # a busy limit has many waiters, which must not hold the shared rows below
+    PERMITS = auto()  # places under a limit. Their many waiters must not hold the shared rows below.
     BUDGETS = auto()
     QUEUE_USAGE = auto()
     GROUPS = auto()
@@ -110,27 +114,29 @@ class Hints(Struct, frozen=True):
     prefetch: tuple[Callable[[Planner, str, Calls], Iterable[Read]], ...] = ()
     # By row type, a function that derives the results of other reads from such rows.
     implied_reads: Mapping[type[Row], Callable[[list[Any]], Iterable[tuple[Read, list[Any]]]]] = {}
-    # By operation name, the write queue that runs it: "holding", "claiming" or, on PostgreSQL, "submitting"
-    # and "admitting". Default: "other".
+    # By operation name, the name of the engine's job queue that runs it (see each `engine.py`). Operations in
+    # different queues never share a transaction. Default: "other".
     pools: Mapping[str, str] = {}
 
-    # PostgreSQL: by row type, the reads that such rows lead to. They are sent along with the next query.
+    # PostgreSQL: by row type, the reads that usually follow such rows. They are sent with the next query.
     next_reads: Mapping[type[Row], Callable[[list[Any]], Iterable[Read]]] = {}
     # PostgreSQL: functions that add the locks for an operation's name and request.
     locks: tuple[Callable[[Locks, Planner, str, Any], None], ...] = ()
     # PostgreSQL: by operation name, the locks that a request needs even if it runs on cached rows.
     request_locks: Mapping[str, LocksOf] = {}
-    # PostgreSQL: the kinds of `request_locks` that travel with the writes, and so do not cover the reads. The
-    # operation confirms its decisions with `expect_none`. After a conflict, it takes them before it reads.
+    # PostgreSQL: the kinds of `request_locks` that are taken only just before the first write, so they do not
+    # protect the reads. The operation rechecks what it read with `Transaction.expect_none`. A retry after a
+    # conflict takes these locks before it reads.
     deferred_locks: frozenset[Kind] = frozenset()
-    # PostgreSQL: by query, the locks that must precede all of an operation's reads. Without one, it reruns.
+    # PostgreSQL: by query, the locks that an operation must hold before its first read. If one is missing,
+    # the engine takes it and reruns the operation.
     operation_locks: Mapping[str, LocksOf] = {}
     # PostgreSQL: by statement, the locks that must precede it, including those on shared rows that it writes.
     statement_locks: Mapping[str, LocksOf] = {}
-    # PostgreSQL: by write that conflicts if one of its tasks is locked, the query that lists their serials at
-    # the time `now`. After a conflict, the engine locks them first.
+    # PostgreSQL: some writes fail if another transaction has locked one of their tasks. By such a write, the
+    # query that lists the serials of those tasks at the time `now`. A retry locks them before it writes.
     tasks_of_writes: Mapping[str, str] = {}
-    # PostgreSQL: by statement that skips locked rows, the last kind of lock that it takes.
+    # PostgreSQL: for each statement that locks only free rows, the latest `Kind` of lock that it takes.
     takes_free_locks: Mapping[str, Kind] = {}
     # PostgreSQL: by operation name, a function that returns the number of entries in a request.
     sizes: Mapping[str, Callable[[Any], int]] = {}
@@ -145,17 +151,17 @@ class Hints(Struct, frozen=True):
     # PostgreSQL: by operation name, a function that returns True if a request may run on cached rows. Such a
     # request must use the time only to stamp rows, and to check the `expires_at` of rows that it reads.
     optimistic: Mapping[str, Callable[[Any], bool]] = {}
-    # PostgreSQL: the writes that such a request may make. They stamp rows with `server_now`.
+    # PostgreSQL: the writes that an optimistic request may make. They stamp rows with the server's time.
     optimistic_writes: frozenset[str] = frozenset()
-    # PostgreSQL: queries that such a request may skip, because they are always empty or a unique index
-    # rejects its insert.
+    # PostgreSQL: queries that an optimistic request may skip, because they are always empty or a unique
+    # index rejects its insert.
     assumed_empty: frozenset[str] = frozenset()
-    # PostgreSQL: queries that such a request assumes to be empty, which the server checks.
+    # PostgreSQL: queries that an optimistic request assumes to be empty, which the server checks.
     checked_empty: frozenset[str] = frozenset()
-    # PostgreSQL: by operation name, a function that splits such a request, passes each part to its first
-    # argument and joins the results. Only the first part's leases and API key are checked on the server.
+    # PostgreSQL: by operation name, a function `(run_part, request)` that splits an optimistic request, runs
+    # each part and joins the results. Only the first part's leases and API key are checked on the server.
     in_parts: Mapping[str, Callable[[Callable[[Any], Any], Any], Any]] = {}
-    # PostgreSQL: writes that send their own notice of claimable tasks, and return a row if they do.
+    # PostgreSQL: writes that themselves notify listeners of claimable tasks, and return a row if they do.
     notifying_writes: frozenset[str] = frozenset()
     # PostgreSQL: by name, the operations that the engine itself starts.
     engine_operations: Mapping[str, Verb] = {}
@@ -175,14 +181,16 @@ class Hints(Struct, frozen=True):
     def is_optimistic(self, job: Job) -> bool:
         """Return True if the job may run on cached rows."""
         accepts = self.optimistic.get(name_of(job.verb))
-        return accepts is not None and accepts(job.args[-1])
+        return accepts is not None and accepts(job.args[-1])  # the last argument is the request
 
     def locks_of_jobs(self, planner: Planner, jobs: list[Job]) -> Locks:
         """Return the locks that the requests in `jobs` are known to need."""
         locks = Locks(others=self.locks_of_requests(jobs))
         for job in jobs:
-            for add_locks in self.locks if job.args else ():
-                add_locks(locks, planner, name_of(job.verb), job.args[-1])
+            if job.args:
+                request = job.args[-1]
+                for add_locks in self.locks:
+                    add_locks(locks, planner, name_of(job.verb), request)
         return locks
 
     def locks_of_requests(self, jobs: list[Job]) -> set[Lock]:
@@ -190,7 +198,8 @@ class Hints(Struct, frozen=True):
         locks: set[Lock] = set()
         for job in jobs:
             if locks_of := self.request_locks.get(name_of(job.verb)):
-                locks.update(locks_of(job.args[-1]))
+                request = job.args[-1]
+                locks.update(locks_of(request))
         return locks
 
     def locks_to_defer(self, jobs: list[Job]) -> set[Lock]:
@@ -206,6 +215,7 @@ class Hints(Struct, frozen=True):
 
     def reads_of(self, planner: Planner, operation: Verb, args: Iterable[tuple[Any, ...]]) -> Iterator[Read]:
         """Yield the reads that an operation is likely to make. `args` has one argument tuple per call."""
+        # Only (caller, request) pairs are predicted. The engine's own operations take other arguments.
         if calls := [call for call in args if len(call) == 2]:
             for predict in self.prefetch:
                 yield from predict(planner, name_of(operation), calls)
@@ -228,6 +238,7 @@ def load(engine: str) -> Hints:
             if (PACKAGE / feature / f"{module}.py").exists():
                 name = f"tessera.{feature.replace('/', '.')}.{module}"
                 declared = getattr(import_module(name), engine, Hints())
+                # Merge field by field: tuples are concatenated, and mappings and sets are united.
                 pairs = zip(merged, astuple(declared), strict=True)
                 merged = tuple(old + new if isinstance(old, tuple) else old | new for old, new in pairs)
     return Hints(*merged)

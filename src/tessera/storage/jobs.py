@@ -1,4 +1,9 @@
-"""Jobs: operations that are waiting for their turn on the database. All storage engines use them."""
+"""Jobs: operations that are waiting for their turn on the database. All storage engines use them.
+
+A job calls `verb(tx, runtime, *args)`, where `verb` is the operation's function and `args` is normally
+`(caller, request)`. Its result or error becomes `outcome`, which is passed to the callback `answer`.
+*Overdue* work is expired leases and due retries, which may have to be processed first.
+"""
 
 from __future__ import annotations
 
@@ -18,8 +23,8 @@ if TYPE_CHECKING:
 log = logger("tessera.storage")
 _is_low_priority = attrgetter("low_priority")
 AGAIN = object()  # an outcome: commit the processed overdue work, then retry in the next transaction
-# A service's threads by lane. Searches that read megabytes of text wait only for each other, and so do the
-# shorter ones, which leaves readers for all other queries. Ranking holds the GIL, so more would be no faster.
+# The sizes of a service's thread pools (*lanes*) for queries. Long and short searches have one each, so that
+# they do not delay other queries. Ranking holds the GIL, so more threads would be no faster.
 READ_THREADS: Final = {None: READERS_MAX, "long": 1, "short": 1}
 
 
@@ -64,6 +69,7 @@ class Job:
         self.args = args
         self.answer = answer
         self.outcome: Any = None
+        # These optional attributes of the function are described at `port.Engine.submit`.
         self.provisional = getattr(verb, "provisional", False)
         self.low_priority = getattr(verb, "low_priority", False)
         self.urgent = getattr(verb, "urgent", False)
@@ -122,8 +128,8 @@ def run_grouped(jobs: list[Job], run: Callable[[Job, Verb, tuple[Any, ...]], Any
             similar[0].outcome = run(similar[0], similar[0].verb, similar[0].args)
             continue
         outcomes = run(similar[0], verb, ([job.args for job in similar],))
-        each = outcomes if isinstance(outcomes, list) else [outcomes] * len(similar)
-        for job, outcome in zip(similar, each, strict=True):
+        per_job = outcomes if isinstance(outcomes, list) else [outcomes] * len(similar)
+        for job, outcome in zip(similar, per_job, strict=True):
             job.outcome = outcome
 
 
@@ -140,8 +146,8 @@ def grouped(jobs: list[Job]) -> list[tuple[Verb, list[Job]]]:
         group = groups.get(id(job.verb))
         if group is not None:
             group[1].append(job)
-        elif (many := getattr(job.verb, "for_many", None)) is not None:
-            groups[id(job.verb)] = (many, [job])
+        elif (batch_verb := getattr(job.verb, "for_many", None)) is not None:
+            groups[id(job.verb)] = (batch_verb, [job])
         else:
             groups[index] = (job.verb, [job])
     return list(groups.values())

@@ -28,8 +28,11 @@ class EngineMetrics:
 
     def synced(self, took_us: int) -> None:
         """Record the duration of a completed disk sync. Not thread-safe."""
-        counted = min(took_us, _STALL * self.sync_us) if self.sync_us else took_us
-        self.sync_us += (counted - self.sync_us) / (_SYNCS if self.sync_us else 1)
+        if self.sync_us:
+            capped_us = min(took_us, _STALL * self.sync_us)
+            self.sync_us += (capped_us - self.sync_us) / _SYNCS
+        else:
+            self.sync_us = float(took_us)
         self.syncs.add(took_us)
 
 

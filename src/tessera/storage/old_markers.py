@@ -1,7 +1,9 @@
-"""Converts the markers with which versions before 0.5 gave questions and notes a meaning.
+"""Converts questions and notes that versions before 0.5 stored.
 
-They used a text's wording, a schema's `$comment` or an author's name. Only a store's upgrade and an import
-decode them, and store the meaning. The strings in this module are a stored format, and must not change.
+A task can ask a person a question, and can have notes. Their rows now have columns for their meaning: a
+`purpose` or `kind`, and a `subject`. The old versions used *markers* instead: a text's wording, a schema's
+`$comment` or an author's name. Only a store's upgrade and an import decode them. The strings in this module
+are a stored format, and must not change.
 """
 
 from __future__ import annotations
@@ -113,12 +115,12 @@ def question_in(text: str, schema: Any) -> tuple[Purpose, Subject]:
     match schema:
         case {"$comment": str(comment)}:
             for purpose, template in _COMMENTS:
-                if found := _parse(template, comment):
-                    return purpose, found.groupdict() | _reviewed_in(schema)
+                if matched := _parse(template, comment):
+                    return purpose, matched.groupdict() | _reviewed_in(schema)
         case {"enum": ["allow", *_]}:
             for purpose, pattern in _APPROVALS:
-                if found := re.match(pattern, text, re.DOTALL):
-                    return purpose, {name: value for name, value in found.groupdict().items() if value}
+                if matched := re.match(pattern, text, re.DOTALL):
+                    return purpose, {name: value for name, value in matched.groupdict().items() if value}
         case {"enum": ["land"]}:
             return "take_over", {}
     if text.endswith("Can you mend that? Then it lands by itself."):
@@ -129,8 +131,8 @@ def question_in(text: str, schema: Any) -> tuple[Purpose, Subject]:
 def note_in(text: str, author: str | None) -> tuple[NoteKind, str | None]:
     """Return the kind and subject that the markers in a note's text and author stand for."""
     for kind, template in _NOTE_TEXTS.items():
-        if found := _parse(template, text):
-            return kind, found.groupdict().get("subject")
+        if matched := _parse(template, text):
+            return kind, matched.groupdict().get("subject")
     return "message" if str(author).endswith(" (person)") else "general", None
 
 

@@ -2,6 +2,9 @@
 
 An operation is a function that reads and writes a store through a `Transaction`. Its type is `Verb`.
 The library, CLI and service use `Engine` or `AsyncEngine`.
+
+SQL is never passed in: `name` refers to a statement in a `statements.sql` file. *Overdue* work is expired
+leases and due retries. An operation that finds any raises `Overdue`, so that the engine processes it first.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""What PostgreSQL and D1 share: an engine for threads, an engine for an event loop, and a clock."""
+"""What PostgreSQL and D1 share: an engine for threads, an engine for an event loop, and a clock.
+
+Each engine passes its write operations, as `Job`s, to a `Backend` for its database. An operation's function
+is called a *verb*. In `Unavailable`, `definite=True` tells the caller that nothing was changed.
+"""
 
 from __future__ import annotations
 

@@ -120,11 +120,11 @@ def sync(file: str) -> None:
     Call this only when no SQLite connection has the file open. This function opens and closes the file, and
     closing a file releases all of the process's locks on it.
     """
-    number = os.open(file, os.O_RDONLY)
+    descriptor = os.open(file, os.O_RDONLY)
     try:
-        fsync(number)
+        fsync(descriptor)
     finally:
-        os.close(number)
+        os.close(descriptor)
 
 
 def sync_directory_of(file: str) -> None:

@@ -2,6 +2,8 @@
 
 A write transaction defers some work, which `Pending` holds: new events and updated task counts are written
 just before the commit, and callbacks run after it.
+
+*Overdue* work is expired leases and due retries. `port.Transaction` documents the methods.
 """
 
 from __future__ import annotations
@@ -66,7 +68,7 @@ class Pending:
         """Summarize the transaction's changes. `name_of` maps a queue number to its name."""
         return CommitSummary(
             ready=frozenset(name_of(queue) for queue in self.ready),
-            events=[(EVENT_TYPES[event[1]], event[3]) for event in self.events],
+            events=[(EVENT_TYPES[event[1]], event[3]) for event in self.events],  # its type and task id
             foreign=foreign,
         )
 

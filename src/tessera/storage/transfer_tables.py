@@ -60,25 +60,26 @@ def tables() -> tuple[Table, ...]:
 
     Each table comes after the tables that its foreign keys refer to. Apart from that, schema order is kept.
     """
-    file = apsw.Connection(":memory:")
-    file.execute(schema(migrations()))
-    kinds = {row[1]: row[2] for row in file.execute("pragma table_list")}
-    named = [name for (name,) in file.execute("select name from sqlite_schema where type = 'table'")]
-    found: dict[str, Table] = {}
-    waiting = [name for name in named if kinds[name] == "table" and not name.startswith("sqlite_")]
+    connection = apsw.Connection(":memory:")
+    connection.execute(schema(migrations()))
+    kinds = {row[1]: row[2] for row in connection.execute("pragma table_list")}
+    names = [name for (name,) in connection.execute("select name from sqlite_schema where type = 'table'")]
+    ordered: dict[str, Table] = {}
+    waiting = [name for name in names if kinds[name] == "table" and not name.startswith("sqlite_")]
     while waiting:
         name = next(
             candidate
             for candidate in waiting
-            if _refers_to(file, candidate).isdisjoint({*waiting} - {candidate})
+            if _refers_to(connection, candidate).isdisjoint({*waiting} - {candidate})
         )
         waiting.remove(name)
-        info = list(file.execute(f"pragma table_info({name})"))
+        info = list(connection.execute(f"pragma table_info({name})"))
+        # In each row, [1] is the column's name, and [5] is its position in the primary key or 0.
         columns = tuple(row[1] for row in info)
         key = tuple(row[1] for row in sorted(info, key=lambda row: row[5]) if row[5])
-        found[name] = Table(name, columns, key, not _DOCUMENTS.isdisjoint(columns))
-    file.close()
-    return tuple(found.values())
+        ordered[name] = Table(name, columns, key, not _DOCUMENTS.isdisjoint(columns))
+    connection.close()
+    return tuple(ordered.values())
 
 
 def large_tables() -> list[Table]:
@@ -86,8 +87,8 @@ def large_tables() -> list[Table]:
     return [table for table in tables() if table.name not in SMALL_TABLES]
 
 
-def _refers_to(file: apsw.Connection, name: str) -> set[str]:
-    return {row[2] for row in file.execute(f"pragma foreign_key_list({name})")}
+def _refers_to(connection: apsw.Connection, name: str) -> set[str]:
+    return {row[2] for row in connection.execute(f"pragma foreign_key_list({name})")}
 
 
 def rows_after_clause(table: Table, start: Row | None, placeholder: Callable[[int], str]) -> str:

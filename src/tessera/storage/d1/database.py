@@ -1,4 +1,8 @@
-"""One process's handle on a D1 store: requests with retries, and locks on the whole store."""
+"""One process's handle on a store in Cloudflare D1: requests with retries, and locks on the whole store.
+
+A *batch* is a list of SQL statements that D1 runs as one transaction. It is sent through a Cloudflare Worker,
+a small HTTP proxy. A *hold* is a lock on the whole store, which is taken to copy or verify it.
+"""
 
 from __future__ import annotations
 
@@ -47,6 +51,7 @@ class Database:
         self.clock = Clock(runtime)
         self.prepared = prepared()
         self.hints = hints.load("D1")
+        # `migrate.read_schema_state` sets this. A commit marker is a row that proves that a batch committed.
         self.node = ""  # a random prefix for this process's commit markers
         self.closing = threading.Event()
         self.meter = EngineMetrics()

@@ -1,6 +1,9 @@
 """Storage engines for Cloudflare's D1 database.
 
 `D1Engine` serves threads (the library and CLI). `D1LoopEngine` serves an event loop (the service).
+
+A *job* is an operation that waits to run. Jobs go to one of three queues, each with its own writer thread:
+"claiming" for claims, "holding" for the writes of workers that hold a task, and "other".
 """
 
 from __future__ import annotations
@@ -156,12 +159,14 @@ def opened(url: str, runtime: Runtime) -> Database:
 def _poll_commits(database: Database, callback: Callable[[CommitSummary], None]) -> None:
     """Poll for commits by other processes, because D1 has no notifications."""
     statement = database.prepared["commits_of_others"]
-    last: object = None
+    previous_markers: object = None
     while not database.closing.wait(D1_CHANGE_POLL_SECONDS):
         try:
-            found = database.ask([bind_values(statement.text, (f"{database.node}.",))]).rows[0]
+            markers = database.ask([bind_values(statement.text, (f"{database.node}.",))]).rows[0]
         except TesseraError:
             continue
-        if found != last:  # also on the first poll, which cannot tell what changed since the engine opened
+        if (
+            markers != previous_markers
+        ):  # also on the first poll, which cannot tell what changed since the engine opened
             callback(CommitSummary(foreign=True))
-        last = found
+        previous_markers = markers

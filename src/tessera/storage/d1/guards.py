@@ -46,8 +46,10 @@ def conflict_in(error: Rejected) -> str | None:
 
     Returns None if `error` has any other cause.
     """
-    found = _CONFLICT.search(str(error))
-    return None if found is None else found[1] or found[0]
+    match = _CONFLICT.search(str(error))
+    if match is None:
+        return None
+    return match[1] or match[0]  # a guard's name, or else the constraint's message
 
 
 def size_checks(sizes: Sequence[BoundStatement]) -> list[BoundStatement]:

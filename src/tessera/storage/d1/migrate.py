@@ -28,7 +28,7 @@ D1_TABLES: Final = (
 MOVE_IN_PROGRESS: Final = "a store is being moved to this database"
 FINISH_MOVE_HINT: Final = "run `tessera migrate-store` again to finish the move"
 _QUOTED_OR_COMMENT: Final = re.compile(r"""('[^']*'|"[^"]*")|--[^\n]*""")
-_FOUND: Final = (
+_STATE_QUERIES: Final = (
     "select max(version) as version, lower(hex(randomblob(12))) as node from migrations",
     "select 1 as one from marks limit 0",
     "select 1 as part from meta where name = 'moving'",
@@ -54,9 +54,9 @@ def migrate(database: Database, *, whole: bool = True) -> None:
     """
     known = migrations()
     backoff = database.backoff()
-    found = read_schema_state(database)
-    while found.version != len(known):
-        version = found.version
+    state = read_schema_state(database)
+    while state.version != len(known):
+        version = state.version
         if version is not None and version > len(known):
             raise Unavailable(
                 f"this store was written by a newer Tessera (schema {version}, "
@@ -76,8 +76,8 @@ def migrate(database: Database, *, whole: bool = True) -> None:
         try:
             database.run(batch)
         except (Unreachable, NoResponse) as error:
-            found = read_schema_state(database)
-            if found.version == version:  # otherwise the migration committed
+            state = read_schema_state(database)
+            if state.version == version:  # otherwise the migration committed
                 database.wait_or_raise(backoff, error)
                 continue
         except Rejected as rejected:
@@ -87,16 +87,17 @@ def migrate(database: Database, *, whole: bool = True) -> None:
                     definite=True,
                 ) from rejected
         database.runtime.crash_point("migrate.written")
-        found = read_schema_state(database)
+        state = read_schema_state(database)
         backoff = database.backoff()
-    if whole and found.is_part:
+    if whole and state.is_part:
         raise Unavailable(f"{MOVE_IN_PROGRESS}: {FINISH_MOVE_HINT}", definite=True)
 
 
 def read_schema_state(database: Database) -> SchemaState:
     """Read a database's schema state. Raises `Unavailable` if it contains another program's tables."""
     try:
-        [[version, database.node]], _, part = database.ask(list(map(BoundStatement, _FOUND))).rows
+        # The first query also generates the random id of this process. All fail if there is no store.
+        [[version, database.node]], _, part = database.ask(list(map(BoundStatement, _STATE_QUERIES))).rows
     except Rejected as rejected:
         if database.rows(_TABLES):
             raise Unavailable(
@@ -114,7 +115,7 @@ def statements_of(script: str) -> Iterator[str]:
     D1 rejects any text, even a comment, that follows the end of a statement.
     """
     statement = ""
-    for line in _QUOTED_OR_COMMENT.sub(lambda found: found[1] or "", script).splitlines():
+    for line in _QUOTED_OR_COMMENT.sub(lambda match: match[1] or "", script).splitlines():
         if line.strip():
             statement += line.rstrip() + "\n"
             if sqlite3.complete_statement(statement):

@@ -34,6 +34,7 @@ _UNCHECKED_READS_MAX: Final = 4
 _TIMES_MIN_US: Final = 10**15  # September 2001; smaller parameters are counts or row numbers
 _PREFETCHED_READS_MAX: Final = 2_000
 _CONSTANT_ZERO: Final = "select 0 as value"  # a constant result, which needs no round trip
+# A loop's first prefetch has this many reads. Each later one is `_GROWTH` times as large, up to `_READS_MAX`.
 _FIRST_READS: Final = 16
 _GROWTH: Final = 8
 _READS_MAX: Final = 1_000
@@ -207,12 +208,12 @@ class Reads:
             if guards.is_too_large(error):
                 raise TooLarge("the query result is too large for one D1 response") from error
             raise
-        found = {
+        fetched = {
             read: prepared[read.name].decode(result)
             for read, result in zip(wanted, results[len(checks) :], strict=True)
         }
-        for read, rows in found.items():
-            known = self._known(read, found)
+        for read, rows in fetched.items():
+            known = self._known(read, fetched)
             if known is not None:
                 self._keep(prepared[read.name], known, rows)
 
@@ -245,6 +246,7 @@ class Reads:
             raise
 
     def _open(self, opening: Opening, *, immutable: bool = False) -> None:
+        """Record the clock and the commit counter that a round trip has read."""
         instant = self._database.clock.instant(opening.now, opening.last)
         self._now = self._now or instant
         if not immutable or not self.commits:
@@ -263,22 +265,23 @@ class Reads:
         return [self._part(value) if isinstance(value, ColumnOf) else value for value in read.values]
 
     def _part(self, of: ColumnOf) -> SqlExpression:
+        """Return a subquery that computes a parameter from the first row of another query."""
         value = f"json_array({of.column})" if of.as_list else of.column
         text = self._database.prepared[of.read.name].text
         return SqlExpression(f"(select {value} from ({text}) limit 1)", self._values(of.read))
 
-    def _known(self, read: Read, found: dict[Read, list[Any]]) -> Read | None:
+    def _known(self, read: Read, fetched: dict[Read, list[Any]]) -> Read | None:
         """Return a copy of the query `read` with its `ColumnOf` placeholders replaced by values.
 
-        Each placeholder refers to another query's result, which is looked up in `found` or the cache. Returns
-        None if that result is missing or empty.
+        Each placeholder refers to another query's result, which is looked up in `fetched` or the cache.
+        Returns None if that result is missing or empty.
         """
         values: list[object] = []
         for value in read.values:
             if not isinstance(value, ColumnOf):
                 values.append(value)
                 continue
-            rows = found.get(value.read) or self._results.get(value.read)
+            rows = fetched.get(value.read) or self._results.get(value.read)
             if not rows:
                 return None
             column = getattr(rows[0], value.column)
@@ -362,8 +365,9 @@ class ReadAhead:
                     )
                     for position in varying
                 ]
+                # Each varying parameter needs a column. If several fit, make one guess for each.
                 for choice in range(max(map(len, columns)) if all(columns) else 0):
-                    chosen = [some[choice % len(some)] for some in columns]
+                    chosen = [candidates[choice % len(candidates)] for candidates in columns]
                     yield _reads_after(read, varying, list(zip(*chosen, strict=True)))
 
     def _note_requests(self) -> None:
@@ -410,8 +414,8 @@ class _Items:
 
 def _item(value: object) -> object:
     """Unwrap a JSON array of one number, so that `"[7]"` becomes 7. Return any other value unchanged."""
-    found = _ONE_NUMBER.fullmatch(value) if isinstance(value, str) else None
-    return value if found is None else int(found[1])
+    match = _ONE_NUMBER.fullmatch(value) if isinstance(value, str) else None
+    return value if match is None else int(match[1])
 
 
 def _reads_after(read: Read, varying: list[int], items: list[tuple[object, ...]]) -> Iterator[Read]:

@@ -63,7 +63,7 @@ class BoundStatement(NamedTuple):
 
     def renumbered(self, by: int) -> str:
         """Return the SQL text with `by` added to each placeholder number. If `by` is 2, `?1` becomes `?3`."""
-        return _PLACE.sub(lambda found: f"?{int(found[1]) + by}", self.text) if by else self.text
+        return _PLACE.sub(lambda match: f"?{int(match[1]) + by}", self.text) if by else self.text
 
 
 class SqlExpression(NamedTuple):
@@ -84,18 +84,18 @@ def bind_values(text: str, args: Sequence[object]) -> BoundStatement:
             values += part.values
             continue
         if isinstance(value, _BYTES):
-            halves = [
+            pieces = [
                 value[first : first + _BYTES_PER_PARAMETER].hex()
                 for first in range(0, len(value) or 1, _BYTES_PER_PARAMETER)
             ]
-            hexes = " || ".join(f"unhex(?{position})" for position, _ in enumerate(halves, len(values) + 1))
+            hexes = " || ".join(f"unhex(?{position})" for position, _ in enumerate(pieces, len(values) + 1))
             placeholders.append(f"cast({hexes} as blob)")
-            values += halves
+            values += pieces
             continue
         values.append(str(int(value)) if isinstance(value, int) else value)
         position = f"?{len(values)}"
         placeholders.append(f"cast({position} as integer)" if isinstance(value, int) else position)
-    return BoundStatement(_PLACE.sub(lambda found: placeholders[int(found[1]) - 1], text), values)
+    return BoundStatement(_PLACE.sub(lambda match: placeholders[int(match[1]) - 1], text), values)
 
 
 def is_wide(column: str) -> bool:
@@ -153,7 +153,7 @@ class Prepared:
         self.may_change = statement.name in hints.load("D1").may_change
         self.text = _AS_BLOB.sub(r"\1 as ", statement.text)
         if self.as_rows:
-            args = _PLACE.sub(lambda found: f"(j.value ->> {int(found[1]) - 1})", self.text)
+            args = _PLACE.sub(lambda match: f"(j.value ->> {int(match[1]) - 1})", self.text)
             self.text = args.replace("json_each(?)", "json_each(?1)")
         self._row: Callable[..., Any] = tuple
         self._fields: list[tuple[int, Callable[[Any], Any]]] = []  # columns that need decoding
@@ -193,14 +193,14 @@ class Prepared:
         row = self._row
         if not self._fields:
             return [row(*columns) for columns in result]
-        found = []
+        decoded = []
         for columns in result:
             args = list(columns)
             for position, decoder in self._fields:
                 if args[position] is not None:
                     args[position] = decoder(args[position])
-            found.append(row(*args))
-        return found
+            decoded.append(row(*args))
+        return decoded
 
     def size(self) -> str:
         """Return an SQL expression that estimates the total size of the statement's result, in bytes."""
@@ -227,7 +227,7 @@ class Prepared:
         with one `[param1, param2, ..., fingerprint of the result]` entry per run.
         """
         fingerprint_sql = _PLACE.sub(
-            lambda found: f"(expected.value ->> {int(found[1]) - 1})", self.fingerprint_sql()
+            lambda match: f"(expected.value ->> {int(match[1]) - 1})", self.fingerprint_sql()
         )
         return (
             "not exists (select 1 from json_each(?1) expected "

@@ -1,4 +1,8 @@
-"""The `Transaction` implementations for D1: one that buffers writes, and a snapshot for queries."""
+"""The `Transaction` implementations for Cloudflare D1: one that buffers writes, and a snapshot for queries.
+
+D1 cannot keep a transaction open, so an operation's reads and writes are logged, for `writer` to check and
+send as one batch. *Overdue* work is expired leases and due retries. A *serial* is a task's row number.
+"""
 
 from __future__ import annotations
 
@@ -56,6 +60,7 @@ class OperationLog:
         one statement can update a row only once.
         """
         group = next((names for names in _MERGED if name in names), frozenset())
+        # Stop merging at a statement of another group, or at a second write to the same task.
         if not (self._merging.keys() <= group and self._saved.isdisjoint(serials)):
             self._merging = {}
             self._saved = set()
@@ -160,10 +165,10 @@ def run_query(database: Database, query: Verb, *args: Any) -> Any:
             reads.prefetch(guessed)
         else:
             reads.repeat(earlier, guessed)
-        found = None
+        result = None
         error = None
         try:
-            found = query(D1Snapshot(reads), database.runtime, *args)
+            result = query(D1Snapshot(reads), database.runtime, *args)
         except TooLarge as too_large:
             raise guards.request_too_large(too_large) from too_large
         except Exception as raised:  # reported only if the rows were consistent
@@ -173,7 +178,7 @@ def run_query(database: Database, query: Verb, *args: Any) -> Any:
         if reads.is_consistent or (earlier is not None and reads.are_current(reads.used_reads)):
             if error is not None:
                 raise error
-            return found
+            return result
         earlier = reads
     raise Unavailable("concurrent writes kept changing the data being read; try again", definite=True)
 

@@ -64,19 +64,19 @@ def pages(
     """
     columns = ", ".join(map(select_expression, table.columns))
     size = row_size(table.columns, len(table.columns))
-    most = _ROWS_PER_PAGE
+    limit = _ROWS_PER_PAGE
     while True:
         query = (
             f"select {columns} from {f'({among})' if among else table.name} "
-            f"{rows_after_clause(table, start, lambda n: f'?{n}')} limit {most}"
+            f"{rows_after_clause(table, start, lambda n: f'?{n}')} limit {limit}"
         )
-        [[found]], rows = database.ask(first_page(query, start or (), size)).rows
+        [[remaining]], rows = database.ask(first_page(query, start or (), size)).rows
         page = [decode_row(table.columns, row) for row in rows]
         yield page
-        if len(page) == found < most:
+        if len(page) == remaining and remaining < limit:  # neither the size nor the limit cut the page
             return
         start = table.key_of(page[-1])
-        most = min(_ROWS_PER_PAGE, 4 * len(page))  # do not measure thousands of large rows to return a few
+        limit = min(_ROWS_PER_PAGE, 4 * len(page))  # do not measure thousands of large rows to return a few
 
 
 class _Endpoint(BaseEndpoint):
@@ -127,13 +127,13 @@ class D1Target(_Endpoint):
     """The database that a store is moved to."""
 
     def begin(self, identity: str) -> bool:
-        found = self._meta_text(MARK)
-        if found is None:
+        marked_identity = self._meta_text(MARK)
+        if marked_identity is None:
             self._require_empty(identity)
-        if found != identity:
+        if marked_identity != identity:
             mark = bind_values("insert or replace into meta (name, value) values (?1, ?2)", (MARK, identity))
             self._write([mark, *self._delete_statements()])
-        return bool(found == identity)
+        return bool(marked_identity == identity)
 
     def clear(self) -> None:
         self._write(self._delete_statements())
@@ -152,18 +152,18 @@ class D1Target(_Endpoint):
         columns = ", ".join(table.columns)
         positions = range(len(table.columns))
         values = ", ".join(f"j.value ->> {item}" for item in positions)
-        many = (
+        insert_many = (
             f"insert or ignore into {table.name} ({columns}) "
             f"select {values} from json_each(?1) j order by j.key"
         )
-        alone = (
+        insert_one = (
             f"insert or ignore into {table.name} values ({', '.join(f'?{item + 1}' for item in positions)})"
         )
         for piece in json_sized_chunks(list(rows)):
             if len(piece) == 1:  # the row may contain bytes or be too large for JSON
-                batch.append(bind_values(alone, piece[0]))
+                batch.append(bind_values(insert_one, piece[0]))
             else:
-                batch.append(BoundStatement(many, (as_rows(piece),)))
+                batch.append(BoundStatement(insert_many, (as_rows(piece),)))
         self._write(batch)
 
     def write(self, statement: str, param_sets: Iterable[dict[str, object]]) -> None:
@@ -217,12 +217,12 @@ def copy_to_file(database: Database, target: SqliteTarget, on_progress: Progress
                     done += len(page)
             position = 0
             left = _last_change(database)
-            before = math.inf
-            while _BLOCKING_CHANGES_MAX < left < before:  # catch up as long as the backlog shrinks
+            previously_left = math.inf
+            while _BLOCKING_CHANGES_MAX < left < previously_left:  # catch up as long as the backlog shrinks
                 on_progress("copy changes", position, position + left)
                 _apply_changes(database, target, position, position + left)
                 position = position + left
-                before = left
+                previously_left = left
                 left = _last_change(database) - position
             with lock_store(database):
                 _apply_changes(database, target, position, _last_change(database))
@@ -243,7 +243,7 @@ def _apply_changes(database: Database, target: SqliteTarget, after: int, last: i
         for table in (candidate for candidate in tables() if candidate.name in changed):
             keys = f"select distinct {', '.join(_KEY[: len(table.key)])} {these} and name = '{table.name}'"
             if table.name not in SMALL_TABLES:
-                target.exchange(table, map(tuple, database.rows(keys)), [])
+                target.exchange(table, keys=map(tuple, database.rows(keys)), rows=[])
             among = f"select * from {table.name} where ({', '.join(table.key)}) in ({keys})"
             for page in _pages_to_copy(database, table, among):
                 _put(target, table, page)
@@ -264,7 +264,7 @@ def _put(target: SqliteTarget, table: Table, page: list[Row]) -> None:
     if table.name in SMALL_TABLES:
         target.put(table, page)
     else:
-        target.exchange(table, [], page)
+        target.exchange(table, keys=[], rows=page)
 
 
 def _create_triggers() -> Iterator[BoundStatement]:

@@ -4,6 +4,9 @@ The batch starts by writing a commit marker, a row that holds the batch's number
 marker shows whether the batch committed. Before each operation's writes, guard statements check that the rows
 the operation read are unchanged. A changed row aborts the batch, and the operations are retried.
 
+A *job* is a queued operation, and the last of its `args` is its request. *Overdue* work is expired leases and
+due retries, which may have to be committed first. The job's outcome is `AGAIN` until it has run itself.
+
 Why: docs/decisions/d1.md#optimistic-transactions
 """
 
@@ -67,21 +70,21 @@ class Writer:
         If this returns False, it leaves only the unfinished jobs in the `jobs` list. Those jobs have changed
         nothing in the database.
         """
-        left = jobs
-        again = list[Read]()
+        unfinished = jobs
+        to_prefetch = list[Read]()
         backoff = self._database.backoff()
         for _ in range(_TRIES_TOGETHER):
             try:
-                while left:
-                    self._attempt(left, again)
-                    left = [job for job in left if job.outcome is AGAIN]
-                    again = []
+                while unfinished:
+                    self._attempt(unfinished, to_prefetch)
+                    unfinished = [job for job in unfinished if job.outcome is AGAIN]
+                    to_prefetch = []
             except (LostRace, NoResponse) as race:
                 log.debug("operations lost a race: %s", race)
-                again = self._reads.used_reads
+                to_prefetch = self._reads.used_reads
                 backoff.wait(CONFLICT_PAUSE_SECONDS_MAX)
             except TesseraError as rejection:  # a database error whose retries are used up
-                for job in left:
+                for job in unfinished:
                     job.outcome = rejection
                 return True
             except Exception:
@@ -89,7 +92,7 @@ class Writer:
                 break
             else:
                 return True
-        jobs[:] = left
+        jobs[:] = unfinished
         return False
 
     def _run_alone(self, job: Job) -> None:
@@ -117,16 +120,16 @@ class Writer:
         """
         backoff = self._database.backoff()
         conflicts = Conflicts()
-        again = list[Read]()
+        to_prefetch = list[Read]()
         while True:
             try:
-                return self._attempt([job], again)
+                return self._attempt([job], to_prefetch)
             except TooLarge as error:
                 self._shrink(job, error)
-                again = []
+                to_prefetch = []
             except (Unreachable, NoResponse) as error:
                 self._database.wait_or_raise(backoff, error)
-                again = self._reads.used_reads
+                to_prefetch = self._reads.used_reads
             except LostRace as race:
                 log.debug("an operation lost a race: %s", race)
                 conflicts.add(str(race), self._reads)
@@ -134,9 +137,10 @@ class Writer:
                     CONFLICT_PAUSE_SECONDS_MAX, retries_min=LOST_RACES_MAX
                 ):
                     raise conflicts.error() from race
+                # Retry without the request's optional part, which may have caused the conflict.
                 if job.args and (reduce := self._database.hints.after_conflict.get(type(job.args[-1]))):
                     job.args = (*job.args[:-1], reduce(job.args[-1]))
-                again = self._reads.used_reads
+                to_prefetch = self._reads.used_reads
 
     def _shrink(self, job: Job, error: TooLarge) -> None:
         """Halve the amount of work in a job's next attempt, because the last attempt was too large for D1.
@@ -150,10 +154,10 @@ class Writer:
         else:
             raise guards.request_too_large(error) from error
 
-    def _attempt(self, jobs: list[Job], again: Sequence[Read]) -> None:
+    def _attempt(self, jobs: list[Job], to_prefetch: Sequence[Read]) -> None:
         """Make one attempt to run the queued operations in `jobs` and commit their writes.
 
-        `again` lists queries to prefetch. On a retry, pass the previous attempt's queries.
+        `to_prefetch` lists queries to prefetch. On a retry, pass the previous attempt's queries.
         """
         self._logs = []
         self._processes_overdue = False
@@ -162,7 +166,7 @@ class Writer:
         self._reads.may_page = not any(map(self._smaller_request, jobs))
         overdue_processed = [job.overdue_processed for job in jobs]
         try:
-            self._reads.prefetch([*self._database.hints.reads_of_jobs(self._database, jobs), *again])
+            self._reads.prefetch([*self._database.hints.reads_of_jobs(self._database, jobs), *to_prefetch])
             self._run_operations(jobs)
             self._commit()
         except BaseException:
@@ -338,7 +342,7 @@ class Writer:
         except Unavailable as error:
             detail = f"could not confirm whether this write was committed: {error.detail}"
             raise Unavailable(detail, definite=False, inside=error.inside) from error
-        return result.rows[1] == [[0]]
+        return result.rows[1] == [[0]]  # `was_given_up` is 0
 
     def _smaller_request(self, job: Job) -> Any:
         """Return a smaller version of `job`'s request, or None if the request cannot be reduced."""

@@ -2,7 +2,7 @@
 
 An operation locks the tasks, limits and budgets that its request names, and then reads. If it reads an
 unlocked row, the engine locks the row and reruns it. Its writes, events and commit take one round trip.
-Enqueues and steps first try cached rows, which the server verifies (`optimistic`). Everything else runs in
+Enqueues and pipeline steps first try cached rows, which the server verifies (`writer`). All else runs in
 batches (`write_queue`), on connections from one `pool`. The outcome of a commit whose response was lost is
 looked up, never assumed.
 

@@ -1,5 +1,8 @@
 """Enqueues tasks inside an application's own database transaction, through the store's inbox.
 
+The *inbox* is a table whose rows Tessera turns into tasks after that transaction has committed. A method that
+returns an `Exchange` is a generator: it yields each `Query`, and its caller runs it and sends the `Reply`.
+
 The connection may come from psycopg, SQLAlchemy or Django. A failed statement would abort the application's
 transaction, so PostgreSQL's catalog is queried first to find out which statements will work.
 
@@ -39,6 +42,7 @@ READ_TABLES: Final = (
     "briefs", "inbox", "keys", "lanes", "migrations", "queues", "record_heads", "records", "removed_tasks",
     "task_edits", "tasks",
 )  # fmt: skip
+# Each statement takes all its parameters as one JSON text, `{given}`.
 _GIVEN: Final = f"cast(cast({PARAMETER} as text) as json)"
 _NOW: Final = "cast(extract(epoch from clock_timestamp()) * 1000000 as bigint)"
 _VIEW_HASH: Final = fragment("view_key_hash", "g.key_sha256")
@@ -170,7 +174,7 @@ class PostgresInbox:
 
     def locate(self, opened: Callable[[], Any]) -> Exchange[Visibility]:
         """Find the store. Call `opened` for its engine only if the connection cannot identify it."""
-        reply: Reply = yield self._query(_STORES, READ_TABLES, "")
+        reply: Reply = yield self._query(_STORES, READ_TABLES, schema="")
         stores = msgspec.json.decode(str(reply.value), type=list[_Store])
         address = self._address or (yield from self._identify(stores, reply.endpoint))
         self._address = address = address or opened().inbox_address()
@@ -190,8 +194,8 @@ class PostgresInbox:
         """Add rows to the inbox, and wake the queue's workers if the transaction commits."""
         assert self._address is not None
         notice = encoded(CommitSummary(ready=frozenset([queue]), tasks=len(entries)), node="")
-        given = dict(msgspec.structs.asdict(self._address), notice=notice, entries=entries)
-        reply = yield self._query(_INSERT, given, self._address.schema)
+        parameters = dict(msgspec.structs.asdict(self._address), notice=notice, entries=entries)
+        reply = yield self._query(_INSERT, parameters, self._address.schema)
         if reply.value is None:
             raise InvalidRequest(
                 f"connection: it does not see the app's store, which is in the database "

@@ -1,5 +1,8 @@
 """Opens and configures PostgreSQL connections, and maps database errors to Tessera errors.
 
+A *pooler* is a proxy such as PgBouncer. A server is *silent* while it sends nothing in response to a request.
+An error is `definite` if the failed operation is known to have changed nothing.
+
 Why: docs/decisions/postgres.md#pooled-connections-keep-no-session-state
 """
 

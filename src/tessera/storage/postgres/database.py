@@ -1,4 +1,8 @@
-"""One process's handle on a PostgreSQL store, with the state that all of its connections share."""
+"""One process's handle on a PostgreSQL store, with the state that all of its connections share.
+
+That includes a cache of the running (*leased*) tasks, and the *inbox*: a table into which applications insert
+tasks from their own transactions. *Delivering* its rows turns them into real tasks.
+"""
 
 from __future__ import annotations
 
@@ -67,10 +71,11 @@ class Database:
         self.meter = EngineMetrics()
         self.meter_lock = threading.Lock()  # held while a thread updates `meter`
         self.watch: Callable[[CommitSummary], None] | None = None
-        self._spare: list[tuple[Connection, Session]] = [connect(dsn)]
-        self.node = self._spare[0][1].name  # identifies this process's own notifications
-        self.channel = self._spare[0][1].channel
-        self.is_pooled = self._spare[0][0].is_pooled
+        connection, session = connect(dsn)
+        self._spare = [(connection, session)]  # until the first call of `connect` takes it
+        self.node = session.name  # identifies this process's own notifications
+        self.channel = session.channel
+        self.is_pooled = connection.is_pooled
 
     @contextmanager
     def plain(self) -> Iterator[Connection]:
@@ -87,7 +92,7 @@ class Database:
         """Synchronize this process's clock with the database server's current time."""
         scripted: dict[str, object] = {"scripted": self.clock.scripted()}
         opening = self.prepared["opening"].one(self._spare[0][0].execute, scripted)
-        self.clock.instant(opening.now, 0)
+        self.clock.instant(opening.now, seen=0)
 
     def connect(self) -> tuple[Connection, Session]:
         """Return a new connection."""

@@ -33,9 +33,9 @@ class Dsn:
 
     def __init__(self, url: str) -> None:
         self.shown = shown(url)
-        own: dict[str, str] = dict(_OWN_PARAMETER.findall(url))
-        self.schema = own.get("schema")
-        self.pool_mode = own.get("pool_mode")
+        tessera_params: dict[str, str] = dict(_OWN_PARAMETER.findall(url))
+        self.schema = tessera_params.get("schema")
+        self.pool_mode = tessera_params.get("pool_mode")
         if self.schema is not None and not re.fullmatch(r"(?!pg_)[\w-]{1,63}", self.schema, re.ASCII):
             raise InvalidRequest(
                 "invalid PostgreSQL URL: schema must be 1 to 63 letters, digits, hyphens or underscores, "
@@ -43,10 +43,10 @@ class Dsn:
             )
         if self.pool_mode not in (None, "session", "transaction"):
             raise InvalidRequest("invalid PostgreSQL URL: pool_mode must be session or transaction")
-        self.pool_size = _pool_size(own["pool_size"]) if "pool_size" in own else None
+        self.pool_size = _pool_size(tessera_params["pool_size"]) if "pool_size" in tessera_params else None
         url = _DRIVER.sub(r"\1", _OWN_PARAMETER.sub("", url))
         if "sslmode=" not in url:  # two settings are rejected, because one could weaken the other
-            url = _SSL.sub(lambda found: f"sslmode={found[1].replace('_', '-')}", url)
+            url = _SSL.sub(lambda match: f"sslmode={match[1].replace('_', '-')}", url)
         try:
             args = conninfo_to_dict(url)
         except psycopg.Error:
@@ -90,12 +90,12 @@ class Dsn:
     def leads_to(self, host: str, port: int, database: str) -> bool:
         """Return True if the URL names this database, on this server or pooler."""
         defaults = psycopg.pq.Conninfo.get_defaults()
-        args = {each.keyword.decode(): each.val.decode() for each in defaults if each.val}
+        args = {entry.keyword.decode(): entry.val.decode() for entry in defaults if entry.val}
         args |= {name: str(value) for name, value in conninfo_to_dict(self.conninfo).items()}
         if "service" in args or database != args.get("dbname", args.get("user")):
             return False
         hosts = args.get("host", args.get("hostaddr", "")).split(",")
-        ports = [int(each or DEFAULT_PORT) for each in args.get("port", "").split(",")]
+        ports = [int(entry or DEFAULT_PORT) for entry in args.get("port", "").split(",")]
         return any(number == port and _is_same_host(name, host) for name, number in zip(hosts, cycle(ports)))
 
     def cleaned(self, text: str) -> str:

@@ -1,4 +1,9 @@
-"""The PostgreSQL engines: one for threads (library, CLI) and one for an event loop (service)."""
+"""The PostgreSQL engines: one for threads (library, CLI) and one for an event loop (service).
+
+Both use a `_Backend`, which owns the connections and threads. A *job* is an operation that waits to run, and
+the last of its `args` is its request. The *inbox* is a table into which applications insert tasks from their
+own transactions. Queries and most writes first wait until its rows have become tasks (are *delivered*).
+"""
 
 from __future__ import annotations
 
@@ -154,7 +159,7 @@ class PostgresLoopWrites(RemoteLoopWrites):
         return self._loop.run_in_executor(self._threads, self._publish_oldest)
 
     def _publish_oldest(self) -> None:
-        with self._sending:  # a worker would stay in line if its leaving overtook its joining
+        with self._sending:  # keeps the order, or a worker that stopped waiting would still count as idle
             self._backend.publish(self._unsent.popleft())
 
     def _on_commit(self, summary: CommitSummary) -> None:
@@ -179,7 +184,8 @@ class _Backend:
 
     def add(self, job: Job) -> None:
         queue = self.queue_of(job)
-        job.awaits_inbox = queue in (self._queues["claiming"], self._queues["other"])  # never a lease holder
+        # The writes of a worker that holds a task never wait for the inbox.
+        job.awaits_inbox = queue in (self._queues["claiming"], self._queues["other"])
         queue.add(job)
 
     def queue_of(self, job: Job) -> WriteQueue:

@@ -48,19 +48,19 @@ class Listener:
         self.is_subscribed = False
         self._callback = callback
         self._next_check = self._report_at = self._log_end = 0
-        self._ends, self._end = os.pipe()
+        self._stop_reader, self._stop_writer = os.pipe()
         self._thread = threading.Thread(target=self._listen_forever, name="tessera-listen", daemon=True)
         self._thread.start()
 
     def close(self) -> None:
         """Stop the thread and return its connection."""
-        os.write(self._end, b"\0")
+        os.write(self._stop_writer, b"\0")
         self._thread.join()
-        os.close(self._end)
-        os.close(self._ends)
+        os.close(self._stop_writer)
+        os.close(self._stop_reader)
 
     def _listen_forever(self) -> None:
-        while not self._ended(0):
+        while not self._wait_for_stop(0):
             try:
                 if not self._database.is_pooled:
                     with suppress(Busy), self._pool.borrow(Use.LISTEN, POOLED_POLL_SECONDS) as loan:
@@ -69,8 +69,8 @@ class Listener:
                 with suppress(Busy), self._pool.borrow(Use.WRITE, POOLED_POLL_SECONDS) as loan:
                     self._poll(loan.pipeline)
                 self._report_if_quiet()
-                if self._database.is_pooled:  # otherwise, the wait for the reserve is the pause
-                    self._ended(POOLED_POLL_SECONDS)
+                if self._database.is_pooled:  # otherwise, waiting for a connection to listen on is the pause
+                    self._wait_for_stop(POOLED_POLL_SECONDS)
             except Exception as error:
                 if self._has_started or not self._has_failed:  # log each outage only once
                     reason = " ".join(str(error).split()) or type(error).__name__
@@ -81,7 +81,7 @@ class Listener:
                 self._has_started = False
                 self._has_failed = True
                 self._report(EVERYTHING)
-                self._ended(1)
+                self._wait_for_stop(1)
 
     def _listen(self, loan: Loan) -> None:
         """Pass on notifications until the listener closes or the pool needs the connection."""
@@ -98,7 +98,7 @@ class Listener:
                 while notice := pgconn.notifies():
                     self._report(decoded(notice.extra.decode(), self._database.node))
                 self._report_if_quiet()
-                if self._ends in _readable([pgconn.socket, self._ends], STALL_SECONDS):
+                if self._stop_reader in _readable([pgconn.socket, self._stop_reader], STALL_SECONDS):
                     return
             pipeline.run(self._subscription("unlisten"))
         except BaseException:
@@ -145,8 +145,9 @@ class Listener:
         if ended := pipeline.run(prepared["end_silent"], (IDLE_WRITE_SECONDS_MAX,)).only().value:
             log.warning("terminated %d transactions of unresponsive nodes", ended)
 
-    def _ended(self, seconds: float) -> bool:
-        return bool(_readable([self._ends], seconds))
+    def _wait_for_stop(self, seconds: float) -> bool:
+        """Wait up to `seconds`, and return True if `close` has been called."""
+        return bool(_readable([self._stop_reader], seconds))
 
 
 def _readable(files: list[int], seconds: float) -> set[int]:

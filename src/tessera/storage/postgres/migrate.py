@@ -134,20 +134,20 @@ def migrate(
     if whole and is_partial_copy(connection):
         raise Unavailable(f"{MOVE_IN_PROGRESS}: {FINISH_MOVE_HINT}", definite=True)
     if version < newest:
-        missing = [each for each in migrations(directory) if each[0] > version]
+        missing = [migration for migration in migrations(directory) if migration[0] > version]
         Upgrade(connection, runtime, lock_class).run(missing)
 
 
 def migrations(directory: Path = MIGRATIONS) -> list[Migration]:
     """Return all migrations in version order. Those without a file in `directory` are translated."""
-    own = migrate_files.files_in(directory)
-    apart = {version for version, *_ in own}
-    common = [
+    postgres_only = migrate_files.files_in(directory)
+    replaced_versions = {version for version, *_ in postgres_only}
+    translated = [
         (version, name, migration_for_postgres(text))
         for version, name, text in migrate_files.files_in(directory.parent)
-        if version >= _BEGUN_WITH and version not in apart
+        if version >= _BEGUN_WITH and version not in replaced_versions
     ]
-    return migrate_files.in_order(own + common, _BEGUN_WITH)
+    return migrate_files.in_order(postgres_only + translated, _BEGUN_WITH)
 
 
 def version_of(connection: psycopg.Connection[Any]) -> int | None:
@@ -370,7 +370,9 @@ class Upgrade:
 def _connect_again(connection: psycopg.Connection[Any]) -> psycopg.Connection[Any]:
     """Open another connection with the same parameters."""
     parameters: dict[str, Any] = {
-        each.keyword.decode(): each.val.decode() for each in connection.pgconn.info if each.val is not None
+        option.keyword.decode(): option.val.decode()
+        for option in connection.pgconn.info
+        if option.val is not None
     }
     return psycopg.connect(autocommit=True, prepare_threshold=None, **parameters)
 

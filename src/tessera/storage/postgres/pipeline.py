@@ -154,7 +154,8 @@ class Pipeline:
             self._expected = []
             self._sent = 0
             self.connection.end_round_trip()
-        self._is_configured &= self.connection.in_transaction
+        if not self.connection.in_transaction:  # local settings end with their transaction
+            self._is_configured = False
         if self.connection.became_read_only or isinstance(error, psycopg.errors.ReadOnlySqlTransaction):
             self.connection.close()  # a new connection finds the primary
             error = error or psycopg.OperationalError("the server no longer accepts writes")
@@ -208,6 +209,7 @@ class Pipeline:
     def _take(
         self, entry: PendingResult | str, result: PGresult, error: Exception | None
     ) -> Exception | None:
+        """Store a command's result in `entry`. Return the round trip's first error so far, or None."""
         if result.status not in _GOOD:
             if isinstance(entry, str):
                 self._prepared.discard(entry)
@@ -263,7 +265,7 @@ class PlanExpiry:
 
 def _rows_in(statement: Prepared, params: tuple[object, ...]) -> int:
     """Estimate the length of a statement's lists. Commas within items only bring the next check forward."""
-    commas = [each.count(",") for each in params if isinstance(each, str) and each.startswith(("{", "["))]
+    commas = [param.count(",") for param in params if isinstance(param, str) and param.startswith(("{", "["))]
     if statement.as_rows:  # all its arrays have the same length
         return min(commas, default=0)
     return max(commas, default=0)

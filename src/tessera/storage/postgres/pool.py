@@ -2,7 +2,8 @@
 
 Its pools serve borrowers in the order of their arrival, so one connection has a pool of its own: the
 *reserve*. The listener uses it until long reads or lock waits stall all the shared connections. It then
-serves other transactions, none of which may block it for long. All of them give way to a heartbeat.
+serves other transactions, none of which may block it for long. All of them give way to a *heartbeat*, the
+write with which a worker keeps its lease on a task.
 
 Why: docs/decisions/postgres.md#a-process-has-one-pool
 """
@@ -91,7 +92,9 @@ class Pool:
         self._is_stalled = self._is_closed = False
         self._refusal: TesseraError | None = None  # why the last attempt to connect failed
         self._sources = {is_reserve: self._new_source(is_reserve) for is_reserve in (False, True)}
-        self._sources[False].wait()  # or the first borrower would cause a second connection
+        self._sources[
+            False
+        ].wait()  # the shared pool; otherwise the first borrower would cause a second connection
         database.borrow = self._borrow_urgently
 
     @contextmanager
@@ -117,8 +120,8 @@ class Pool:
         with self._changed:
             if loan.use is Use.LISTEN:
                 return self._is_stalled and bool(self._waiting)
-            urgent = (each for each in self._waiting if each.use in (Use.HEARTBEAT, Use.RESULT))
-            is_overdue = any(each.waited_seconds >= RESERVE_SECONDS_MAX for each in urgent)
+            urgent = (waiter for waiter in self._waiting if waiter.use in (Use.HEARTBEAT, Use.RESULT))
+            is_overdue = any(waiter.waited_seconds >= RESERVE_SECONDS_MAX for waiter in urgent)
             return is_overdue and (loan.is_reserve or self._lacks_reserve())
 
     @property
@@ -177,20 +180,21 @@ class Pool:
                 return self._take(loan, seconds, is_reserve=True)
             self.database.closing.wait(seconds)
             return False
-        # Without a standby, only reads work.
+        # A read gets the reserve only if no other read is running. A write does not get it while the database
+        # waits for a standby, because only reads work then.
         is_barred = _has(self._loans, Use.READ) if loan.use is Use.READ else self.database.disk.is_waiting
         may_take_reserve = self._is_stalled and not is_barred
         awaits_reserve = may_take_reserve and not self._lacks_reserve()
         if self._take(loan, 0 if awaits_reserve else seconds, is_reserve=False):
             self._is_stalled = False
             return True
-        self._is_stalled |= seconds == STALL_SECONDS
+        self._is_stalled |= seconds == STALL_SECONDS  # a shorter wait does not prove a stall
         return may_take_reserve and self._take(loan, seconds if awaits_reserve else 0, is_reserve=True)
 
     def _take(self, loan: Loan, seconds: float, *, is_reserve: bool) -> bool:
         """Grant a connection from one pool, unless a heartbeat needs it. Return False after `seconds`."""
-        while found := self._get(seconds, is_reserve):
-            source, connection = found
+        while borrowed := self._get(seconds, is_reserve):
+            source, connection = borrowed
             with self._changed:
                 if loan.use is Use.HEARTBEAT or not _has(self._waiting, Use.HEARTBEAT):
                     connection.before_close = None
@@ -283,7 +287,7 @@ class Pool:
             raise
         connection = cast(Pipeline, writer.pipeline).connection
         with self._changed:
-            kept = {each: other for each, other in self._writers.items() if not each.closed}
+            kept = {known: its_writer for known, its_writer in self._writers.items() if not known.closed}
             self._writers = kept | {connection: writer}
             self._reserved = connection if is_reserve else self._reserved
             self._refusal = None

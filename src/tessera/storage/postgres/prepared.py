@@ -81,7 +81,7 @@ def _maker(row: type[Row] | None) -> Callable[[Sequence[Any]], Any]:
 def for_one_row(sql: str) -> str:
     """Rewrite a multi-row statement to take one row's values, which saves encoding and parsing arrays."""
     sql = _CARDINALITY.sub("1", sql)
-    return _UNNEST.sub(lambda found: f"(select {found[1].replace('[]', '')}{', 1' if found[2] else ''})", sql)
+    return _UNNEST.sub(lambda match: f"(select {match[1].replace('[]', '')}{', 1' if match[2] else ''})", sql)
 
 
 def without_waiting(sql: str) -> str:

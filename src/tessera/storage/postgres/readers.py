@@ -1,4 +1,8 @@
-"""Runs read-only operations. Each sees one snapshot and takes no row locks."""
+"""Runs read-only operations on PostgreSQL. Each sees one snapshot and takes no row locks.
+
+A result is returned only once the data that it saw is on disk, unless the query is marked `provisional`. A
+`Loan` is a connection that is borrowed from the pool, which may need it back for a running task.
+"""
 
 from __future__ import annotations
 
@@ -84,8 +88,9 @@ class Readers:
                     return self._run_interruptibly(loan, query, args)
             except psycopg.Error as error:
                 lost = loan is not None and is_lost(loan.pipeline.connection, error)
-                losses += lost  # always retry the first loss, even after the deadline
-                if not lost or not self._pause_for_retry(until, losses == 1):
+                if lost:
+                    losses += 1
+                if not lost or not self._pause_for_retry(until, ignore_deadline=losses == 1):
                     translated = translate_error(error)
                     log.warning("query failed with %s: %s", type(error).__name__, translated)
                     raise translated from error

@@ -15,5 +15,7 @@ def shown(url: str) -> str:
     """Return a libpq URL without its passwords."""
     url = _PASSWORD_VALUE.sub(r"\1", url)  # it may contain `@`
     address, _, query = _CREDENTIALS.sub(r"://\1@", url, count=1).replace("://@", "://").partition("?")
-    named = [pair for pair in query.split("&") if pair and "password" not in unquote(pair.partition("=")[0])]
-    return address + "?" * bool(named) + "&".join(named)
+    kept_params = [
+        pair for pair in query.split("&") if pair and "password" not in unquote(pair.partition("=")[0])
+    ]
+    return f"{address}?{'&'.join(kept_params)}" if kept_params else address

@@ -5,6 +5,8 @@ rows that the transaction has not locked. If there are any, the operation is rer
 
 A write that needs a lock is held back, with all later ones, so that their locks can be taken together and in
 order.
+
+What to lock and prefetch comes from `storage/hints.py`, which also explains the fields of `hints` used here.
 """
 
 from __future__ import annotations
@@ -138,7 +140,8 @@ class Batching:
         self.invalidates_caches = False  # the commit must invalidate every node's cache
         self.passed_over = False  # a claim found only tasks that others have locked
         self.tasks: dict[str, Any] = {}  # for `LeasedTasks`; None if the new version is unknown
-        # By `checked_empty` query that has found rows, the transactions until it is assumed empty again.
+        # Optimistic transactions assume that the `checked_empty` queries find nothing. For each one that has
+        # found rows, this counts down the transactions until that is assumed again.
         self.doubts: Counter[str] = Counter()
         self.locks = HeldLocks(database.prepared)
         self.held_back: list[Bound] = []  # writes that must follow the `wanted` locks
@@ -342,20 +345,22 @@ class Batching:
             self.likely += following(rows)
 
     def _remembered(self, statement: Prepared, params: dict[str, object]) -> Any:
+        """Return the row of a query that rarely changes, from a cache that outlives the transaction."""
         rows = self.cache.setdefault(statement.name, {})
         key = statement.bind(params)
-        found = rows.get(key)
-        if found is None:
+        row = rows.get(key)
+        if row is None:
             queued = self.enqueue(statement, key)
             self.flush()
-            found = queued.rows[0] if queued.rows else None
+            row = queued.rows[0] if queued.rows else None
             if len(rows) >= CACHED_ROWS_MAX:
                 rows.clear()
-            if found is not None:
-                rows[key] = found
-        return found
+            if row is not None:
+                rows[key] = row
+        return row
 
     def _forget(self, name: str) -> None:
+        """Record that the write `name` was queued, and drop the cached reads that it may have changed."""
         self.wrote = True
         self.seen.clear()
         self.repeatable.clear()

@@ -168,10 +168,10 @@ class PostgresTarget(_Endpoint):
 
     def begin(self, identity: str) -> bool:
         with translate_errors():
-            found = self._meta_text(MARK)
-            if found is None:
+            marked_identity = self._meta_text(MARK)
+            if marked_identity is None:
                 self._require_empty(identity)
-            if found != identity:
+            if marked_identity != identity:
                 with self.connection.transaction():
                     self.clear()
                     self.connection.execute(
@@ -179,7 +179,7 @@ class PostgresTarget(_Endpoint):
                         "on conflict (name) do update set words = excluded.words",
                         (MARK, identity),
                     )
-        return bool(found == identity)
+        return bool(marked_identity == identity)
 
     def clear(self) -> None:
         names = ", ".join([*map(_storage_table, large_tables()), *DERIVED])

@@ -4,6 +4,9 @@ The operations in a queue share one transaction, and larger batches cost less pe
 one thread per queue works, while the next batch builds up. More threads join in if operations have waited a
 while or the queue is long. An operation that must run again returns to the queue, so that a connection is
 borrowed for only one transaction.
+
+A *job* is a queued operation. The *leader* is the one thread that waits to start the next transaction.
+`Undelivered` means that a job must first wait for tasks that an application has inserted to be enqueued.
 """
 
 from __future__ import annotations
@@ -83,7 +86,7 @@ class WriteQueue:
         except (Lost, LostRace, Unavailable):
             return False
         finally:
-            self._end_transaction([])
+            self._end_transaction(again=[])
 
     def close(self) -> None:
         """Finish the queued jobs, then stop the threads."""
@@ -160,9 +163,12 @@ class WriteQueue:
             others = list[Write]()
             while self._queue and len(batch) < first.batch_max and not batch[-1].job.is_large:
                 write = self._queue.popleft()
-                # One job that reads would cost every optimistic job a round trip.
+                # Jobs that run on cached rows need one round trip, so they are not mixed with others.
                 fits = write.is_optimistic == first.is_optimistic and write.batch_max == first.batch_max
-                (batch if fits else others).append(write)
+                if fits:
+                    batch.append(write)
+                else:
+                    others.append(write)
             self._queue.extendleft(reversed(others))
             self._running += 1
             self._has_leader = False
@@ -210,7 +216,10 @@ class WriteQueue:
         with self._changed:
             for _ in range(len(self._queue)):
                 write = self._queue.popleft()
-                (self._queue if write.retries_after(error) else failed).append(write)
+                if write.retries_after(error):
+                    self._queue.append(write)
+                else:
+                    failed.append(write)
             self._has_leader = False
             self._wake()
         self._finish(failed)

@@ -69,10 +69,12 @@ class Writer(Batching):
         self.pending = Pending()
         self._name = ""  # identifies this connection in commit markers
         self._number = 0  # the number of the last commit marker
-        self._generation = -1
+        self._generation = -1  # of the cached rows; the database's increases when they must be discarded
         self._marked = 0  # the number of the last marker that was committed
         self._pause = 0  # counts down; no transaction is optimistic until it is negative
-        self._opening = Opening(0, 0, 0, 0)  # read at the start of the open transaction
+        self._opening = Opening(
+            now=0, last=0, generation=0, unseen=0
+        )  # read at the start of the open transaction
         self._transaction = PostgresTransaction(self, self.pending)
 
     def run(self, jobs: list[Job], *, in_caller: bool = False) -> bool:
@@ -151,12 +153,12 @@ class Writer(Batching):
                 raise Lost from None
             return False
         if tx.opening and tx.opening.rows:  # unless the response was lost
-            database.clock.instant(tx.opening.only().value, 0)
+            database.clock.instant(tx.opening.only().value, seen=0)
         return True
 
     def _run_with_locks(self, jobs: list[Job]) -> None:
         self._pause -= 1
-        self.doubts -= Counter(self.doubts.keys())
+        self.doubts -= Counter(self.doubts.keys())  # count each down by one, and drop those that reach zero
         self._execute(jobs)
         if self._has_written() and not self.database.disk.expects_confirmation(self._opening):
             if self._rollback():
@@ -248,6 +250,7 @@ class Writer(Batching):
         """
         tx = self._transaction
         if self.wrote and not self.seen:  # an earlier operation's writes have discarded what was prefetched
+            # For a group of jobs, `run_grouped` passes one argument: the list of their arguments.
             calls = [args] if args is job.args else args[0]
             if reads := list(self.database.hints.reads_of(self, job.verb, calls)):
                 self.cache_fetched(self.fetch(reads))
@@ -300,7 +303,7 @@ class Writer(Batching):
         self._end(wrote)
         self._marked = self._number if wrote else self._marked
         watch = self.database.watch
-        if watch and self.database.is_pooled and any(each.has_rows for each in self.notices):
+        if watch and self.database.is_pooled and any(notice.has_rows for notice in self.notices):
             self.pending.after.append(partial(watch, EVERYTHING))  # a pooler drops the notice
         self.pending.committed()
         if self.invalidates_caches:  # the next transaction must read the new generation
@@ -445,9 +448,9 @@ def was_committed(database: Database, writer: str, number: int) -> bool:
                 connection = pipeline.connection
                 connection.warnings.clear()
                 with database.disk.bounded(connection):
-                    found = pipeline.run(find_mark, mark).only().value
+                    marker = pipeline.run(find_mark, mark).only().value
                 if not connection.warnings:
-                    return bool(found >= 0)
+                    return bool(marker >= 0)  # the placeholder is negative
         except (TesseraError, psycopg.Error) as error:
             log.info("could not check the outcome of a commit yet: %s", type(error).__name__)
         if database.closing.is_set() or database.runtime.elapsed_us() > until:
@@ -499,6 +502,7 @@ class OptimisticTransaction(RemoteTransaction):
         self._locks = self._hints.locks_of_requests(jobs)
         try:
             if len(jobs) == 1 and (in_parts := self._hints.in_parts.get(name_of(first.verb))):
+                # A job's last argument is its request.
                 first.outcome = in_parts(partial(self._run_part, first), first.args[-1])
             else:
                 run_grouped(jobs, lambda _, verb, args: verb(self, runtime, *args))

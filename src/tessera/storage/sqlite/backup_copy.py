@@ -71,12 +71,12 @@ def copy(source: str, target: str, on_progress: ProgressCallback) -> None:
 
     The copy is a single file, with no -wal or -shm file. The caller must sync the copy to disk.
     """
-    with connect_read_only(source) as ours, force_closing(apsw.Connection(target)) as copied:
+    with connect_read_only(source) as original, force_closing(apsw.Connection(target)) as copied:
         copied.execute("pragma synchronous = off")
-        with block_checkpoints(held(source)), ours:  # one read transaction for all steps
-            if not _is_store(ours):
+        with block_checkpoints(held(source)), original:  # one read transaction for all steps
+            if not _is_store(original):
                 raise Unavailable(_FOREIGN, definite=True)
-            with copied.backup("main", ours, "main") as backup:
+            with copied.backup("main", original, "main") as backup:
                 while not backup.done:
                     backup.step(BACKUP_PAGES_PER_STEP)
                     on_progress("copy", backup.page_count - backup.remaining, backup.page_count)
@@ -178,7 +178,7 @@ def _lock(connection: apsw.Connection, path: str) -> bool:
     try:
         connection.execute("pragma locking_mode = exclusive")
         connection.execute("begin exclusive")
-        ours = _is_store(connection) or not connection.execute("pragma schema_version").get
+        is_store_or_empty = _is_store(connection) or not connection.execute("pragma schema_version").get
         connection.execute("commit")
     except apsw.BusyError as error:
         raise Unavailable(_IN_USE.format(lock_holders.describe_others(path)), definite=True) from error
@@ -186,7 +186,7 @@ def _lock(connection: apsw.Connection, path: str) -> bool:
         if lock_holders.held_by_others(path):
             raise Unavailable(_IN_USE.format(lock_holders.describe_others(path)), definite=True) from error
         return False
-    if not ours:
+    if not is_store_or_empty:
         raise Unavailable(_FOREIGN, definite=True)
     return True
 
@@ -200,8 +200,8 @@ def is_store_file(path: str) -> bool:
 
 def _is_store(connection: apsw.Connection) -> bool:
     """Return True if the file is a Tessera store. An empty file is not."""
-    found = connection.execute("pragma application_id").get
-    return bool(connection.execute("pragma schema_version").get) and found == APPLICATION_ID
+    application_id = connection.execute("pragma application_id").get
+    return bool(connection.execute("pragma schema_version").get) and application_id == APPLICATION_ID
 
 
 def _previous_state(connection: apsw.Connection) -> PreviousState:

@@ -141,7 +141,7 @@ class Prepared:
         self.execute = cursor.execute
         self.executemany = cursor.executemany
         self.row: Callable[..., Any] = statement.row or tuple
-        self.forgets: list[Remembered] = []
+        self.forgets: list[Remembered] = []  # the cached queries that this write invalidates
 
     def one(self, params: dict[str, object]) -> Any:
         row = self.execute(self.text, self.bind(params)).fetchone()
@@ -203,24 +203,24 @@ class Remembered(Prepared):
 
     def one(self, params: dict[str, object]) -> Any:
         key = self.bind(params)
-        found = self.rows.get(key)
-        if found is None:
-            found = super().one(params)
+        row = self.rows.get(key)
+        if row is None:
+            row = super().one(params)
             if len(self.rows) >= CACHED_ROWS_MAX:
                 self.rows.clear()
-            if found is not None:
-                self.rows[key] = found
-        return found
+            if row is not None:
+                self.rows[key] = row
+        return row
 
     def all(self, params: dict[str, object]) -> list[Any]:
         key = self.bind(params)
-        found: list[Any] | None = self.rows.get(key)
-        if found is None:
-            found = super().all(params)
+        rows: list[Any] | None = self.rows.get(key)
+        if rows is None:
+            rows = super().all(params)
             if len(self.rows) >= CACHED_ROWS_MAX:
                 self.rows.clear()
-            self.rows[key] = found
-        return found
+            self.rows[key] = rows
+        return rows
 
 
 class PreparedStatements(dict[str, Prepared]):

@@ -234,12 +234,13 @@ class LastingLocks:
         os.close(self._store)
 
     def _check_single_name(self) -> None:
+        """Raise `OpenElsewhere` if another process has locked the byte of a different -shm file."""
         while True:
-            own = name_lock_offset(self.path)
-            others = (NAMES.start, own - NAMES.start), (own + 1, NAMES.stop - own - 1)
+            offset = name_lock_offset(self.path)
+            others = (NAMES.start, offset - NAMES.start), (offset + 1, NAMES.stop - offset - 1)
             if all(not size or _is_free(self._store, (start, size)) for start, size in others):
                 return
-            if name_lock_offset(self.path) == own:  # otherwise another process just created the -shm file
+            if name_lock_offset(self.path) == offset:  # otherwise another process just created the -shm file
                 raise OpenElsewhere
 
 
@@ -365,8 +366,8 @@ def _lock(file: int, kind: int, span: tuple[int, int]) -> bool:
 
 def _is_free(file: int, span: tuple[int, int]) -> bool:
     """Return True if no other process has a lock on these bytes."""
-    found = _fcntl(_GET, file, _flock(fcntl.F_WRLCK, span))
-    return found is None or _FLOCK.unpack(found)[3 if _IS_MACOS else 0] == fcntl.F_UNLCK
+    conflict = _fcntl(_GET, file, _flock(fcntl.F_WRLCK, span))
+    return conflict is None or _FLOCK.unpack(conflict)[3 if _IS_MACOS else 0] == fcntl.F_UNLCK
 
 
 def _fcntl(command: int, file: int, flock: bytes) -> bytes | None:

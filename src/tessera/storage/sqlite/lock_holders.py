@@ -48,20 +48,20 @@ def holders(path: str) -> Holders:
     writing = set()
     names = set()  # one lock byte per name under which the store is open
     for line in lines:
-        found = _LINE.match(line.strip())
-        if not found:
+        match = _LINE.match(line.strip())
+        if not match:
             continue
-        kind = found[1]
-        pid = int(found[2])
-        inode = int(found[3])
-        first = int(found[4])
+        kind = match[1]
+        pid = int(match[2])
+        inode = int(match[3])
+        first = int(match[4])
         if pid < 0:  # open file description locks have no process id
             if inode == inodes[path] and first in NAMES:
                 names.add(first)
         elif inode == inodes[path]:
             present.add(pid)
         elif inode == inodes[f"{path}-shm"]:
-            last = first if found[5] == "EOF" else int(found[5])
+            last = first if match[5] == "EOF" else int(match[5])
             held = range(first, last + 1)
             present.add(pid)
             if _WRITER_BYTE in held and kind == "WRITE":
@@ -69,10 +69,10 @@ def holders(path: str) -> Holders:
             if any(byte in held for byte in _READER_BYTES):
                 reading.add(pid)
     return Holders(
-        True,
-        frozenset(present),
-        frozenset(reading),
-        frozenset(writing),
+        known=True,
+        present=frozenset(present),
+        reading=frozenset(reading),
+        writing=frozenset(writing),
         unnamed=bool(names) and not present,
         other_name=bool(names - {name_lock_offset(path)}),
     )
@@ -80,8 +80,8 @@ def holders(path: str) -> Holders:
 
 def held_by_others(path: str) -> bool:
     """Return True if another process is known to have the file locked."""
-    found = holders(path)
-    return found.unnamed or bool(found.present - {os.getpid()})
+    users = holders(path)
+    return users.unnamed or bool(users.present - {os.getpid()})
 
 
 def describe_others(path: str) -> str:

@@ -16,6 +16,8 @@ few claims, so that new requests are read in between.
 Heartbeats have high priority. On a fast disk, the first heartbeat in a turn is run and synced as soon as it
 arrives. Any others wait for the next turn, so that a burst of heartbeats still shares a commit.
 
+A *job* is a queued operation, or *verb*. Its `number` is the commit that must be on disk before it responds.
+
 Why: docs/decisions/sqlite.md#one-writer-with-group-commit
 """
 
@@ -238,15 +240,15 @@ class LoopEngine:
     def _queue_of(self, job: Job) -> deque[Job]:
         return self._low_priority if job.low_priority else self._queue
 
-    def _run_queued(self, number: int) -> None:
-        """Run up to `number` queued operations, but no more than fit in one transaction.
+    def _run_queued(self, count: int) -> None:
+        """Run up to `count` queued operations, but no more than fit in one transaction.
 
         Low-priority operations can always use a quarter of the batch, so that they do not starve.
         """
-        number = min(number, BATCH_OPERATIONS_MAX)
-        low_priority = min(len(self._low_priority), max(number - len(self._queue), number // 4))
-        jobs = [self._queue.popleft() for _ in range(min(number - low_priority, len(self._queue)))]
-        jobs += [self._low_priority.popleft() for _ in range(low_priority)]
+        count = min(count, BATCH_OPERATIONS_MAX)
+        low_priority_count = min(len(self._low_priority), max(count - len(self._queue), count // 4))
+        jobs = [self._queue.popleft() for _ in range(min(count - low_priority_count, len(self._queue)))]
+        jobs += [self._low_priority.popleft() for _ in range(low_priority_count)]
         if not jobs:
             return
         try:

@@ -6,6 +6,8 @@ runs on the loop without yielding, so no application code can run in the middle 
 To avoid blocking the loop, a thread handles disk syncs, checkpoints and waits for the write lock. A loop
 that has nothing else to do syncs by itself (`run_now`).
 
+A *job* is a queued operation, whose outcome is `AGAIN` until it has run. A *turn* runs the queued jobs.
+
 Why: docs/decisions/sqlite.md#workers-share-the-librarys-writer
 """
 
@@ -138,7 +140,7 @@ class SqliteLoopWrites:
 
         def sync_each() -> None:
             for jobs in iter(unsynced.get, None):
-                self._finish_in_thread(jobs, [])
+                self._finish_in_thread(jobs, left=[])
 
         unsynced: SimpleQueue[list[Job] | None] = SimpleQueue()
         threading.Thread(target=sync_each, name="tessera-worker-sync", daemon=True).start()

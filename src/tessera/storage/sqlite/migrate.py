@@ -92,13 +92,13 @@ def schema(known: list[Migration], file: Path = SCHEMA) -> str:
 
 def files_in(directory: Path) -> list[Migration]:
     """Read the migration files in a directory."""
-    found = []
+    files = []
     for path in sorted(directory.glob("*.sql")):
-        named = _FILE.match(path.name)
-        if named is None:
+        match = _FILE.match(path.name)
+        if match is None:
             raise ValueError(f"{path.name} is not a valid migration name, such as 0001_add_topics.sql")
-        found.append((int(named[1]), named[2], path.read_text(encoding="utf-8")))
-    return found
+        files.append((int(match[1]), match[2], path.read_text(encoding="utf-8")))
+    return files
 
 
 def in_order(found: list[Migration], first: int = 1) -> list[Migration]:

@@ -76,21 +76,21 @@ def _inspect(path: str, timeout_ms: int | None) -> dict[str, object]:
 
     If `timeout_ms` is given, also report whether the store is locked.
     """
-    found: dict[str, object] = {}
+    facts: dict[str, object] = {}
     try:
         with connect_read_only(path) as connection:
-            objects = connection.execute("pragma schema_version").get
-            found["is_store"] = connection.execute("pragma application_id").get == APPLICATION_ID
-            if objects and found["is_store"]:
-                found["schema"] = connection.execute(catalogue.stores()["schema_of_store"].text).get
+            schema_version = connection.execute("pragma schema_version").get
+            facts["is_store"] = connection.execute("pragma application_id").get == APPLICATION_ID
+            if schema_version and facts["is_store"]:
+                facts["schema"] = connection.execute(catalogue.stores()["schema_of_store"].text).get
                 lines = [row[0] for row in connection.execute(f"pragma quick_check({_DAMAGE_MAX})")]
-                found["damage"] = [line for line in lines if line != "ok"]
-        if found["is_store"] and timeout_ms is not None:
-            found["locked"] = _locked(path, timeout_ms)
+                facts["damage"] = [line for line in lines if line != "ok"]
+        if facts["is_store"] and timeout_ms is not None:
+            facts["locked"] = _locked(path, timeout_ms)
     except apsw.Error as error:
-        found["refusal"] = translate_error(error).detail
-        found["is_unreadable"] = isinstance(error, apsw.NotADBError | apsw.CorruptError)
-    return found
+        facts["refusal"] = translate_error(error).detail
+        facts["is_unreadable"] = isinstance(error, apsw.NotADBError | apsw.CorruptError)
+    return facts
 
 
 def _locked(path: str, timeout_ms: int) -> bool:

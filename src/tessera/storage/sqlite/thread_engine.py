@@ -8,6 +8,9 @@ because its job is done.
 Threads from one batch tend to submit their next jobs at about the same time. A new leader therefore waits
 briefly for them, instead of committing alone and forcing a second sync.
 
+A *job* is a queued operation. Its outcome is `AGAIN` until it has run, and its `number` is then the commit
+that must be on disk before the outcome is returned.
+
 Why: docs/decisions/sqlite.md#one-writer-with-group-commit
 """
 
@@ -123,12 +126,12 @@ class DirectEngine:
 
         If `wait` is True, this waits for the write lock, and retries a failed batch one job at a time.
         """
-        alone = Waiter(None)
+        exclusive = Waiter(None)
         try:
-            if self._group_commit.join(alone, -1 if wait else 0):
+            if self._group_commit.join(exclusive, seconds=-1 if wait else 0):
                 self._run_all(jobs, wait=wait)
         finally:
-            self._group_commit.leave(alone)
+            self._group_commit.leave(exclusive)
 
     def is_durable(self, jobs: list[Job]) -> bool:
         """Return True if the commits that contain the operations in `jobs` are on disk."""
@@ -152,15 +155,15 @@ class DirectEngine:
         with self._reopening:
             if self._closed_reason is TO_REOPEN:
                 self._closed_reason = "the store is closed"
-        alone = Waiter(None)
+        exclusive = Waiter(None)
         try:
-            self._group_commit.join(alone)
+            self._group_commit.join(exclusive)
             if self._closed_reason is None:
                 self._closed_reason = "the store is closed"
                 self._readers.close()
                 self._writer.close()
         finally:
-            self._group_commit.leave(alone)
+            self._group_commit.leave(exclusive)
 
     def before_fork(self) -> None:
         """Wait for running SQLite calls to finish, and block new ones until the fork is done.
@@ -222,20 +225,20 @@ class DirectEngine:
                 raise Unavailable(_LOST, definite=True)
             self._checked_us = now_us
 
-    def _lead(self, own: Waiter, job: Job) -> None:
+    def _lead(self, leader: Waiter, job: Job) -> None:
         """Run this job and all waiting jobs, then wake their threads once the commit is on disk."""
         timeout = self._writer.wal.meter.sync_us / SECOND_US  # waiting is worth up to one extra sync
         try:
-            others = self._group_commit.take(own, timeout)
+            others = self._group_commit.take(leader, timeout)
             jobs = [job, *(waiter.job for waiter in others if waiter.job is not None)] if others else [job]
             try:
                 self._run_all(jobs)
             finally:
-                self._group_commit.leave(own)
+                self._group_commit.leave(leader)
             if others:
                 self._writer.wal.wait_for_sync(max(0 if job.provisional else job.number for job in jobs))
         finally:
-            _wake(own.others)
+            _wake(leader.others)
 
     def _run_all(self, jobs: list[Job], *, wait: bool = True) -> None:
         try:

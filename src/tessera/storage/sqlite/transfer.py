@@ -99,10 +99,10 @@ class SqliteTarget(_Endpoint):
 
     def begin(self, identity: str) -> bool:
         migrate(self.connection, self._runtime)
-        found = self._meta_text(MARK)
-        if found != identity:
+        marked_identity = self._meta_text(MARK)
+        if marked_identity != identity:
             self._restart(identity)
-        return bool(found == identity)
+        return bool(marked_identity == identity)
 
     def clear(self) -> None:
         self._restart(self._meta_text(MARK))
@@ -132,10 +132,10 @@ class SqliteTarget(_Endpoint):
 
     def exchange(self, table: Table, keys: Iterable[Row], rows: Iterable[Row]) -> None:
         """Delete the rows with `keys`, then insert `rows`, replacing any that conflict."""
-        named = " and ".join(f"{column} = ?" for column in table.key)
+        key_condition = " and ".join(f"{column} = ?" for column in table.key)
         placeholders = ", ".join("?" * len(table.columns))
         with self.connection:
-            self.connection.executemany(f"delete from {table.name} where {named}", keys)
+            self.connection.executemany(f"delete from {table.name} where {key_condition}", keys)
             self.connection.executemany(f"insert or replace into {table.name} values ({placeholders})", rows)
 
     def write(self, statement: str, param_sets: Iterable[dict[str, object]]) -> None:

@@ -254,7 +254,7 @@ class Checkpointer:
                 raise apsw.BusyError("cannot restart the write-ahead log: another process is writing")
             self._restarted, _ = self._connection.wal_checkpoint(mode=mode)
         except apsw.BusyError:
-            self._rounds_to_skip = self._backoff = min(2 * self._backoff or 1, _BACKOFF_ROUNDS_MAX)
+            self._rounds_to_skip = self._backoff = min(max(1, 2 * self._backoff), _BACKOFF_ROUNDS_MAX)
         else:
             self._backoff = 0
         finally:

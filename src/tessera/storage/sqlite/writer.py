@@ -5,6 +5,9 @@ before the commit. An operation raises errors only before its first write, so a 
 to undo and needs no savepoint.
 
 A commit does not sync the disk. The caller must wait for a sync (see `wal.py`) before it returns a result.
+
+A *job* is a queued operation. *Overdue* work is expired leases and due retries. The writer caches each
+queue's next deadline (its *alarm*), so that operations need not query for such work before then.
 """
 
 from __future__ import annotations
@@ -378,7 +381,9 @@ class Clock:
             elapsed = self._elapsed_us()
             now = self._now_us()
             least = self._last + elapsed - self._last_elapsed
-            self._last = now = least if now < least else now
+            if now < least:
+                now = least
+            self._last = now
             self._last_elapsed = elapsed
             return now
 

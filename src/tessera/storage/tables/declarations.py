@@ -1,5 +1,8 @@
 """What happens to each table in erasure, retention, an export, an import and a retry.
 
+*Erasure* deletes data on request, and *retention* deletes it after a period. A *retry* is the new task that
+replaces a failed one, and a task with all its retries is a *lineage*. A *serial* is a task's row number.
+
 `make generate` writes `statements.sql` from these declarations. An import writes the tables in this order, so
 each must come after those that its statements refer to.
 

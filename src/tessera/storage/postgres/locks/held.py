@@ -2,7 +2,8 @@
 
 A transaction waits for a lock only if it is later in the order than all that the transaction holds, so waits
 cannot form a cycle. It takes any other lock only if that is free. Otherwise it rolls back, and starts again
-by waiting for all its locks in order.
+by waiting for all its locks in order. `hints.Kind` defines that order. A task is locked by its *serial*,
+which is its row number.
 
 Why: docs/decisions/postgres.md#locks-have-one-order
 """
