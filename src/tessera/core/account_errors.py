@@ -1,5 +1,6 @@
 """Recognize an agent program's errors that are no fault of its task: limits, outages, logins and balances.
 
+An *agent program* is a tool such as Claude Code or Codex, and its *provider* is the service behind the model.
 `_KNOWN` has every code and wording, and `tests/system/agents/test_account_errors.py` checks it against the
 real programs. Pass in only what a program reports as its own error, because an agent may quote anything.
 """
@@ -219,8 +220,9 @@ def diagnose(message: str, signal: Signal = NO_SIGNAL) -> AccountError | None:
     limit and an empty balance.
     """
     message = _PREFIX.sub("", strip_escapes(message).strip())[:MESSAGE_CHARS_MAX]
-    worded = next((each for each in _KNOWN if re.match("|".join(each.wordings), message, re.I)), None)
-    known = worded if worded and worded.remedy else _with_code(signal.code) or worded
+    by_wording = next((entry for entry in _KNOWN if re.match("|".join(entry.wordings), message, re.I)), None)
+    needs_person = by_wording and by_wording.remedy
+    known = by_wording if needs_person else (_with_code(signal.code) or by_wording)
     if known is None:
         return None
     is_for_model = signal.is_for_model or signal.code == _ONE_MODEL_CODE or bool(_ONE_MODEL.match(message))
@@ -237,7 +239,7 @@ def diagnose_output(stdout: str, stderr: str, prompt: str = "") -> AccountError 
     else:
         endings = [text.strip().rpartition("\n")[2] for text in (stdout, stderr)]
     echoes = {line.strip() for line in prompt.splitlines()}
-    return next(filter(None, (diagnose(each) for each in endings if each.strip() not in echoes)), None)
+    return next(filter(None, (diagnose(ending) for ending in endings if ending.strip() not in echoes)), None)
 
 
 def code_of(reported: object) -> str:
@@ -261,12 +263,12 @@ def is_outage(message: str) -> bool:
 
 
 def _with_code(code: str) -> _Known | None:
-    return next((each for each in _KNOWN if code and re.fullmatch("|".join(each.codes), code, re.I)), None)
+    return next((entry for entry in _KNOWN if code and re.fullmatch("|".join(entry.codes), code, re.I)), None)
 
 
 def _names_reset_time(message: str) -> bool:
     """Return True if a message says when a limit resets."""
-    return any(each.search(message) for each in (_UNIX_TIME, _DELAY, _CLOCK_TIME))
+    return any(pattern.search(message) for pattern in (_UNIX_TIME, _DELAY, _CLOCK_TIME))
 
 
 def reset_of(message: str, now_us: int, local_zone: tzinfo | None = None) -> int | None:
@@ -286,16 +288,16 @@ def reset_of(message: str, now_us: int, local_zone: tzinfo | None = None) -> int
 
 
 def _reset_from_unix_time(message: str) -> datetime | None:
-    found = _UNIX_TIME.search(message)
-    return datetime.fromtimestamp(int(found[1]), UTC) if found else None
+    match = _UNIX_TIME.search(message)
+    return datetime.fromtimestamp(int(match[1]), UTC) if match else None
 
 
 def _reset_from_delay(message: str, now: datetime) -> datetime | None:
-    found = _DELAY.search(message)
-    if found is None:
+    match = _DELAY.search(message)
+    if match is None:
         return None
     seconds = sum(
-        float(number) * _UNIT_SECONDS[unit.lower()] for number, unit in _DELAY_PART.findall(found[1])
+        float(number) * _UNIT_SECONDS[unit.lower()] for number, unit in _DELAY_PART.findall(match[1])
     )
     return (
         now + max(_SHORTEST_LIMIT, timedelta(seconds=seconds))
@@ -305,21 +307,21 @@ def _reset_from_delay(message: str, now: datetime) -> datetime | None:
 
 
 def _reset_from_clock_time(message: str, now: datetime) -> datetime | None:
-    found = _CLOCK_TIME.search(message)
-    if found is None or not (found["half"] or found["minute"]):
+    match = _CLOCK_TIME.search(message)
+    if match is None or not (match["half"] or match["minute"]):
         return None
-    local = now.astimezone(_zone(found["zone"]) or now.tzinfo)
-    hour = int(found["hour"])
-    if found["half"]:
-        hour = hour % 12 + (12 if found["half"].lower() == "pm" else 0)
+    local = now.astimezone(_zone(match["zone"]) or now.tzinfo)
+    hour = int(match["hour"])
+    if match["half"]:
+        hour = hour % 12 + (12 if match["half"].lower() == "pm" else 0)
     try:
-        reset = local.replace(hour=hour, minute=int(found["minute"] or 0), second=0, microsecond=0)
-        if found["month"]:
-            month = _MONTHS.index(found["month"].lower()) + 1
+        reset = local.replace(hour=hour, minute=int(match["minute"] or 0), second=0, microsecond=0)
+        if match["month"]:
+            month = _MONTHS.index(match["month"].lower()) + 1
             reset = reset.replace(
-                year=int(found["year"] or local.year), month=month, day=int(found["day"]), fold=0
+                year=int(match["year"] or local.year), month=month, day=int(match["day"]), fold=0
             )
-            return reset if found["year"] or reset > local else reset.replace(year=local.year + 1)
+            return reset if match["year"] or reset > local else reset.replace(year=local.year + 1)
     except ValueError:
         return None
     return reset if reset > local - _JUST_PASSED else reset + timedelta(days=1)

@@ -1,6 +1,6 @@
 """Measure time limits without the time for which this process was paused.
 
-The monotonic clock stands during system sleep, but advances while a process is stopped (SIGSTOP, Ctrl-Z, a
+The monotonic clock stops during system sleep, but advances while a process is stopped (SIGSTOP, Ctrl-Z, a
 frozen container). A limit on that clock could expire although the work had no chance to run.
 """
 

@@ -5,7 +5,7 @@ JavaScript, keys are sorted by UTF-16 code unit, and integers that JavaScript wo
 documents take the fast path of one decode and one encode. A document is traversed in Python only if a scan of
 its bytes shows that a rule may apply, or to find the path of an invalid value.
 
-See docs/decisions/json.md#canonical-json.
+A *receipt* proves that a task's result was submitted. See docs/decisions/json.md#canonical-json.
 """
 
 from __future__ import annotations
@@ -48,6 +48,7 @@ _decode_as_python = msgspec.json.Decoder().decode
 
 # Canonicalization never removes these bytes, except along with a duplicate key.
 _STRUCTURAL_BYTES = b',:[]{}"'
+# This table turns each digit into "0", so that a substring search finds numbers as long as 2^53.
 _DIGITS_AS_ZERO = bytes(0x30 if 0x30 <= byte <= 0x39 else 0x20 for byte in range(256))
 _SIXTEEN_DIGITS = b"0" * 16
 _UNPRINTABLE = 10**4300  # Python does not convert integers with more digits to text
@@ -82,7 +83,7 @@ def canonical(raw: Raw | bytes, where: str, bytes_max: int) -> str:
     try:
         return _canonical(raw, where, bytes_max)
     except RecursionError:
-        return call_on_fresh_stack(_canonical, raw, where, bytes_max, True)
+        return call_on_fresh_stack(_canonical, raw, where, bytes_max, True)  # is_new_stack
 
 
 def call_on_fresh_stack(work: Callable[..., Result], *args: Any) -> Result:
@@ -139,7 +140,7 @@ def strict_json(value: object, where: str = "") -> bytes:
     try:
         return _strict_json(value, where)
     except RecursionError:
-        return call_on_fresh_stack(_strict_json, value, where, True)
+        return call_on_fresh_stack(_strict_json, value, where, True)  # is_new_stack
 
 
 def _strict_json(value: object, where: str, is_new_stack: bool = False) -> bytes:

@@ -4,7 +4,7 @@ Two errors count as the same if `cause_of` returns the same id for them. It pick
 wrong (`_key_lines`), replaces their variable parts (`signature`), and hashes the result.
 
 An error may be one message, a Python traceback, the output of a test run or a whole log, and any worker that
-holds a lease can submit arbitrary text. So keep the regular expressions linear in the length of the text:
+runs a task can submit arbitrary text. So keep the regular expressions linear in the length of the text:
 each starts matching only at the start of a token, and never rescans one.
 """
 
@@ -209,10 +209,10 @@ def _failed_tests(lines: list[str]) -> list[str]:
     exceptions to the terminal's width.
     """
     results = [
-        found
+        match
         for line in lines
-        if line.startswith(("FAILED ", "ERROR ")) and (found := PYTEST_RESULT.match(line))
-        if "::" in found[2] or found[2].endswith(".py")
+        if line.startswith(("FAILED ", "ERROR ")) and (match := PYTEST_RESULT.match(line))
+        if "::" in match[2] or match[2].endswith(".py")
     ]
     exceptions = _exceptions_by_section(lines)
     if not results:  # the summary was turned off or cut off
@@ -220,11 +220,11 @@ def _failed_tests(lines: list[str]) -> list[str]:
             f"FAILED {name} - {exception}" for name, raised in exceptions.items() for exception in raised
         )
     failed = []
-    for word, test_id, message in (found.groups() for found in results):
+    for word, test_id, message in (match.groups() for match in results):
         path, _, name = test_id.partition("::")
         function, bracket, parameters = name.partition("[")
-        own = exceptions.get(f"{function.replace('::', '.')}{bracket}{parameters}" or path)
-        reason = own.popleft() if own else message
+        test_exceptions = exceptions.get(f"{function.replace('::', '.')}{bracket}{parameters}" or path)
+        reason = test_exceptions.popleft() if test_exceptions else message
         failed.append(f"{word} {test_id} - {reason}" if reason else f"{word} {test_id}")
     return sorted(failed)
 
@@ -324,7 +324,7 @@ def signature(line: str) -> str:
 
 def codes(line: str) -> list[str]:
     """Return the HTTP statuses, exit codes and diagnostic codes in a line."""
-    statuses = [code for found in _STATUS.findall(line) for code in found if code in _STATUSES]
+    statuses = [code for groups in _STATUS.findall(line) for code in groups if code in _STATUSES]
     return statuses + _CODE.findall(line) + _DIAGNOSTIC.findall(line)
 
 
@@ -339,7 +339,7 @@ def _without_ids(text: str) -> str:
     """Replace each id or hash in `text` with 0, so that it is later masked like any other number."""
     # A short hash such as `4829171` can look like a number. Masking both alike keeps errors that differ only
     # in a hash in the same group.
-    return _IDS.sub(lambda found: "0" if not found["word"] or _is_random(found[0]) else found[0], text)
+    return _IDS.sub(lambda match: "0" if not match["word"] or _is_random(match[0]) else match[0], text)
 
 
 def _is_random(word: str) -> bool:

@@ -1,4 +1,9 @@
-"""The size limits and timeouts that several modules share. A constant with one user is defined there."""
+"""The size limits and timeouts that several modules share. A constant with one user is defined there.
+
+A name ends with its unit and bound, as in `_BYTES_MAX`. `_US` means microseconds. A *brief* is a task's
+input, a *lease* is a worker's temporary hold on a task, and a *model job* is the record of one LLM call.
+*Overdue* work is expired leases and due retries. docs/reference/glossary.md has the other terms.
+"""
 
 from typing import Final
 
@@ -82,8 +87,8 @@ SILENCE_SECONDS_MAX: Final = 3  # how long a database connection may be silent b
 CLOSING_DISK_SECONDS_MAX: Final = 2  # how long closing a store waits for a standby
 STATEMENT_SECONDS_MAX: Final = 30  # timeout for one SQL statement of a write operation
 IDLE_WRITE_SECONDS_MAX: Final = 4  # timeout for an idle write transaction; less than LOCK_SECONDS_MAX
-OPTIMISTIC_PAUSE_TRANSACTIONS: Final = 32  # that read first, after the server has rejected an optimistic one
-LARGE_BATCH_MIN: Final = 8  # a batch of this many results runs beside another, instead of in its transaction
+OPTIMISTIC_PAUSE_TRANSACTIONS: Final = 32  # transactions that avoid cached rows after those proved stale
+LARGE_BATCH_MIN: Final = 8  # on PostgreSQL, a submit of this many results may start during another's write
 POOL_CONNECTIONS: Final = 4  # the default `pool_size` of a PostgreSQL store, including the listener
 D1_JSON_BYTES_MAX: Final = 1_500_000  # rows written by one statement; D1 limits a value to 2 MB
 D1_CHANGE_POLL_SECONDS: Final = 2  # how often the service polls D1 for writes by other processes

@@ -81,7 +81,7 @@ class Listing(Answer, frozen=True):
 
     def __iter__(self) -> Iterator[Any]:
         """Iterate over the items of this page only. For further items, pass its `next` as `after`."""
-        return iter(next(value for value in structs.astuple(self) if isinstance(value, list)))
+        return iter(next(field for field in structs.astuple(self) if isinstance(field, list)))
 
 
 AnyModel = TypeVar("AnyModel", bound=Model)

@@ -71,10 +71,12 @@ def in_json(document: str) -> Iterator[str]:
 
 
 def _after(labels: re.Pattern[str], text: str, *, is_nested: bool = False) -> Iterator[Span]:
+    """Yield the span of each secret that follows a match of `labels`, which must capture its `name`."""
     position = 0
     while label := labels.search(text, position):
         name = label["name"].lstrip("-")
         position = label.end()
+        # `classify` returns None for a name that may or may not be a credential's.
         if classify(name) is False:
             continue
         if text.startswith(("[", "(", "{"), position):
@@ -128,6 +130,7 @@ def _strings_in_brackets(text: str, start: int, name: str) -> tuple[list[Span], 
     depth = 0
     for part in _PART.finditer(text, start):
         content = part[part.lastindex or 0]
+        # `lastindex` is set if the part is a string, and None if it is a bracket.
         if part.lastindex and text.startswith(":", part.end()):
             key = content
             continue

@@ -2,6 +2,10 @@
 
 The database stores each entry of `EFFECT_CLASSES` and `EVENT_TYPES` as a number: its position in the
 sequence. Add new entries at the end, and never reorder them.
+
+A *brief* is a task's input, and a *lease* is a worker's temporary hold on a task. A *step* is a recorded call
+in a pipeline. A *requeue* retries a failed (*dead*) task as a new one. docs/reference/glossary.md has the
+rest.
 """
 
 from typing import Final
@@ -10,7 +14,7 @@ VERSION: Final = "0.8.0"
 API_VERSION: Final = 2  # raise it when the client starts to need something that earlier services lack
 # The response header that lists the positions of tasks that already existed with a different brief.
 OTHER_BRIEFS: Final = "x-other-briefs"
-LEASE_KEEPERS: Final = frozenset({"heartbeat", "heartbeat_batch", "reclaim"})  # operations
+LEASE_KEEPERS: Final = frozenset({"heartbeat", "heartbeat_batch", "reclaim"})  # they keep a lease alive
 OMIT_BRIEF: Final = "omit-brief"  # in their `Prefer` header: the client already has the task's input
 
 # In Python, `$` also matches before a trailing newline. The lookahead prevents that and works in JavaScript.
@@ -27,13 +31,12 @@ LABEL_KEY_PATTERN: Final = r"^(?:[a-z0-9][a-z0-9_.-]{0,63}|tessera:(?:from|to|or
 LABEL_VALUE_PATTERN: Final = r"^[^\x00-\x1f\x7f,\uFDD0]{1,128}$(?!\n)"
 SHA256_PATTERN: Final = r"^[0-9a-f]{64}$(?!\n)"
 STREAM_ID_PATTERN: Final = r"^[A-Za-z0-9._-]{1,40}$(?!\n)"
-# Other strings lose U+0000 and U+FDD0 in a request. In a step's key, that could merge two different steps.
 SUSPECT_PREFIX: Final = "suspect:"  # starts the key of a failure whose output is the step to run again
-STOP_MARK: Final = (
-    "Tessera stopped the task: "  # starts the error of a task that has failed with `CodeChanged`
-)
+# Starts the error of a task that has failed with `CodeChanged`.
+STOP_MARK: Final = "Tessera stopped the task: "
 DECISION_PREFIX: Final = "decided:"  # starts the key of the row that holds a requeue's `on_change`
-DOUBT_PREFIX: Final = "doubt:"  # starts the key of an internal step whose output describes a doubt
+DOUBT_PREFIX: Final = "doubt:"  # starts the key of an internal step that warns of an inexact replay
+# Other strings lose U+0000 and U+FDD0 in a request. In a step's key, that could merge two different steps.
 STEP_KEY_PATTERN: Final = r"^[^\x00\uFDD0]{1,200}$(?!\n)"
 MEDIA_TYPE_PATTERN: Final = r"^[A-Za-z0-9][\x21\x23-\x2e\x30-\x39\x41-\x7e]{0,99}/[\x20-\x7e]{1,150}$(?!\n)"
 IDEMPOTENCY_KEY_PATTERN: Final = r"^[\x21-\x7e]{1,255}$(?!\n)"

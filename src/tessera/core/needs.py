@@ -1,7 +1,8 @@
 """Mark a task that starts only if the tasks that it *needs* have succeeded.
 
-The mark is a label. Its value has the number of dependencies, because an import can leave some out. It is
-followed by the digests of those dependencies that only have to end.
+An ordinary dependency only has to end, even in failure. The mark is a label with the value
+`succeeded:COUNT:DIGEST:DIGEST…`. COUNT is the number of all dependencies, because an import can leave some
+out. Each DIGEST identifies an ordinary dependency.
 """
 
 from __future__ import annotations
@@ -27,14 +28,14 @@ def mark(dependencies: int, others: Iterable[str] = ()) -> dict[str, str]:
 
 def count(labels: object) -> int:
     """Return the number of dependencies of a marked task, or else 0. `labels` may be None or unset."""
-    found = _VALUE.fullmatch(labels.get(LABEL, "")) if isinstance(labels, Mapping) else None
-    return int(found[1]) if found else 0
+    match = _VALUE.fullmatch(labels.get(LABEL, "")) if isinstance(labels, Mapping) else None
+    return int(match[1]) if match else 0
 
 
 def is_needed(labels: Mapping[str, str], task_ids: Iterable[str]) -> bool:
     """Return True if a marked task needs the dependency whose retries have these ids."""
-    others = labels[LABEL].split(":")[2:]
-    return not others or set(others).isdisjoint(map(_digest, task_ids))
+    ordinary_digests = labels[LABEL].split(":")[2:]  # after "succeeded" and the count
+    return not ordinary_digests or set(ordinary_digests).isdisjoint(map(_digest, task_ids))
 
 
 def without_mark(labels: Mapping[str, str]) -> dict[str, str]:

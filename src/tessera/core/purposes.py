@@ -1,5 +1,9 @@
 """What questions and notes mean to Tessera. Their text is only for people to read.
 
+A task can ask a question, and can have notes. A question's *purpose* says why it is asked, and its *subject*
+is a dict with the details. A *landing* merges an agent's work, and a task's *sender* is the agent that
+delegated it.
+
 Why: docs/decisions/questions.md
 """
 
@@ -9,21 +13,21 @@ from typing import Final, Literal
 
 import msgspec
 
-# The comments list the keys of each purpose's subject.
+# Each comment says when the question is asked, and lists the keys of its subject in brackets.
 Purpose = Literal[
     "general",  # an application's or agent's own question
-    "acceptance",  # task: it delivered nothing
-    "budget",  # scope, and the amounts
+    "acceptance",  # a coding task delivered nothing [task]
+    "budget",  # a budget is spent [scope, and the amounts]
     "closed_issues",  # many issues were closed together, so their tasks may be cancelled
-    "dependency",  # task: it has failed, and blocks the task that asks; answerer
-    "empty_dependency",  # task: it delivered nothing, and has no landing that could ask
+    "dependency",  # a failed task blocks the one that asks [task, answerer]
+    "empty_dependency",  # a dependency delivered nothing, and has no landing that could ask [task]
     "failures",  # a worker has stopped, because its tasks keep failing
-    "landing",  # target, and each reason why the merge needs approval
-    "permission",  # action, what, in, files, with, incomplete
-    "problem",  # kind; seconds, if an agent is idle
-    "pull_request",  # an agent cannot make it ready to merge
-    "review",  # tasks (separated by spaces), commit, diff
-    "session",  # a live agent waits for a person; `INTERRUPTED_AT`
+    "landing",  # a merge needs approval [target, and each reason]
+    "permission",  # an agent wants to do something [action, what, in, files, with, incomplete]
+    "problem",  # something blocks the task [kind, and seconds if an agent is idle]
+    "pull_request",  # an agent cannot make a pull request ready to merge
+    "review",  # work awaits a review [tasks (separated by spaces), commit, diff]
+    "session",  # a live agent waits for a person [`INTERRUPTED_AT`]
     "take_over",  # a person works on the task's branch
 ]
 Subject = dict[str, str]

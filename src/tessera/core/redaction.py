@@ -2,7 +2,8 @@
 
 A secret is recognised by its format, by the name before it, or because its value is known. Never redact what
 a program reads back: arguments, results and recorded steps. A worker redacts errors before it submits
-them. Other clients may not, so whatever displays a stored error must `redact` it too.
+them. Other clients may not, so whatever displays a stored error must `redact` it too. A *brief* is a task's
+input, whose credentials count as known values.
 """
 
 from __future__ import annotations
@@ -72,6 +73,7 @@ _HINTS: Final = _LABEL_SIGNS.union(*_FORMATS.values(), *_CONTEXTS.values())
 _ERROR_MEMBER: Final = r'("error": ?")((?:[^"\\\n]++|\\u\w{4}|\\[^u])*+)'  # it may be cut off
 # Most text has neither a hint nor a long word, and so needs no other pattern.
 _find_hint: Final = re.compile(rf"{secret_names.STEMS}|://|sig|-[upa]".encode()).search
+# This table turns each character of a word into the byte 1, so that a substring search finds long words.
 _WORD_BYTES: Final = bytes(chr(byte).isalnum() or chr(byte) in "_-+/=." for byte in range(128)).ljust(256)
 _LONG_WORD: Final = bytes([True]) * 20
 
@@ -120,10 +122,10 @@ class Redactor:
 
     def spans(self, text: str) -> list[Span]:
         """Return the positions of the secrets in a text, in order and without overlaps."""
-        found = [*_recognised(text, self._by_context)] if is_suspect(text) else []
+        positions = [*_recognised(text, self._by_context)] if is_suspect(text) else []
         if self.may_quote_secret(text):
-            found += [span for secret in self._secrets for span in _as_credential(text, secret)]
-        return _merged(found)
+            positions += [span for secret in self._secrets for span in _as_credential(text, secret)]
+        return _merged(positions)
 
     def known_spans(self, text: str) -> list[Span]:
         """Return the positions of unmistakable formats and of known values, even plain words in prose."""
@@ -161,8 +163,8 @@ def _redact_escaped(string: str, redactor: Redactor) -> str:
 def for_process() -> Redactor:
     """Return the redactor for text that this process produces. It knows the secrets in the environment."""
     undecoded = getattr(os.environ, "_data", os.environ)  # decoding it would take longer than redacting
-    known = _Environment.latest
-    if known is None or known[0] != undecoded:
+    cached = _Environment.latest
+    if cached is None or cached[0] != undecoded:
         snapshot = undecoded.copy()
         variables = {os.fsdecode(name): os.fsdecode(value) for name, value in snapshot.items()}
         candidates = {
@@ -171,8 +173,8 @@ def for_process() -> Redactor:
             if "://" in value or not secret_names.is_ordinary(name)
         }
         redactor = Redactor(secret_names.secrets_in_variables(candidates), by_context=True)
-        known = _Environment.latest = snapshot, redactor
-    return known[1]
+        cached = _Environment.latest = snapshot, redactor
+    return cached[1]
 
 
 class _Environment:

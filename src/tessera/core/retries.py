@@ -1,4 +1,4 @@
-"""Decide whether and when to try again after a failure that is likely to pass."""
+"""Decide whether and when to try again after a temporary failure, such as a provider's outage."""
 
 from __future__ import annotations
 

@@ -91,11 +91,13 @@ def _id_generator() -> Callable[[str], str]:
         if now_ms > last_ms:
             last_ms = now_ms
             count = 0
-        elif (count := count + 1) > 0xFFF:
-            last_ms = last_ms + 1
-            count = 0
-        head = last_ms << 16 | 0x7000 | count
-        tail = 1 << 63 | generator.getrandbits(62)
+        else:
+            count += 1
+            if count > 0xFFF:  # the counter is full, so borrow from the next millisecond
+                last_ms += 1
+                count = 0
+        head = last_ms << 16 | 0x7000 | count  # 7 is the UUID's version
+        tail = 1 << 63 | generator.getrandbits(62)  # the top bits 10 are its variant
         return prefix + (head << 64 | tail).to_bytes(16).hex()
 
     return new_id
@@ -115,6 +117,6 @@ def _crash_at(setting: str) -> Callable[[str], None]:
         if point == name:
             left -= 1
             if left == 0:
-                os._exit(137)
+                os._exit(137)  # the status that a shell reports after SIGKILL
 
     return reach

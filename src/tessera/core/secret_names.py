@@ -1,7 +1,8 @@
 """Recognise credentials by the name of the field, variable or option that holds them.
 
 `holds_secret` decides what is hidden from displayed text, and may be improved freely. `UNRECORDED` and
-`is_secret_variable` decide what programs do, so changing them would break recorded histories.
+`is_secret_variable` decide what is recorded about a pipeline's steps. A pipeline resumes after a crash by
+*replaying* that record, its *history*, so changing them would break stored histories.
 """
 
 from __future__ import annotations
@@ -109,7 +110,7 @@ _OTHER_VARIABLE: Final = (
 def is_secret_variable(name: str) -> bool:
     """Return True if steps are matched by an environment variable's name instead of its value.
 
-    The team also keeps such a value from landing.
+    The team also refuses to merge work that contains such a value.
     """
     words = _words(name)
     return re.search(_SECRET_VARIABLE, words) is not None and not re.fullmatch(_OTHER_VARIABLE, words)
@@ -118,9 +119,11 @@ def is_secret_variable(name: str) -> bool:
 def secrets_in_variables(env: Mapping[str, str]) -> Iterator[str]:
     """Yield the values of the variables whose names suggest a secret, and the passwords in URLs."""
     for name, value in env.items():
-        found = [value] if is_secret_variable(name) and not is_existing_path(value) else []
-        found += [form for password in _URL_PASSWORD.findall(value) for form in (password, unquote(password))]
-        yield from (secret for secret in found if not _PLACEHOLDER.fullmatch(secret))
+        candidates = [value] if is_secret_variable(name) and not is_existing_path(value) else []
+        candidates += [
+            form for password in _URL_PASSWORD.findall(value) for form in (password, unquote(password))
+        ]
+        yield from (secret for secret in candidates if not _PLACEHOLDER.fullmatch(secret))
 
 
 def with_url_password(text: str, password: str) -> str:

@@ -14,7 +14,7 @@ class SizedCache(Generic[T]):
     """A thread-safe LRU cache."""
 
     def __init__(self, bytes_max: int) -> None:
-        self._entries: OrderedDict[object, tuple[T | None, int]] = OrderedDict()
+        self._entries: OrderedDict[object, tuple[T | None, int]] = OrderedDict()  # (value, size in bytes)
         self._bytes_free = self._bytes_max = bytes_max
         self._lock = threading.Lock()
 

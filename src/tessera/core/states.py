@@ -4,6 +4,9 @@
 against `TASK`. Attempting a transition that is not in the table is a bug in the caller.
 `docs/reference/states.md` is generated from the tables.
 
+A *leased* task is running, and a *dead* one has failed for good. To *requeue* is to retry as a new task, and
+to *park* is to wait for a person. `JOB_*` are the states of a recorded LLM call.
+
 Three transitions are easy to overlook:
 
 - `ready` -> `dead`: A claim finds that the task's stored input (its brief) no longer matches its hash.

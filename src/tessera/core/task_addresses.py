@@ -1,5 +1,8 @@
 """Who sent a task, whom it is for, and what the agent that works on it is called.
 
+An agent can *delegate* a task to another, and is then its sender. A *joined* agent is a session in one of the
+user's terminals, whereas the team's *workers* start agents of their own.
+
 The sender and the recipient are stored as labels, so retries and exports keep them. The labels' keys contain
 a colon, which a user's own keys cannot.
 """
@@ -29,7 +32,7 @@ _WARNING: Final = re.compile(
 )
 PART_CANCELLED: Final = "It was part of {}, which was cancelled"  # the reason, given the origin's task id
 STARTED_WORKER: Final = re.compile(r"([^@]+)@(.*:/.*)")  # such as claude-1@laptop:/src/app
-ID_CHARS: Final = 4  # of the end of a task's id, which its later rounds share
+ID_CHARS: Final = 4  # of the end of a task's id, which the tasks that rework its change share
 _DELEGATED: Final = re.compile(rf"(again\d+:)?{DELEGATED_PREFIX}")
 _UNNAMED_BLOCK: Final = re.compile(r"^(claude|codex|opencode)-\d+$")
 
@@ -128,5 +131,5 @@ def agent_name(worker: str | None, task_id: str, queue: str | None = None) -> st
     started = STARTED_WORKER.fullmatch(worker or "")
     if not (started and (queue == TEAM_QUEUE or _DELEGATED.match(task_id))):
         return worker or ""
-    block = _UNNAMED_BLOCK.sub(r"\1", started[1])
-    return f"{block}#{task_id[-ID_CHARS:]}"
+    base_name = _UNNAMED_BLOCK.sub(r"\1", started[1])
+    return f"{base_name}#{task_id[-ID_CHARS:]}"

@@ -1,7 +1,8 @@
 """Tasks that are added in words. A command reads the words on stdin, and what it prints is the result.
 
 A label marks such a task, because a JSON task may have the same input and its worker still expects JSON.
-Like any label, it survives retries and exports. Children do not inherit it: their inputs are JSON.
+Like any label, it survives retries and exports. Children do not inherit it: their inputs are JSON. The task's
+input, its *brief*, is `{"do": WORDS}`.
 """
 
 from __future__ import annotations
@@ -63,14 +64,15 @@ def own_words(brief: Any) -> tuple[str, str]:
     """
     if not isinstance(brief, dict):
         return "", "\n".join(_values(brief))
-    own = {name: value for name, value in brief.items() if name not in _BOOKKEEPING}
-    title = next((own.pop(name) for name in _TITLES if isinstance(own.get(name), str)), "")
-    words = _unquoted(own.pop(WORDS)) if isinstance(own.get(WORDS), str) else ""
+    remaining = {name: value for name, value in brief.items() if name not in _BOOKKEEPING}
+    title_field = next((name for name in _TITLES if isinstance(remaining.get(name), str)), None)
+    title = remaining.pop(title_field) if title_field else ""
+    words = _unquoted(remaining.pop(WORDS)) if isinstance(remaining.get(WORDS), str) else ""
     if PLAN_ITEM in brief:
         words = re.split(_PLAN_CONTEXT, words, maxsplit=1)[0]
     if not title:
         title, _, words = words.strip().partition("\n")
-    return " ".join(title.split()), "\n".join([words, *_values(own)]).strip()
+    return " ".join(title.split()), "\n".join([words, *_values(remaining)]).strip()
 
 
 def _unquoted(words: str) -> str:

@@ -87,16 +87,20 @@ def milliseconds_since_1970(text: str, now_ms: int, *, any_integer: bool = False
 
 def _unix_time(text: str, now_ms: int, *, any_integer: bool) -> int:
     number = int(text) if text.isdigit() else float(text)
-    found = number if number >= _MILLISECONDS_FROM else number * 1_000
-    if _COMPACT_TIME.fullmatch(text) and abs(found - now_ms) > _YEAR_MS:
+    milliseconds = number if number >= _MILLISECONDS_FROM else number * 1_000
+    if _COMPACT_TIME.fullmatch(text) and abs(milliseconds - now_ms) > _YEAR_MS:
         time = ":".join((text[8:10], text[10:12] or "00", text[12:])).rstrip(":")
         raise ValueError(
             "the number could be a Unix time or a date: for a date, "
             f"write '{text[:4]}-{text[4:6]}-{text[6:8]} {time}'"
         )
-    if found == 0 or _MILLISECONDS_FROM <= found < _YEAR_10000_MS or (any_integer and text.isdigit()):
-        return int(found)
-    if 0 < found < _MILLISECONDS_FROM:
+    if (
+        milliseconds == 0
+        or _MILLISECONDS_FROM <= milliseconds < _YEAR_10000_MS
+        or (any_integer and text.isdigit())
+    ):
+        return int(milliseconds)
+    if 0 < milliseconds < _MILLISECONDS_FROM:
         raise ValueError(
             "the number could be a Unix time or a duration: "
             f"add a unit ({text}s means {text} seconds ago), or write a date (2026-12-24)"

@@ -25,9 +25,9 @@ def current() -> str | None:
     # The function is missing while another thread is still importing the module.
     get_current_span = getattr(sys.modules.get("opentelemetry.trace"), "get_current_span", None)
     if get_current_span is not None:
-        found = of_span(get_current_span())
-        if found is not None:
-            return found
+        traceparent = of_span(get_current_span())
+        if traceparent is not None:
+            return traceparent
     return _inherited.get()
 
 
@@ -45,12 +45,12 @@ def well_formed(traceparent: str | None) -> str | None:
     A bad trace header must not fail the request. A header in a newer format is converted to version 00, and
     its extra fields are dropped.
     """
-    found = _TRACEPARENT.match(traceparent or "")
-    if found is None or found["version"] == "ff" or (found["version"] == "00" and found["more"]):
+    match = _TRACEPARENT.match(traceparent or "")
+    if match is None or match["version"] == "ff" or (match["version"] == "00" and match["more"]):
         return None
-    if not found["trace"].strip("0") or not found["parent"].strip("0"):
+    if not match["trace"].strip("0") or not match["parent"].strip("0"):
         return None
-    return f"00-{found['trace']}-{found['parent']}-{found['flags']}"
+    return f"00-{match['trace']}-{match['parent']}-{match['flags']}"
 
 
 @contextmanager

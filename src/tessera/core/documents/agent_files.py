@@ -196,5 +196,5 @@ def _parts(text: str, at: int) -> list[_Part]:
 
 def _skip_space(text: str, at: int) -> int:
     """Return the offset of the first non-whitespace character at or after `at`."""
-    found = _SPACE.match(text, at)
-    return at if found is None else found.end()
+    match = _SPACE.match(text, at)
+    return at if match is None else match.end()

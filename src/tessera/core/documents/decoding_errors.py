@@ -136,14 +136,14 @@ def nearest(name: str, names: list[str]) -> str | None:
     from rapidfuzz import process  # imported lazily: only needed after an error
     from rapidfuzz.distance import JaroWinkler
 
-    found = process.extractOne(
+    best = process.extractOne(
         name,
         sorted(names),
         scorer=JaroWinkler.similarity,
         score_cutoff=_SIMILARITY_MIN,
         processor=lambda text: text.lower().replace("_", "").replace("-", ""),
     )
-    return found and found[0]
+    return best and best[0]
 
 
 def _field_list(model: type[Struct], path: str, elsewhere: Collection[str]) -> str:
@@ -153,7 +153,9 @@ def _field_list(model: type[Struct], path: str, elsewhere: Collection[str]) -> s
     ]
     required = ", ".join(sorted(field.encode_name for field in fields if field.required))
     optional = ", ".join(sorted(field.encode_name for field in fields if not field.required))
-    parts = [f"required: {required}"] * bool(required) + [f"optional: {optional}"] * bool(optional)
+    parts = [
+        f"{label}: {listed}" for label, listed in (("required", required), ("optional", optional)) if listed
+    ]
     return f"({'; '.join(parts) or 'no fields are accepted'})"
 
 

@@ -142,7 +142,7 @@ def _scalar(value: object) -> Any:
     if isinstance(value, str):
         return str.__str__(value)
     if isinstance(value, int | float):
-        return _plain(int(value) if isinstance(value, int) else float(value), True)
+        return _plain(int(value) if isinstance(value, int) else float(value), aliases=True)
     try:
         return msgspec.json.decode(msgspec.json.encode(value))
     except (TypeError, ValueError, msgspec.MsgspecError):

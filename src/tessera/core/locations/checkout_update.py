@@ -1,4 +1,7 @@
-"""The journal of a landing that is replacing files in the user's checkout, which every interface reads.
+"""The journal that records an update of the user's checkout, so that an interrupted one can be undone.
+
+Merging an agent's work (*landing* it) replaces files in the checkout. The journal exists while that is under
+way, and commands read it to warn of an incomplete update. `state` is Tessera's directory inside `.git`.
 
 Why: docs/decisions/coding-agents.md#git-may-be-killed-too
 """

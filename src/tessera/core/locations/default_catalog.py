@@ -1,4 +1,4 @@
-"""The catalog that commands and joined agents use unless the user names another."""
+"""The default *catalog*: the directory with all agents' mailboxes, unless the user names another."""
 
 from __future__ import annotations
 

@@ -122,12 +122,12 @@ def _read_layout(root: Path) -> Layout | None:
     common_dir = git_dir
     if (git_dir / "commondir").is_file():
         common_dir = _resolved(git_dir / _read_text(git_dir / "commondir"))
-    if not all(map(_is_own, (root, marker, git_dir, common_dir))):
+    if not all(map(_is_owned_by_user, (root, marker, git_dir, common_dir))):
         return None
     return Layout(root, git_dir, common_dir)
 
 
-def _is_own(path: Path) -> bool:
+def _is_owned_by_user(path: Path) -> bool:
     """Return True if the current user owns `path`. Like git, also accept the user who ran `sudo`."""
     if not hasattr(os, "geteuid"):  # Windows
         return False
@@ -175,4 +175,5 @@ def _resolved(path: Path) -> Path:
 
 
 def _holds_worktrees(directory: Path) -> bool:
+    """Return True if this is one checkout's directory of agents' worktrees, in either location."""
     return directory.parts[-3:-1] == ("tessera", REPOSITORIES) or directory.parent.name == VISIBLE_HOME

@@ -113,10 +113,10 @@ def store_of_current_repository() -> str | None:
     if repository is None or is_agents_worktree:
         return None
     location = recorded(repository)
-    of_team = repository.root / DEFAULT_STORE
-    has_team = os.path.lexists(of_team) and os.path.exists(repository.root / _TEAM_FILE)
+    team_store = repository.root / DEFAULT_STORE
+    has_team = os.path.lexists(team_store) and os.path.exists(repository.root / _TEAM_FILE)
     if has_team and (location or is_tried(here)):
-        return os.path.realpath(of_team)
+        return os.path.realpath(team_store)
     return location
 
 
@@ -132,11 +132,11 @@ def find_team_store(path: str) -> str:
     here = directory = os.getcwd()
     while not os.path.exists(path) and directory != os.path.dirname(directory):
         if all(os.path.exists(os.path.join(directory, name)) for name in (_TEAM_FILE, ".git")):
-            usual = os.path.join(directory, path)
-            real = os.path.join(directory, ".git", STATE, path)
-            if not os.path.lexists(usual) and os.path.exists(real):
-                return os.path.normpath(real)
-            return path if directory == here else os.path.normpath(usual)
+            in_root = os.path.join(directory, path)
+            in_git_dir = os.path.join(directory, ".git", STATE, path)
+            if not os.path.lexists(in_root) and os.path.exists(in_git_dir):
+                return os.path.normpath(in_git_dir)
+            return path if directory == here else os.path.normpath(in_root)
         directory = os.path.dirname(directory)
     return path
 

@@ -14,5 +14,7 @@ EXIT_POLL_SECONDS: Final = 0.5
 
 def is_server_exiting() -> bool:
     """Return True if uvicorn is waiting for responses to end."""
-    servers = (getattr(signal.getsignal(each), "__self__", None) for each in (signal.SIGTERM, signal.SIGINT))
+    servers = (
+        getattr(signal.getsignal(number), "__self__", None) for number in (signal.SIGTERM, signal.SIGINT)
+    )
     return any(getattr(server, "should_exit", False) is True for server in servers)

@@ -122,7 +122,8 @@ class ChildProcess:
         """Send a signal to the whole process group, or only to its leader. Do nothing after `reap`."""
         with self._reaping, suppress(ProcessLookupError, PermissionError):
             if not self._is_reaped:
-                (os.killpg if group else os.kill)(self.pid, number)
+                send = os.killpg if group else os.kill
+                send(self.pid, number)
 
     def reap(self) -> int:
         """Kill every process left in the group, and return the exit code. Safe to call more than once.

@@ -68,6 +68,7 @@ def system_id() -> bytes:
 
 
 def _stored(path: Path) -> str:
+    """Return the host name in the file `path`, writing the current one there if it has none."""
     with suppress(FileNotFoundError):
         if name := path.read_text(encoding="utf-8").strip():
             return name

@@ -80,9 +80,9 @@ def reveal_controls(text: str) -> str:
 
 def escape_controls(text: str) -> str:
     """Replace control and text-direction characters with visible escapes. Keep tabs and line breaks."""
-    return _CONTROLS.sub(lambda found: found[0].encode("unicode_escape").decode(), text.replace("\r\n", "\n"))
+    return _CONTROLS.sub(lambda match: match[0].encode("unicode_escape").decode(), text.replace("\r\n", "\n"))
 
 
 def escape_in_json(line: str) -> str:
     """Escape the control and text-direction characters that JSON allows, without changing its value."""
-    return _CONTROLS.sub(lambda found: f"\\u{ord(found[0]):04x}", line)
+    return _CONTROLS.sub(lambda match: f"\\u{ord(match[0]):04x}", line)
