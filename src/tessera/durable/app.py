@@ -433,14 +433,14 @@ class App(BaseApp):
                 worker = await asyncio.to_thread(self._worker_with_notices, queues, parallel, grace_seconds)
                 break
             await asyncio.sleep(outages.RETRY_SECONDS)
-        serving = asyncio.create_task(worker.serve(once=once, drain=drain))
+        worker_task = asyncio.create_task(worker.serve(once=once, drain=drain))
         self._serving[threading.get_ident()] = worker._settings
         try:
-            await asyncio.wait([serving])  # unlike `await serving`, this does not pass on a cancellation
+            await asyncio.wait([worker_task])  # unlike `await serving`, this does not pass on a cancellation
         finally:
             self._serving.pop(threading.get_ident(), None)
             worker.stop()
-            await serving
+            await worker_task
 
     @contextmanager
     def background(
@@ -480,6 +480,7 @@ class App(BaseApp):
             raise thread.error
 
     def _declare(self, function: Any, given: TaskOptions, caller: FrameType) -> Task[..., Any]:
+        """Check a decorated function, and register it as a task. `caller` is the frame that declares it."""
         if isinstance(function, Task):
             raise TypeError(
                 f"{function.name} is already a task; use .options(...) to change its options, or "
@@ -489,6 +490,7 @@ class App(BaseApp):
             raise TypeError(f"@app.task takes a task's name as a keyword; write @app.task(name={function!r})")
         if not callable(function) or isinstance(function, type):
             raise TypeError(f"@app.task decorates a function, not {function!r}")
+        # If the task is declared inside a function, its annotations may use that function's local names.
         namespace = {} if caller.f_locals is caller.f_globals else dict(caller.f_locals)
         task = Declaration(function, given, self._queue, namespace, records_inputs=self._records_inputs)
         uses = given.get("uses", ())
@@ -518,6 +520,7 @@ class App(BaseApp):
     def _worker_when_available(
         self, queues: str | Iterable[str] | None, parallel: int, grace_seconds: float
     ) -> Worker:
+        """Create a worker, and keep trying while the store is down."""
         return outages.when_available(
             self._connection.runtime, lambda: self._worker_with_notices(queues, parallel, grace_seconds)
         )
@@ -525,8 +528,12 @@ class App(BaseApp):
     def _worker_with_notices(
         self, queues: str | Iterable[str] | None, parallel: int, grace_seconds: float
     ) -> Worker:
+        """Return a worker whose log also explains why tasks are not running, such as an open question."""
         monitoring.start()
-        served = self._served(queues)
+        served_queues = self._served(queues)
         return self.worker(
-            served, parallel=parallel, grace_seconds=grace_seconds, listener=NoticeLog(self._notices, served)
+            served_queues,
+            parallel=parallel,
+            grace_seconds=grace_seconds,
+            listener=NoticeLog(self._notices, served_queues),
         )

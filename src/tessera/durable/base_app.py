@@ -1,4 +1,8 @@
-"""`BaseApp`: what tasks and handles need from their app to enqueue work and wait for it."""
+"""`BaseApp`: what tasks and handles need from their app to enqueue work and wait for it.
+
+`App` in `app.py` adds the methods that declare tasks and start workers. `BackgroundWorker` is the thread
+behind `app.background()`.
+"""
 
 from __future__ import annotations
 
@@ -80,16 +84,18 @@ class BaseApp:
             with tessera.testing.temporary_store() as store, app.using(store), app.background():
                 assert count.enqueue("one two").result() == 2
         """
-        before = self._connection
-        other = Connection(before.given, key or before.key) if store is None else Connection(store, key)
-        notices, self._notices = self._notices, Notices(other, self._declarations)
-        self._connection = other
+        previous = self._connection
+        replacement = (
+            Connection(previous.given, key or previous.key) if store is None else Connection(store, key)
+        )
+        previous_notices, self._notices = self._notices, Notices(replacement, self._declarations)
+        self._connection = replacement
         try:
-            yield other.store
+            yield replacement.store
         finally:
-            self._connection = before
-            self._notices = notices
-            other.close()
+            self._connection = previous
+            self._notices = previous_notices
+            replacement.close()
 
     def close(self) -> None:
         """Close the store, unless it was passed in already open. It is opened again if it is needed."""
@@ -107,11 +113,13 @@ class BaseApp:
         )
 
     def _signature(self, task: Declaration) -> Signature:
+        """Return the object that publishes the version of a task's parameters in the current store."""
         if task not in self._signatures or self._signatures[task].store is not self.store:
             self._signatures[task] = Signature(task, self.store, self._connection.runtime)
         return self._signatures[task]
 
     def _check_background_workers(self) -> None:
+        """Raise the error that has ended a worker of `app.background()`, if any."""
         for thread in self._background:
             if thread.error is not None:
                 raise thread.error
@@ -140,10 +148,10 @@ class BaseApp:
 
     def _address(self) -> str:
         """Return the app's `MODULE:NAME`, as `tessera work` takes it."""
-        names = getattr(sys.modules.get(self._module), "__dict__", {})
-        variable = next((name for name, value in names.items() if value is self), "app")
-        file = names.get("__file__")
-        if file and not names.get("__package__") and Path(file).resolve().parent != Path.cwd():
+        module_globals = getattr(sys.modules.get(self._module), "__dict__", {})
+        variable = next((name for name, value in module_globals.items() if value is self), "app")
+        file = module_globals.get("__file__")
+        if file and not module_globals.get("__package__") and Path(file).resolve().parent != Path.cwd():
             return f"{os.path.relpath(file)}:{variable}"
         return f"{module_name(self._module) if file else 'MODULE'}:{variable}"
 

@@ -1,4 +1,9 @@
-"""`BaseTask`: validate the calls of a task function, and enqueue them."""
+"""`BaseTask`: validate the calls of a task function, and enqueue them.
+
+A call becomes a *spec*, the dict of fields for `Tessera.enqueue`. Its `brief` is the task's input: the
+arguments as a JSON object. `_send` passes specs to the store. With the `connection` option, `_insert` writes
+them in the application's own database transaction instead.
+"""
 
 from __future__ import annotations
 
@@ -352,16 +357,20 @@ class BaseTask(Generic[P, R]):
                 return self._send_one(spec).task_id
             return self._send([{"task_id": f"t_{idempotency_key()}", **spec}])[0].task_id
 
+        # `enqueue` ignores these arguments. They identify the step, and `context.py` reads the second.
         return partial(enqueue, spec["brief"], spec.get("task_id"), spec.get("unique_key"))
 
     def _spec_of_call(
         self, args: tuple[Any, ...], kwargs: Mapping[str, Any], inherited: Mapping[str, str] | None = None
     ) -> dict[str, Any]:
-        names = (kwargs.keys() & _KEYWORD_OPTIONS) - self._declaration.parameters.signature.parameters.keys()
-        task = self.options(**{name: kwargs[name] for name in names}) if names else self
+        """Return a call's spec, after separating options such as `priority` from the function's arguments."""
+        option_names = (
+            kwargs.keys() & _KEYWORD_OPTIONS
+        ) - self._declaration.parameters.signature.parameters.keys()
+        task = self.options(**{name: kwargs[name] for name in option_names}) if option_names else self
         if inherited:
             task = task.options(labels=label_text.extended(inherited, task._fields.get("labels", {})))
-        return task._spec(args, {name: value for name, value in kwargs.items() if name not in names})
+        return task._spec(args, {name: value for name, value in kwargs.items() if name not in option_names})
 
     def _insert(self, specs: list[dict[str, Any]]) -> list[Handle[R]]:
         task_ids = self._transaction(specs).enqueue(self._connection)
@@ -378,6 +387,7 @@ class BaseTask(Generic[P, R]):
         return AppTransaction(self._app, self._declaration, specs, self._require_same)
 
     def _send_one(self, spec: dict[str, Any]) -> Handle[R]:
+        """Enqueue one task. If its `task_id` was already taken, check that it is the same call."""
         (handle,) = self._send([spec])
         if handle.task_id == spec.get("task_id"):
             with suppress(NotFound, Forbidden, ScopeDenied):

@@ -1,4 +1,9 @@
-"""Run a team's coding agents from a durable task. Each run, check and landing is a child task.
+"""Run a team's coding agents from a durable task.
+
+Each run of an agent, each check (the project's test command) and each *landing* (merging the work into the
+target branch) is a child task, which the team's workers execute. A child's input is its `brief`. For an
+agent, that has the prompt and a `Call`: the options that say which earlier work and conversation it
+continues.
 
 Why: docs/decisions/coding-agents.md#a-workflow-owns-the-tasks-of-its-calls
 """
@@ -34,10 +39,10 @@ Output = TypeVar("Output", covariant=True)
 CORRECTIONS_MAX: Final = 2  # of an invalid output
 TITLE_CHARS: Final = 72  # it becomes the subject of a commit
 SUMMARY_CHARS: Final = 8_000
-# By the run of a task and the work. A child can be awaited by only one call at a time.
-_LANDING: Final[WeakValueDictionary[tuple[int, str], asyncio.Lock]] = WeakValueDictionary()
+# Locks by the context's id and the work's task id, because only one call at a time can await a child.
+_LANDING_LOCKS: Final[WeakValueDictionary[tuple[int, str], asyncio.Lock]] = WeakValueDictionary()
 _READ_ONLY: Final = "Do not change any files. Put your findings in the message of your report."
-_TYPED: Final = (
+_TYPED_OUTPUT_REQUEST: Final = (
     "End the message of your report with the result, in a ```json block that matches this JSON Schema. If you"
     " have no `report` tool, put that block in your final message.\n"
 )
@@ -227,17 +232,19 @@ class Work(Generic[Output]):
         """
         if call_in(self.origin["brief"]).is_read_only:
             raise Failed(f"{self.origin['title']!r} was read-only, so it has nothing to land", retry=False)
-        async with _LANDING.setdefault((id(_context()), self.task_id), asyncio.Lock()):
+        async with _LANDING_LOCKS.setdefault((id(_context()), self.task_id), asyncio.Lock()):
             return await self._land(shortened(title or "", 2 * TITLE_CHARS))
 
     async def _land(self, title: str) -> str | None:
-        chosen = {"title": title} if title else {}  # an empty one would change the input of recorded calls
-        origin = self.origin | chosen
+        title_field = (
+            {"title": title} if title else {}
+        )  # an empty one would change the input of recorded calls
+        origin = self.origin | title_field
         task_id = self.task_id
         while True:
             landing_id = derived_id("land", task_id)
             result = await self._in_landing_queue(
-                LANDING_KIND, "Land", {"task": task_id, **chosen}, task_id=landing_id
+                LANDING_KIND, "Land", {"task": task_id, **title_field}, task_id=landing_id
             )
             match stored.outcome_in(result):
                 case stored.Landed(commit):
@@ -273,7 +280,7 @@ class Work(Generic[Output]):
 async def _run(queue: str, title: str, prompt: str, hint: Any, call: Call) -> Work[Any]:
     """Run an agent, and continue its conversation until its output has the type `hint`."""
     try:
-        request = "" if hint is str else _TYPED + json_text(values.schema_of(hint))
+        request = "" if hint is str else _TYPED_OUTPUT_REQUEST + json_text(values.schema_of(hint))
     except InvalidValue as error:
         raise Failed(f"an agent cannot return this `output` type: {error}", retry=False) from error
     cost_usd = 0.0
@@ -288,7 +295,8 @@ async def _run(queue: str, title: str, prompt: str, hint: Any, call: Call) -> Wo
         cost_usd = cost_usd + result["cost_usd"]
         branch = {name: result[name] for name in WORK_FIELDS if result["branch"] and name in result}
         origin = {"queue": queue, "title": title, "brief": brief, "work": branch}
-        if unpriced := unpriced + result.get("unpriced", 0):  # a new field would change recorded arguments
+        unpriced = unpriced + result.get("unpriced", 0)
+        if unpriced:  # only then, because a new field would change recorded arguments
             origin["unpriced"] = unpriced
         changes = result.get("diff", ""), result.get("files", []), result.get("commit")
         work = Work(answer, answer, *changes, cost_usd, result["task"], origin)

@@ -1,4 +1,12 @@
-"""The context that a task function uses to record steps and to wait."""
+"""The context that a task function uses to record steps and to wait.
+
+A *step* is a call whose result is saved in the task's history, as an `Entry`. A *wait* is a sleep, question,
+message or child task. After a crash or a wait, the function is *replayed*: it runs again from the top, and
+its calls return what was saved.
+
+The classes here check arguments and convert results. The `Dispatcher` in `_calls` matches each call with the
+history, and `_execution` is the state of the current run.
+"""
 
 from __future__ import annotations
 
@@ -218,7 +226,8 @@ class BaseContext:
         if step is None:
             rows = amounts.take_rows()
             # The key must not depend on the price list, which may change before the function runs again.
-            names = ["cost_usd"] * isinstance(usd, SupportsFloat) + ["input_tokens", "output_tokens", "model"]
+            names = ["cost_usd"] if isinstance(usd, SupportsFloat) else []
+            names += ["input_tokens", "output_tokens", "model"]
             for row in rows:
                 key = self._calls.keys.next("cost", *((name, row[name]) for name in names if name in row))
                 generation = execution.history.generation
@@ -269,7 +278,7 @@ class BaseContext:
         """
         if retries is not None and (type(retries) is not int or retries < 0):
             raise Failed(f"a step's retries must be an integer of at least 0, not {retries!r}", retry=False)
-        given: dict[str, Any] = {
+        values_by_name: dict[str, Any] = {
             "retries": retries,
             "timeout": None if timeout is None else _duration("a step's timeout", timeout),
             "backoff": None if backoff is None else _duration("a step's backoff", backoff),
@@ -280,7 +289,7 @@ class BaseContext:
             "stoppable": stoppable,
             "ignore_budget": ignore_budget,
         }
-        changes = {name: value for name, value in given.items() if value is not None}
+        changes = {name: value for name, value in values_by_name.items() if value is not None}
         return type(self)(self._calls, replace(self._options, **changes))
 
     def patched(self, name: str) -> bool:
@@ -346,6 +355,7 @@ class BaseContext:
             enqueue = task._enqueuer(args, kwargs, self.labels)
         except (InvalidValue, InvalidRequest, TypeError) as error:
             raise Failed(f"invalid arguments for {task.name}: {error}", retry=False) from error
+        # `enqueue.args[1]` is the `task_id` that the caller has chosen, or None.
         inputs = Inputs.of_data([task._arguments(args, kwargs), enqueue.args[1]])
         return StepCall(self._calls, f"enqueue {task.name}", enqueue, self._options, inputs)
 
@@ -356,6 +366,10 @@ class BaseContext:
             self._execution.interrupt(Failed(message, retry=False))
 
     def _placed(self, wait: AnyWait, legacy_identity: Callable[[], list[str]]) -> AnyWait:
+        """Give a wait its position and key among the function's calls, so that a replay can find it.
+
+        `legacy_identity` returns what identifies the wait in a history of the first format.
+        """
         # Waiting suspends the task, so the unfinished step would run again from its start.
         self._refuse_in_step(f"wait for {wait.name!r}: waiting is not allowed inside a step", "Wait")
         self._calls.place(wait, legacy_identity)
@@ -390,6 +404,7 @@ class BaseContext:
         return self._placed(Receive(mailbox, hint, seconds), lambda: ["receive", mailbox])
 
     def _message(self, wait: Receive, entry: Entry) -> Any:
+        """Return the message in `entry`, or raise if it did not arrive in time or has the wrong type."""
         event = entry.event
         if isinstance(event, entries.Expired):
             raise self._execution.raising(
@@ -412,12 +427,13 @@ class BaseContext:
         return value
 
     def _children(self, task: BaseTask[..., Any], calls: list[tuple[Any, Any]]) -> Children:
+        """Return the wait for one child task per `(args, kwargs)` in `calls`."""
         _check_task(task)
         try:
             specs = [task.child(args, kwargs) for args, kwargs in calls]
         except InvalidValue as error:
             raise Failed(f"invalid arguments for {task.name}: {error}", retry=False) from error
-        wait = Children(task.name, specs, Inputs.of_data([task._arguments(*each) for each in calls]))
+        wait = Children(task.name, specs, Inputs.of_data([task._arguments(*call) for call in calls]))
         wait.create_queue = task._create_queue
         return self._placed(wait, partial(self._calls.waits.family.name_as_legacy, wait))
 
@@ -437,6 +453,7 @@ class BaseContext:
         return results
 
     def _result(self, task: BaseTask[..., Any], child: dict[str, Any], entry: Entry) -> Any:
+        """Return a child's result, or its `TaskFailed` without raising it."""
         if "error" in child:
             return self._execution.raising(
                 TaskFailed(child["task_id"], child["state"], child["error"]), entry
@@ -619,7 +636,9 @@ class TaskContext(BaseContext):
             TaskFailed: The child is dead or was cancelled.
         """
         wait = self._children(task, [(args, kwargs)])
-        return self._tracked_wait(wait, lambda entry: self._results(task, wait, entry, False)[0])
+        return self._tracked_wait(
+            wait, lambda entry: self._results(task, wait, entry, return_exceptions=False)[0]
+        )
 
     def enqueue(
         self, task: BaseTask[P, T], /, *args: P.args, **kwargs: P.kwargs
@@ -788,7 +807,9 @@ class SyncTaskContext(BaseContext):
             TaskFailed: The child is dead or was cancelled.
         """
         wait = self._children(task, [(args, kwargs)])
-        return self._calls.result_blocking(wait, lambda entry: self._results(task, wait, entry, False)[0])
+        return self._calls.result_blocking(
+            wait, lambda entry: self._results(task, wait, entry, return_exceptions=False)[0]
+        )
 
     def enqueue(self, task: BaseTask[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Handle[T]:
         """Start another task without waiting for it. A replay, a crash or a retry does not start it again.

@@ -1,4 +1,8 @@
-"""What `@app.task` declares about a function: its options, its parameters and its return type."""
+"""What `@app.task` declares about a function: its options, its parameters and its return type.
+
+A task's input, its *brief*, is a JSON object of arguments by parameter name. `Parameters` converts between
+the two with *shapes*, the validators that `validation/` builds from type annotations.
+"""
 
 from __future__ import annotations
 
@@ -105,7 +109,7 @@ class Declaration:
 
     def _limit(self, given: TaskOptions) -> dict[str, Any] | None:
         limit = {"at_once": given.get("at_once"), "per_minute": given.get("per_minute")}
-        if limit["at_once"] is limit["per_minute"] is None:
+        if limit["at_once"] is None and limit["per_minute"] is None:
             return None
         options.check_request(models.DefineLimit, self._where, queue=self.queue, **limit)
         return limit
@@ -125,7 +129,7 @@ class Declaration:
         options.check_request(models.DefineSchedule, self._where, name=self.name, **times)
         self._check_times(times)
         parameters = self.parameters.signature.parameters.values()
-        if required := [each.name for each in parameters if each.default is each.empty]:
+        if required := [parameter.name for parameter in parameters if parameter.default is parameter.empty]:
             raise TypeError(
                 f"{self._where} is scheduled, so it gets no arguments; give {required[0]} a default"
             )
@@ -161,13 +165,17 @@ class Parameters:
         self._name = name
         self._namespace = namespace
         self._owner = underlying(function)
-        self._full = inspect.signature(function)
+        self._full_signature = inspect.signature(function)
         self.is_async = is_async(function)
         self._check_kind()
         self._context = self._find_context()
         self.takes_context = self._context is not None
-        others = [each for each in self._full.parameters.values() if each.name != self._context]
-        self.signature = self._full.replace(parameters=others)
+        others = [
+            parameter
+            for parameter in self._full_signature.parameters.values()
+            if parameter.name != self._context
+        ]
+        self.signature = self._full_signature.replace(parameters=others)
         with suppress(NameError):  # the class may be defined further down in its module
             self._shapes  # noqa: B018
 
@@ -185,13 +193,13 @@ class Parameters:
         """Validate a call's arguments, and return them as a JSON object by parameter name."""
         self.check()
         try:
-            given = self.signature.bind(*args, **kwargs).arguments
+            arguments = self.signature.bind(*args, **kwargs).arguments
         except TypeError as error:
             raise TypeError(f"task {self._name}: {error}") from None
         return {
-            field.name: _named(field.name, given[field.name], field.shape)
+            field.name: _encode_argument(field.name, arguments[field.name], field.shape)
             for field in self._shapes[0].fields
-            if field.name in given
+            if field.name in arguments
         }
 
     def arguments(self, brief: Any) -> dict[str, Any]:
@@ -215,7 +223,7 @@ class Parameters:
         """Return True if two JSON task inputs give equal arguments once defaults are filled in."""
         if values.fingerprint(first)[0] == values.fingerprint(second)[0]:
             return True
-        defaults = {name: each.default for name, each in self.signature.parameters.items()}
+        defaults = {name: parameter.default for name, parameter in self.signature.parameters.items()}
         try:
             digests = {values.fingerprint(defaults | self.arguments(brief))[0] for brief in (first, second)}
         except InvalidValue:
@@ -230,23 +238,28 @@ class Parameters:
 
     @cached_property
     def _positional_defaults(self) -> dict[str, Any]:
-        parameters = self._full.parameters.values()
-        return {each.name: each.default for each in parameters if each.kind is not Parameter.KEYWORD_ONLY}
+        parameters = self._full_signature.parameters.values()
+        return {
+            parameter.name: parameter.default
+            for parameter in parameters
+            if parameter.kind is not Parameter.KEYWORD_ONLY
+        }
 
     @cached_property
     def result_type(self) -> tuple[Any, Shape]:
         """The function's return annotation, and its `Shape`."""
         self.check()
-        return self._hint(self._full.return_annotation), self._shapes[1]
+        return self._hint(self._full_signature.return_annotation), self._shapes[1]
 
     @cached_property
     def _shapes(self) -> tuple[Record, Shape]:
+        """The shape of the task's input, and that of its result."""
         brief = Record(dict, unknown="forbid")
         brief.fields = [
-            Field(name, name, self._shape(name, each.annotation), each.default is Parameter.empty)
-            for name, each in self.signature.parameters.items()
+            Field(name, name, self._shape(name, parameter.annotation), parameter.default is Parameter.empty)
+            for name, parameter in self.signature.parameters.items()
         ]
-        return brief, self._shape("result", self._full.return_annotation, result_shape)
+        return brief, self._shape("result", self._full_signature.return_annotation, result_shape)
 
     def _hint(self, annotation: Any) -> Any:
         hint = Any if annotation is Parameter.empty else evaluate(annotation, self._owner, self._namespace)
@@ -266,13 +279,13 @@ class Parameters:
             raise TypeError(f"task {self._name} is a generator; return a list instead of yielding")
         # A plain wrapper around a coroutine function returns its coroutine.
         self.is_async = self.is_async or inspect.iscoroutinefunction(self._owner)
-        for index, each in enumerate(self._full.parameters.values()):
-            if each.kind in (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD):
+        for index, parameter in enumerate(self._full_signature.parameters.values()):
+            if parameter.kind in (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD):
                 raise TypeError(
-                    f"task {self._name} takes {each}, but tasks do not support *args or **kwargs; take a "
-                    "list or a dict as a single parameter instead"
+                    f"task {self._name} takes {parameter}, but tasks do not support *args or **kwargs; take "
+                    "a list or a dict as a single parameter instead"
                 )
-            if index == 0 and each.name in ("self", "cls"):
+            if index == 0 and parameter.name in ("self", "cls"):
                 raise TypeError(
                     f"task {self._name} is an unbound method; use a plain function, or create an "
                     "instance and call app.task(instance.method)"
@@ -280,12 +293,13 @@ class Parameters:
 
     def _find_context(self) -> str | None:
         """Return the name of the parameter that receives the context."""
-        found = []
-        for name, each in self._full.parameters.items():
-            annotation = each.annotation
+        context_names = []
+        for name, parameter in self._full_signature.parameters.items():
+            annotation = parameter.annotation
             with suppress(NameError):  # a context class may be imported only for type checkers
                 annotation = evaluate(annotation, self._owner, self._namespace)
             match = _CONTEXT_CLASS.search(str(annotation))
+            # `match[1]` is "Sync" for `SyncTaskContext`.
             if match and bool(match[1]) is self.is_async:
                 kind, expected = ("async", "") if self.is_async else ("synchronous", "Sync")
                 raise TypeError(
@@ -293,16 +307,16 @@ class Parameters:
                     f"annotate {name} as tessera.{expected}TaskContext"
                 )
             if match or (name == "context" and annotation in (Parameter.empty, Any)):
-                found.append(name)
-        if len(found) > 1:
+                context_names.append(name)
+        if len(context_names) > 1:
             raise TypeError(
                 f"task {self._name} has two context parameters; remove one, or annotate it with a type that "
                 "is not a task context"
             )
-        return next(iter(found), None)
+        return next(iter(context_names), None)
 
 
-def _named(name: str, value: object, shape: Shape) -> Any:
+def _encode_argument(name: str, value: object, shape: Shape) -> Any:
     try:
         return values.round_trip(value, shape)[0]
     except InvalidValue as error:

@@ -1,4 +1,9 @@
-"""Exceptions that are raised inside durable task functions."""
+"""Exceptions that are raised inside durable task functions.
+
+The first classes are public. Those that derive from `BaseException` are control flow: they exit the function
+so that it can be *replayed*, that is, run again from the top with its recorded results. `hide`, at the end,
+keeps the function's `except Exception` from catching a shutdown or a lost lease.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +49,7 @@ class CodeChanged(Failed):
         self.remedies = remedies
         self.advice = advice
         self.causes = causes
-        options = " ".join(_REMEDIES[each].format(task_id) for each in remedies or ["restart"])
+        options = " ".join(_REMEDIES[remedy].format(task_id) for remedy in remedies or ["restart"])
         super().__init__(
             f"{STOP_MARK}{difference}. {advice or _RESTORE.format(task_id)}. {options}", retry=False
         )
@@ -125,7 +130,7 @@ WORKER_EVENTS: Final = (Stopped, StaleLease, CodeChanged, *TRANSIENT_ERRORS)
 
 class _WithoutException(type):
     def mro(cls) -> list[type]:
-        return [each for each in super().mro() if each is not Exception]
+        return [base for base in super().mro() if base is not Exception]
 
 
 class Hidden(BaseException, metaclass=_WithoutException):

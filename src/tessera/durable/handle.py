@@ -1,4 +1,8 @@
-"""`Handle`: a typed reference to an enqueued task."""
+"""`Handle`: a typed reference to an enqueued task.
+
+Its methods wrap operations of the store, and `result` polls until the task has ended. Retrying a failed task
+(a *requeue*) creates a new task with another id, so `_view` follows the original id to the latest one.
+"""
 
 from __future__ import annotations
 
@@ -194,12 +198,13 @@ class Handle(Generic[R]):
             NotFound: The task does not exist.
         """
         if children:
-            asked = sorted(
-                (wait.question for wait in self.waits() if wait.question), key=lambda each: each.asked_at
+            questions = sorted(
+                (wait.question for wait in self.waits() if wait.question),
+                key=lambda question: question.asked_at,
             )
         else:
-            asked = list(all_items(self._app.store.questions, self._view().task_id, open=True))
-        return [each for each in asked if each.purpose == "general"]
+            questions = list(all_items(self._app.store.questions, self._view().task_id, open=True))
+        return [question for question in questions if question.purpose == "general"]
 
     def answer(self, question_id: str, value: Any, *, by: str | None = None, children: bool = False) -> None:
         """Answer one of the task's own questions. Repeating an answer has no effect.
@@ -216,9 +221,9 @@ class Handle(Generic[R]):
             InvalidRequest: The value has the wrong type.
         """
         refuse_in_task("answer a question inside a step: each replay would answer it again")
-        asked = self._app.store.question(question_id)
-        is_own = self._includes(asked.task_id) if children else asked.task_id == self._view().task_id
-        if not is_own or asked.purpose != "general":
+        question = self._app.store.question(question_id)
+        is_own = self._includes(question.task_id) if children else question.task_id == self._view().task_id
+        if not is_own or question.purpose != "general":
             raise NotFound("the question does not exist. For one about a budget, call allow_budget")
         self._app.store.answer(question_id, plain_json(value), worker=by)
 
@@ -248,8 +253,8 @@ class Handle(Generic[R]):
         """
         refuse_in_task("allow a budget inside a step: each replay would allow it again")
         awaited = {wait.question.question_id for wait in self.waits() if wait.question}
-        asked = self._app.store.question(question_id)
-        if asked.purpose != "budget" or not (asked.answered_at or question_id in awaited):
+        question = self._app.store.question(question_id)
+        if question.purpose != "budget" or not (question.answered_at or question_id in awaited):
             raise NotFound("the question does not exist")
         self._app.store.answer(question_id, "allow", worker=by)
 
@@ -480,15 +485,16 @@ class Handle(Generic[R]):
         app._check_background_workers()
         if view.wait_reason == "input":
             app._notices.parked(view.task_id, view.parks)
-        blocked = app._serving.get(threading.get_ident())
+        # The settings of a worker that `app.serve()` runs in this very thread, which this wait would block.
+        blocked_worker = app._serving.get(threading.get_ident())
         if waited >= UNCLAIMED_SECONDS:
-            if blocked is None or app._background or view.queue not in blocked.queues:
+            if blocked_worker is None or app._background or view.queue not in blocked_worker.queues:
                 app._warn_if_unserved(view, UNCLAIMED_SECONDS)
-            elif view.worker == blocked.name or app._is_unserved(view, UNCLAIMED_SECONDS):
+            elif view.worker == blocked_worker.name or app._is_unserved(view, UNCLAIMED_SECONDS):
                 raise RuntimeError(_BLOCKS_WORKER)  # no sooner, because another worker may run the task
         if timeout is not None and waited >= timeout:
             state = "waiting for an answer" if view.park_reason and view.state == "waiting" else view.state
-            advice = f"; {_BLOCKS_WORKER}" if blocked else ""
+            advice = f"; {_BLOCKS_WORKER}" if blocked_worker else ""
             raise TimeoutError(
                 f"task {view.task_id} is still {state_word(state)} after {timeout:g} s{advice}"
             )
@@ -503,6 +509,7 @@ class Handle(Generic[R]):
         return pause if timeout is None else min(pause, max(0, timeout - waited))
 
     def _result(self) -> R:
+        """Return the ended task's result. A step has its exact copy if the JSON output cannot express it."""
         store = self._app.store
         view = self._view()
         output = store.result(view.task_id)

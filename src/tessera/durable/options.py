@@ -1,4 +1,8 @@
-"""Define and validate the options of tasks, of their calls and of steps."""
+"""Define and validate the options of tasks, of their calls and of steps.
+
+A *resource* is a name, such as "provider:openai", on which the store can enforce a limit. The option `uses`
+lists the resources that a task or step counts against, and `alone` those that it locks.
+"""
 
 from __future__ import annotations
 
@@ -102,9 +106,11 @@ class TaskOptions(CommonOptions, total=False):
 def check_names(options: Mapping[str, Any], known: Sequence[str] | frozenset[str], where: str) -> None:
     """Raise `TypeError` for an unknown option, and suggest the closest one."""
     for name in options.keys() - set(known):
-        close = get_close_matches(name, sorted(known), n=2)
+        similar = get_close_matches(name, sorted(known), n=2)
         advice = (
-            f"did you mean {' or '.join(close)}?" if close else f"the options are {', '.join(sorted(known))}"
+            f"did you mean {' or '.join(similar)}?"
+            if similar
+            else f"the options are {', '.join(sorted(known))}"
         )
         raise TypeError(f"{where} has no option {name}; {_ADVICE.get(name, advice)}")
 
@@ -199,5 +205,5 @@ class StepOptions:
     def pause(self, failures: int, error: Exception, runtime: Runtime) -> float:
         """Return the seconds until the next try: exponential backoff, or longer if the error asks for it."""
         backoff = min(self.backoff * 2 ** min(failures - 1, 32), max(self.backoff, BACKOFF_SECONDS_MAX))
-        asked = retry_after(error, runtime.now_us() / SECOND_US) or 0
-        return max(backoff * runtime.uniform(0.5, 1.0), min(asked, RETRY_AFTER_SECONDS_MAX))
+        requested_seconds = retry_after(error, runtime.now_us() / SECOND_US) or 0
+        return max(backoff * runtime.uniform(0.5, 1.0), min(requested_seconds, RETRY_AFTER_SECONDS_MAX))

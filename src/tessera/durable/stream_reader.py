@@ -1,6 +1,8 @@
 """Follow tasks' streams, and serve them from an application's own web server.
 
-One thread polls the store for all readers of an app, with one request.
+A task's *stream* is the output that its steps emit while they run, such as a model's tokens. A reader's
+`place` is a dict of arguments for `Tessera.stream`, whose `after` cursor advances with each page. One thread
+polls the store for all readers of an app, with one request.
 
 Why: docs/decisions/applications.md#serving-a-stream
 """
@@ -126,17 +128,17 @@ class Poller:
 
     def _run(self) -> None:
         outage = Outage()
-        while wanted := self._waiting():
+        while reads := self._waiting():
             runtime = self._connection().runtime  # `App.using` can replace the store
             start_us = runtime.elapsed_us()
-            for first in range(0, len(wanted), STREAMS_PER_REQUEST_MAX):
-                self._deliver(self._poll(wanted[first : first + STREAMS_PER_REQUEST_MAX], outage))
+            for first in range(0, len(reads), STREAMS_PER_REQUEST_MAX):
+                self._deliver(self._poll(reads[first : first + STREAMS_PER_REQUEST_MAX], outage))
             now_us = runtime.elapsed_us()
-            idle = (now_us - self._active_us) / SECOND_US
-            taken = (now_us - start_us) / SECOND_US
-            pause = min(max(POLL_SECONDS_MIN, idle * POLL_SHARE), POLL_SECONDS_MAX)
+            idle_seconds = (now_us - self._active_us) / SECOND_US
+            poll_seconds = (now_us - start_us) / SECOND_US
+            pause = min(max(POLL_SECONDS_MIN, idle_seconds * POLL_SHARE), POLL_SECONDS_MAX)
             # Not `runtime.sleep`: a reader must not advance a fake clock, which would expire leases.
-            threading.Event().wait(POLL_SECONDS_MAX if outage.error else max(pause - taken, pause / 3))
+            threading.Event().wait(POLL_SECONDS_MAX if outage.error else max(pause - poll_seconds, pause / 3))
 
     def _waiting(self) -> list[tuple[Page, dict[str, Any]]]:
         """Return the readers that wait. If none appears for a while, return [] to end the thread."""
@@ -146,20 +148,20 @@ class Poller:
                 self._thread = None
             return list(self._wanted.items())
 
-    def _poll(self, wanted: list[tuple[Page, dict[str, Any]]], outage: Outage) -> list[Outcome]:
+    def _poll(self, reads: list[tuple[Page, dict[str, Any]]], outage: Outage) -> list[Outcome]:
         """Read the streams once, and return the outcomes of the readers whose wait is over."""
         outcomes: list[Outcome] = []
         try:
             with outage:
-                pages = self._connection().store.streams(place for _, place in wanted).pages
-                for (future, place), page in zip(wanted, pages, strict=True):
+                pages = self._connection().store.streams(place for _, place in reads).pages
+                for (future, place), page in zip(reads, pages, strict=True):
                     place["after"] = page.cursor
                     if page.events or page.ended:
                         outcomes.append((future, page))
         except Exception as error:  # it belongs to one of the readers
-            if len(wanted) == 1:
-                return [(wanted[0][0], error)]
-            return [outcome for each in wanted for outcome in self._poll([each], outage)]
+            if len(reads) == 1:
+                return [(reads[0][0], error)]
+            return [outcome for read in reads for outcome in self._poll([read], outage)]
         return outcomes
 
     def _deliver(self, outcomes: list[Outcome]) -> None:
@@ -170,12 +172,12 @@ class Poller:
                 del self._wanted[future]
                 loop = future.get_loop() if isinstance(future, asyncio.Future) else None
                 by_loop[loop].append((future, outcome))
-        for loop, own in by_loop.items():
+        for loop, loop_outcomes in by_loop.items():
             if loop is None:
-                _resolve(own)
+                _resolve(loop_outcomes)
             else:
                 with suppress(RuntimeError):  # the loop is closed
-                    loop.call_soon_threadsafe(_resolve, own)
+                    loop.call_soon_threadsafe(_resolve, loop_outcomes)
 
 
 def _resolve(outcomes: Iterable[Outcome]) -> None:
@@ -255,7 +257,7 @@ def respond(request: Any, poller: Poller, read: Callable[..., models.StreamPage]
     """Return a response of the framework that has created `request`, and import no other."""
     is_django = hasattr(request, "META")
     is_asgi = hasattr(request, "scope")
-    if not (is_django or any(each.__module__ == "starlette.requests" for each in type(request).__mro__)):
+    if not (is_django or any(base.__module__ == "starlette.requests" for base in type(request).__mro__)):
         raise TypeError(
             f"stream_response needs a request of FastAPI, Starlette or Django, not {type(request).__name__}. "
             "In another framework, send event.server_sent() for each event of handle.stream()"

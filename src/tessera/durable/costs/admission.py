@@ -1,8 +1,11 @@
 """Hold a step back until its workflow's budget and its provider's limits let it start.
 
-A long wait for a limit suspends a task that has run no step yet. Any other task waits in place, because a
-replay would not restore what its steps have left in temporary files or open connections. It lends its slot,
-unless the worker has only one.
+The step asks the store for a *permit* for the resources in its `uses`. If it is refused, it waits in *line*,
+and is *called* (woken) when its turn may have come.
+
+A long wait suspends a task that has run no step yet. Any other task waits *in place*, on its worker, because
+a replay would not restore what its steps have left in temporary files or open connections. Meanwhile it lends
+its concurrency slot to another task, unless the worker has only one.
 
 Why: docs/decisions/applications.md#waiting-in-place
 """
@@ -31,13 +34,13 @@ from tessera.worker.store_access import on_call
 
 POLL_SECONDS_MIN: Final = 0.02
 POLL_SECONDS_MAX: Final = 0.5
-NOTIFIED_POLL_FACTOR: Final = 8  # polls then only make up for lost calls
+NOTIFIED_POLL_FACTOR: Final = 8  # if the store sends wake-ups, polls only make up for lost ones
 KEEP_PLACE_SECONDS: Final = 4.0  # between the polls of a task that is not next; the store waits 5 s for it
 LEND_AFTER_SECONDS: Final = 1.0  # unless the store specifies a time
 WARN_AFTER_SECONDS: Final = 120.0  # longer than the window of a rate limit
 BUDGET_POLL_SECONDS: Final = 1.0
 REACTION_SECONDS: Final = 0.1  # for a branch to get from one step to its next
-CALLED_WAITERS: Final = 2  # by each one that leaves, so that a limit with much room fills quickly
+CALLED_WAITERS: Final = 2  # woken by each waiter that leaves, so that a limit with much room fills quickly
 
 
 @dataclass
@@ -80,12 +83,13 @@ async def _end_over_budget(execution: Execution, call: Call) -> None:
             for _ in range(round(BUDGET_POLL_SECONDS / REACTION_SECONDS)):
                 if execution.must_stop() or execution.is_refusing:
                     return
+                # The run is idle if every unfinished step is waiting for the budget.
                 was_idle = execution.begun <= execution.unfunded
-                recorded = len(execution.history.entries)
+                entry_count = len(execution.history.entries)
                 if call.branch is not execution.root or len(execution.labels) > 1 or not was_idle:
                     await asyncio.sleep(REACTION_SECONDS)
                 is_idle = execution.begun <= execution.unfunded
-                if was_idle and is_idle and recorded == len(execution.history.entries):
+                if was_idle and is_idle and entry_count == len(execution.history.entries):
                     execution.end_early(OverBudget())
 
 
@@ -100,7 +104,7 @@ class _Turn:
         self._waiter: Waiter | None = None  # once the store has refused the step
         self._clock = asyncio.get_running_loop().time  # a test's fake clock would not advance during a sleep
         self._pause = POLL_SECONDS_MIN
-        self._recorded = 0
+        self._entry_count = 0
         self._idle_since = 0.0
         self._has_warned = False
 
@@ -190,7 +194,7 @@ class _Turn:
         patience = LEND_AFTER_SECONDS if suspend_after is None else suspend_after
         with execution.history.lock:  # no thread begins a step meanwhile
             if not self._slot.is_lent:
-                if execution.worker.activity.steps or self._recorded != len(execution.history.entries):
+                if execution.worker.activity.steps or self._entry_count != len(execution.history.entries):
                     self._note_activity()
                     return
                 if self._clock() - self._idle_since < patience:
@@ -219,7 +223,7 @@ class _Turn:
         )
 
     def _note_activity(self) -> None:
-        self._recorded = len(self._execution.history.entries)
+        self._entry_count = len(self._execution.history.entries)
         self._idle_since = self._clock()
 
 
@@ -251,8 +255,8 @@ class Waiter:
     @property
     def is_first(self) -> bool:
         """True if no task is ahead. A task that has a slot passes those that cannot get one."""
-        ahead = takewhile(lambda each: each is not self, self._line)
-        return all(each._slot.is_awaited and not self._slot.is_lent for each in ahead)
+        ahead = takewhile(lambda waiter: waiter is not self, self._line)
+        return all(waiter._slot.is_awaited and not self._slot.is_lent for waiter in ahead)
 
     @property
     def may_pass(self) -> bool:
@@ -266,13 +270,13 @@ class Waiter:
                 return
             self._line.remove(self)
         self.place = place
-        insort(self._line, self, key=lambda each: each.place)
+        insort(self._line, self, key=lambda waiter: waiter.place)
 
     def leave(self) -> None:
         """Give up the place, if there is one. Call the next tasks, unless the store will."""
         if self in self._line:
             self._line.remove(self)
-            uncalled = (each for each in self._line if not each.called.is_set())
+            uncalled = (other for other in self._line if not other.called.is_set())
             for waiter in islice(uncalled, CALLED_WAITERS):
                 if not waiter.is_notified:
                     waiter.called.set()

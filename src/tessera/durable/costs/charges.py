@@ -1,7 +1,8 @@
 """Charge a step's model calls however the step ends, and hold its permit until then.
 
-Normally the step's row in the history has the amounts. A row needs a live lease and a function that has
-returned, so all other amounts go to `record_costs`, which needs neither.
+A *permit* is the store's permission for one try of a step to count against a limit. Normally the step's row
+in the task's history has the amounts, and returns the permit. A row needs a live lease and a function that
+has returned, so all other amounts go to `record_costs`, which needs neither.
 
 Why: docs/decisions/applications.md#charges
 """
@@ -114,6 +115,7 @@ class Meter:
             )
 
     def _close(self) -> list[Row]:
+        """End the try. Return its amounts as rows, which also name the permit to return."""
         execution = self._execution
         permit = self.permit
         self.permit = None
@@ -132,6 +134,7 @@ class Meter:
         return rows
 
     async def _follow(self, ended: Future[None]) -> None:
+        """Renew the permit at each heartbeat interval, until the try is charged or the worker must exit."""
         held = self._execution.held
         deadline = held.link.background.expired if self._may_pay else held.link.background.exiting
         ends = asyncio.wrap_future(ended), deadline
@@ -171,6 +174,7 @@ def _charge_keyed(worker: Context, costs: list[Row]) -> None:
 
 
 def _start(worker: Context, work: Coroutine[Any, Any, None]) -> bool:
+    """Run a coroutine in the worker's background. Return False if the worker has stopped."""
     background = worker.held_lease.link.background
     if not background.is_closed:
         with suppress(RuntimeError):  # the loop is closed

@@ -195,7 +195,7 @@ def _calls(
     response: object, usage: object, model: str | None, provider: str | None, is_batched: bool
 ) -> list[ModelCall]:
     if requests := field_at(usage, "request_usage_entries", kind=list):
-        calls = [call for each in requests for call in _calls(None, each, model, provider, is_batched)]
+        calls = [call for request in requests for call in _calls(None, request, model, provider, is_batched)]
         return calls + _fees(response, usage, model, provider)
     counts = _counts_in(usage, model)
     if not (any(counts.values()) or (counts and _amount(usage, "cost"))):  # frameworks default to zeros
@@ -284,8 +284,8 @@ def _should_have_usage(value: object) -> bool:
         or field_at(value, "response_metadata", kind=dict) is not None
         or not isinstance(field_at(value, *_USAGE), str | int | float | list | None)
         or any(
-            field_at(each, "content.parts", kind=list)
-            for each in field_at(value, "candidates", kind=list) or ()
+            field_at(candidate, "content.parts", kind=list)
+            for candidate in field_at(value, "candidates", kind=list) or ()
         )
     )
 
@@ -321,21 +321,21 @@ def list_price(
         else [
             [(name, prefix) for name in rest],
             [(model, None)],
-            [(model, each.id) for each in get_snapshot().providers],
+            [(model, listed.id) for listed in get_snapshot().providers],
             [(name, None) for name in (model.rpartition("/")[2], model.partition(":")[2])],
         ]
     )
     if provider == "openrouter":  # it passes on the price of the maker, whose name is the prefix
         readings.append([(name, prefix) for name in rest])
     for candidates in readings:
-        found = set()
+        prices = set()
         for name, seller in candidates:
             with suppress(Exception):  # an unknown model or inconsistent counts must not discard a result
-                found.add(
+                prices.add(
                     calc_price(Usage(**tokens), name, provider_id=seller, price_context=tiers).total_price
                 )
-        if found:
-            return float(found.pop()) if len(found) == 1 else None
+        if prices:
+            return float(prices.pop()) if len(prices) == 1 else None
     return None
 
 
@@ -372,6 +372,7 @@ def preload_prices() -> None:
 def _hosted_tool_uses(response: object, model: str) -> Counter[str]:
     """Return the number of billed uses of each tool in a response."""
     if "gemini" in model:
+        # A unary `+` drops the zero counts from a `Counter`.
         return +_gemini_uses(response, model)
     uses = _called_tools(response)
     if searches := _amount(response, "tool_usage.web_search.num_requests"):
@@ -441,11 +442,11 @@ def field_at(value: Any, *paths: str, kind: Any = object) -> Any:
     for path in paths:
         name, _, rest = path.partition(".")
         try:
-            found = value.get(name) if is_mapping else getattr(value, name, None)
-            if found is not None and rest:
-                found = field_at(found, rest, kind=kind)
-            if found is not None and isinstance(found, kind):
-                return found
+            field = value.get(name) if is_mapping else getattr(value, name, None)
+            if field is not None and rest:
+                field = field_at(field, rest, kind=kind)
+            if field is not None and isinstance(field, kind):
+                return field
         except Exception:  # noqa: S112 - a property can raise anything, and `suppress` would slow every step
             continue
     return None

@@ -1,4 +1,8 @@
-"""Shared resource limits, and the pause of a resource after a provider's rate limit error."""
+"""Shared resource limits, and the pause of a resource after a provider's rate limit error.
+
+A *resource* is a name, such as "provider:openai", that tasks and steps list in `uses`. A `Release` tells the
+worker to put a task back in its queue without counting a failure, and can pause a resource too.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +20,7 @@ from tessera.durable.stored.exceptions import text_of
 from tessera.worker.outcomes import Release
 
 PAUSE_SECONDS_MIN: Final = 0.1  # a provider that asks for no pause must not cause a busy loop
-PAUSES_PER_TASK_MAX: Final = 3  # in a row
+PAUSES_PER_TASK_MAX: Final = 3  # how often in a row one task may pause a resource
 BACKOFF_SECONDS_MAX: Final = 600
 # These search an error's text, because LiteLLM passes on the provider's response only there.
 _PERMANENT: Final = re.compile(
@@ -117,14 +121,14 @@ def release_for(
     (`uses`) decide which to pause. If the task uses none of the candidates, only the task is delayed.
     """
     errors = list(leaves(error))
-    matching = [limit for limit in limits if any(_pauses(limit, each) for each in errors)]
+    matching = [limit for limit in limits if any(_pauses(limit, leaf) for leaf in errors)]
     if not matching:
         return None
     used = [limit for limit in matching if limit.resource in uses]
     limit = (used or matching)[0]
-    causes = [each for each in errors if _pauses(limit, each)]
-    asked = [retry_after(each, now_seconds) for each in causes]
-    seconds = max(PAUSE_SECONDS_MIN, *(limit.pause_seconds if each is None else each for each in asked))
+    causes = [leaf for leaf in errors if _pauses(limit, leaf)]
+    requested = [retry_after(cause, now_seconds) for cause in causes]
+    seconds = max(PAUSE_SECONDS_MIN, *(limit.pause_seconds if wait is None else wait for wait in requested))
     delay = min(seconds, DELAY_SECONDS_MAX)
     pause = min(seconds, WORKER_PAUSE_SECONDS_MAX)
     reason = f"rate limit ({type(causes[0]).__name__})"
@@ -155,15 +159,15 @@ def retry_after(error: BaseException, now_seconds: float) -> float | None:
         "response.headers",
         "response.ResponseMetadata.HTTPHeaders",
     )
-    named = {
+    headers = {
         str(name).lower(): value
         for place in places
         for name, value in getattr(field_at(error, place), "items", tuple)()
     }
     sources = [
         (field_at(error, "retry_after"), 1),
-        (named.get("retry-after-ms"), 1_000),
-        (named.get("retry-after"), 1),
+        (headers.get("retry-after-ms"), 1_000),
+        (headers.get("retry-after"), 1),
         *((seconds, 1) for seconds in _RETRY_DELAY.findall(text_of(error))),
     ]
     for value, per_second in sources:

@@ -1,4 +1,4 @@
-"""Find the responses in a step's result and inputs, and recognise those that were paid for already.
+"""Find the model responses in a step's result and inputs, and recognise those that were paid for already.
 
 A response's *envelope* is the set of fields that its provider puts around the usage. It distinguishes a
 response from an application's own data with token usage, such as a billing row.
@@ -163,8 +163,8 @@ def _is_ordinary_data(value: Any) -> bool:
             return True
         if not kinds <= _PLAIN:
             return False
-        containers = {id(each): each for each in level if type(each) not in SCALARS}.values()
-        keys = chain.from_iterable([each for each in containers if type(each) is dict])
+        containers = {id(item): item for item in level if type(item) not in SCALARS}.values()
+        keys = chain.from_iterable([item for item in containers if type(item) is dict])
         if not RESPONSE_FIELDS.isdisjoint(keys):
             return False
         level = gc.get_referents(*containers)
@@ -178,6 +178,7 @@ def _may_compute_usage(kind: Any) -> bool:
 
 
 def _nested(result: object, model: str | None, provider: str | None, is_paid: bool) -> Iterator[Response]:
+    """Yield the responses at any depth inside a step's result, breadth first."""
     pending = deque([(result, False)])
     seen = {id(result): result}
     while pending:
@@ -186,20 +187,22 @@ def _nested(result: object, model: str | None, provider: str | None, is_paid: bo
         if SCALARS.issuperset(map(type, parts)):
             continue
         is_batched = is_batched or _is_batch_result(holder)
-        found = []
+        responses = []
         for part in parts:
             if type(part) in SCALARS or id(part) in seen:
                 continue
             seen[id(part)] = part
             if _may_be_response(part) and (calls := calls_in(part, model, provider, is_batched=is_batched)):
                 if is_paid or is_batched or _has_envelope(part):
-                    found.append((part, calls))
+                    responses.append((part, calls))
                     continue
                 yield Response(part, calls, is_nested=True, is_doubtful=True)
             pending.append((part, is_batched))
-        in_conversation = bool(found) and any(map(_is_user_message, parts))
-        for part, calls in found:
-            yield Response(part, calls, True, is_batched, in_conversation)
+        in_conversation = bool(responses) and any(map(_is_user_message, parts))
+        for part, calls in responses:
+            yield Response(
+                part, calls, is_nested=True, is_batched=is_batched, in_conversation=in_conversation
+            )
 
 
 def _parts(value: object) -> Collection[Any]:
@@ -272,6 +275,7 @@ class KnownCalls:
         ids = self._ids[call.tokens]
         if response.id and response.id in ids:
             return True
+        # Prefer a known call without an id. A response without an id may also match any other.
         match = None if response.id or None in ids else next(iter(ids), None)
         if match not in ids:
             return False
@@ -330,7 +334,7 @@ def _is_chunk(value: object) -> bool:
     if tag := field_at(value, "object", kind=str):
         return bool(tag == "chat.completion.chunk")
     choices = field_at(value, "choices", kind=list)
-    return choices is not None and all(field_at(each, "delta") is not None for each in choices)
+    return choices is not None and all(field_at(choice, "delta") is not None for choice in choices)
 
 
 def _is_from_sdk(value: object) -> bool:
@@ -343,7 +347,7 @@ def _has_providers_id(value: object) -> bool:
     if response_id.startswith("chatcmpl-"):
         return bool(field_at(value, "choices", kind=list) == [])
     blocks = field_at(value, "content", kind=list)
-    has_blocks = blocks is not None and all(field_at(each, "type", kind=str) for each in blocks)
+    has_blocks = blocks is not None and all(field_at(block, "type", kind=str) for block in blocks)
     is_tagged = field_at(value, "object", "type", kind=str) == "message"
     return response_id.startswith("msg_") and (has_blocks or is_tagged)
 
@@ -351,7 +355,7 @@ def _has_providers_id(value: object) -> bool:
 def _has_choices(value: object) -> bool:
     """Return True for a completion. Some servers that are compatible with OpenAI's omit `object`."""
     choices = field_at(value, "choices", kind=list) or ()
-    return any(field_at(each, "message", "delta", "finish_reason") is not None for each in choices)
+    return any(field_at(choice, "message", "delta", "finish_reason") is not None for choice in choices)
 
 
 def _has_field(value: object, path: str, expected: type | str) -> bool:

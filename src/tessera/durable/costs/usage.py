@@ -1,4 +1,8 @@
-"""Track the step that is currently running: its idempotency key, its LLM usage and the calls inside it."""
+"""Track the step that is currently running: its idempotency key, its LLM usage and the calls inside it.
+
+Usage arrives in two ways: the step reports it with `record_cost`, as numbers or as a model's response, or it
+returns a response. `Usage` merges the two, so that each model call is charged once.
+"""
 
 from __future__ import annotations
 
@@ -43,10 +47,10 @@ class Usage:
 
     on_late_call: Callable[[list[Row]], None] | None = None
     inputs: Mapping[str, Snapshot] = {}
-    _given = ModelCall()  # the last call that was reported as numbers
-    _given_at: int | None = None  # its index in `_calls`, until it is charged
+    _reported = ModelCall()  # the last call that was reported as numbers
+    _reported_index: int | None = None  # its index in `_calls`, until it is charged
     _provider: str | None = None  # the provider that came with it
-    _ended_inside = False  # True if the last step inside this one was interrupted
+    _inner_was_interrupted = False  # True if the last step inside this one was interrupted
 
     def __init__(self, charged: ChargedResponses | None = None) -> None:
         """`charged` has the responses that the task's other steps have paid for. Default: none."""
@@ -70,8 +74,10 @@ class Usage:
             for name, amount in zip(_AMOUNTS, (usd, input_tokens, output_tokens), strict=True):
                 if amount is not None and not 0 <= amount < math.inf:
                     raise ValueError(f"{name} must be a finite number of at least 0, not {amount}")
-            model = model[:MODEL_CHARS_MAX] if model else self._given.model
-            sent, received = (None if each is None else int(each) for each in (input_tokens, output_tokens))
+            model = model[:MODEL_CHARS_MAX] if model else self._reported.model
+            sent, received = (
+                None if count is None else int(count) for count in (input_tokens, output_tokens)
+            )
             self._add_numbers(ModelCall(model, sent, received, usd), provider)
         elif responses := responses_in(cost, model, provider, is_paid=True):
             self._add_responses(responses)
@@ -85,76 +91,79 @@ class Usage:
     def _add_numbers(self, call: ModelCall, provider: str | None) -> None:
         """Count a call, or complete the last one if these are amounts that it lacks."""
         with self._lock:
-            known = _amounts(self._given)
-            is_same_model = self._given.model in (None, call.model)
-            if self._given_at is not None and is_same_model and known.keys().isdisjoint(_amounts(call)):
-                del self._calls[self._given_at]
+            known = _amounts(self._reported)
+            is_same_model = self._reported.model in (None, call.model)
+            if self._reported_index is not None and is_same_model and known.keys().isdisjoint(_amounts(call)):
+                del self._calls[self._reported_index]
                 call = replace(call, **known)
                 provider = provider or self._provider
-            self._given = call
-            self._given_at = len(self._calls)
+            self._reported = call
+            self._reported_index = len(self._calls)
             self._provider = provider
             self._append([_priced(call, provider)])
 
     def add_outcome(self, outcome: object) -> None:
         """Count the calls in the step's result or exception, except those that were paid for already."""
-        names_only_a_model = self._given.model is not None and not _amounts(self._given)
-        found = responses_in(outcome, self._given.model, self._provider, is_paid=names_only_a_model)
-        self._add_returned([each for each in found if not each.is_doubtful], outcome)
-        doubtful = [each for each in found if each.is_doubtful]
-        if doubtful and not _amounts(self._given):
-            calls = [call for response in self._new(doubtful) for call in response.calls]
+        names_only_a_model = self._reported.model is not None and not _amounts(self._reported)
+        responses = responses_in(outcome, self._reported.model, self._provider, is_paid=names_only_a_model)
+        self._add_returned([candidate for candidate in responses if not candidate.is_doubtful], outcome)
+        doubtful = [candidate for candidate in responses if candidate.is_doubtful]
+        if doubtful and not _amounts(self._reported):
+            calls = [call for response in self._uncounted(doubtful) for call in response.calls]
             # These may be loaded data, so they get no price. A budget's token ceiling counts them.
             self._append([ModelCall(call.model, *call.tokens) for call in calls if any(call.tokens)])
             self._counted += doubtful
 
-    def _add_returned(self, found: list[Response], outcome: object) -> None:
-        if not (found and (responses := self._new(found))):
+    def _add_returned(self, returned: list[Response], outcome: object) -> None:
+        """Count the responses that the step has returned, unless its reported numbers stand for them."""
+        if not (returned and (responses := self._uncounted(returned))):
             return
-        is_other_call = self._given.output_tokens not in (None, responses[0].calls[0].output_tokens)
+        is_other_call = self._reported.output_tokens not in (None, responses[0].calls[0].output_tokens)
         with self._lock:
-            if not _amounts(self._given) or (is_other_call and isinstance(outcome, BaseException)):
+            if not _amounts(self._reported) or (is_other_call and isinstance(outcome, BaseException)):
                 self._add_responses(responses, is_returned=True)
                 return
             for response in responses:  # the reported numbers stand for them
                 self._claim(response)
             if len(responses) == 1:
                 self._complete_numbers(responses[0].calls[0])
-            if self._given.cost_usd is None:
+            if self._reported.cost_usd is None:
                 self._append([call for response in responses for call in response.calls if call.tool])
 
     def _complete_numbers(self, returned: ModelCall) -> None:
         """Take from a returned response what the reported numbers lack."""
-        if self._given_at is None:
+        if self._reported_index is None:
             return
-        call = replace(returned, **_amounts(self._given))
+        call = replace(returned, **_amounts(self._reported))
         if call.tokens != returned.tokens:
-            call = _priced(replace(call, cost_usd=self._given.cost_usd), self._provider)
-        self._calls[self._given_at] = call
+            call = _priced(replace(call, cost_usd=self._reported.cost_usd), self._provider)
+        self._calls[self._reported_index] = call
 
-    def _new(self, found: list[Response]) -> list[Response]:
+    def _uncounted(self, responses: list[Response]) -> list[Response]:
         """Return the responses with the calls that the step has neither received as input nor counted."""
         inputs = possible_responses(self.inputs.values())
-        returned = {id(response.value) for response in found}
+        returned_ids = {id(response.value) for response in responses}
         known = KnownCalls()
         for response in self._counted:
             known.add(response)
-        for value in (inputs[each] for each in inputs.keys() - returned):
-            if found[0].is_nested or found[0].is_copy_of(value):
-                known.add(Response(value, calls_in(value, self._given.model)))
-        new = [response for response in found if id(response.value) not in inputs]
+        for value in (inputs[input_id] for input_id in inputs.keys() - returned_ids):
+            if responses[0].is_nested or responses[0].is_copy_of(value):
+                known.add(Response(value, calls_in(value, self._reported.model)))
+        new = [response for response in responses if id(response.value) not in inputs]
         for response in new:
             response.calls = [call for call in response.calls if not known.take(response, call)]
         return [response for response in new if response.calls]
 
     def exclude(self, outcome: object) -> None:
         """Do not count the outcome of a step inside this one again, if this step passes it on."""
-        self._ended_inside = isinstance(outcome, BaseException) and not isinstance(outcome, Exception)
+        self._inner_was_interrupted = isinstance(outcome, BaseException) and not isinstance(
+            outcome, Exception
+        )
         self._counted += responses_in(outcome)
 
     def add_unknown(self) -> bool:
         """Count a call of unknown cost and return True, unless the step has reported some call."""
-        if is_silent := not (_amounts(self._given) or self._counted or self._ended_inside):
+        if is_silent := not (_amounts(self._reported) or self._counted or self._inner_was_interrupted):
             self._add_responses([Response(None, [ModelCall()])])
         return is_silent
 
@@ -162,11 +171,12 @@ class Usage:
         """Remove the calls, and return their sums for each model, with the unpriced calls apart."""
         with self._lock:
             calls, self._calls = self._calls, []
-            self._given_at = None
+            self._reported_index = None
         calls.sort(key=lambda call: call.tool is None)  # fees first, because the step shows the last row
         rows: dict[tuple[object, bool], Row] = {}
         for call in [*filter(_amounts, calls)] or calls:  # a model's name needs no row beside the amounts
             key = call.model, call.cost_usd is None
+            # Reinsert the row, so that the model of the last call comes last.
             row = rows[key] = rows.pop(key, {"model": call.model} if call.model else {})
             row |= {name: row.get(name, 0) + amount for name, amount in _amounts(call).items()}
         return [*rows.values()]

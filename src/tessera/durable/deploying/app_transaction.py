@@ -1,5 +1,12 @@
 """Enqueue tasks in the application's own database transaction.
 
+The tasks are inserted into the store's *inbox* table on the application's connection, and are delivered to
+their queue after the commit. The checks that the store would make are made here, against *facts*: a snapshot
+of the queue, the API key and any task with the same id.
+
+The logic is an `Exchange`, a generator that yields statements and receives their results, so that it serves
+both synchronous and asynchronous connections.
+
 Why: docs/decisions/postgres.md#applications-enqueue-through-an-inbox
 """
 
@@ -68,14 +75,15 @@ class AppTransaction:
         return self._task_ids
 
     def _exchange(self) -> Exchange[None]:
+        """Check the tasks and insert them into the inbox, collecting their ids in `_task_ids`."""
         batches = [_validated(batch) for batch in options.batches(self._specs)]
         if not batches:
             return
         first = batches[0][0]
-        wanted = self._wanted(first)
+        lookup = self._wanted(first)
         visibility = yield from self._inbox.locate(lambda: self._transport().engine)
-        facts = yield from self._facts(wanted, visibility)
-        caller = self._caller(facts) if wanted.key_sha256 else OWNER
+        facts = yield from self._facts(lookup, visibility)
+        caller = self._caller(facts) if lookup.key_sha256 else OWNER
         OPERATIONS["enqueue_batch"].authorize(caller)
         columns = self._set_up(facts, visibility, caller, first)
         entries.authorize(facts, caller, first)
@@ -90,24 +98,28 @@ class AppTransaction:
             self._task_ids += [row.task_id for row in rows]
 
     def _compare(self, task: ExistingTask) -> None:
+        """Raise `IdempotencyConflict` if the task that has the requested id is a different call."""
         if task.kind is not None:
             texts = filter(None, (task.brief or "null", task.original_brief))
             briefs = map(msgspec.json.decode, texts)
             self._require_same(self._specs[0], task.kind, label_text.decode(task.labels), briefs)
 
     def _wanted(self, spec: TaskSpec) -> Lookup:
-        packed_ids = {each: packed(each).hex() for each in (spec.task_id, *spec.depends_on) if each}
+        """Return which facts must be read to enqueue a task."""
+        packed_ids = {
+            task_id: packed(task_id).hex() for task_id in (spec.task_id, *spec.depends_on) if task_id
+        }
         signatures = APP_SIGNATURES, self._task.schedule_name
         return Lookup(spec.queue, spec.task_id, packed_ids, self._connection.key_sha256, signatures)
 
-    def _facts(self, wanted: Lookup, visibility: Visibility) -> Exchange[StoreSnapshot]:
+    def _facts(self, lookup: Lookup, visibility: Visibility) -> Exchange[StoreSnapshot]:
         """Read the facts on the application's connection, and ask the store for those that it cannot see."""
         if not visibility.may_read:
-            return self._ask_store(wanted) if wanted.packed_ids or wanted.key_sha256 else StoreSnapshot()
-        facts = msgspec.json.decode((yield from self._inbox.facts(wanted)), type=StoreSnapshot)
-        seems_new = wanted.task_id and wanted.task_id not in facts.tasks and not facts.undelivered
+            return self._ask_store(lookup) if lookup.packed_ids or lookup.key_sha256 else StoreSnapshot()
+        facts = msgspec.json.decode((yield from self._inbox.facts(lookup)), type=StoreSnapshot)
+        seems_new = lookup.task_id and lookup.task_id not in facts.tasks and not facts.undelivered
         if seems_new and not visibility.is_current:
-            current = self._connection.side_calls.attempt(lambda: self._ask_store(wanted))
+            current = self._connection.side_calls.attempt(lambda: self._ask_store(lookup))
             facts = replace(current or facts, signatures=facts.signatures)
         runtime = self._connection.runtime
         return replace(facts, now=runtime.now_us()) if runtime.scripted else facts
@@ -124,7 +136,10 @@ class AppTransaction:
     def _set_up(
         self, facts: StoreSnapshot, visibility: Visibility, caller: Caller, spec: TaskSpec
     ) -> dict[str, Any]:
-        """Create the queue and publish the signature. Return columns that leave the rest to delivery."""
+        """Create the queue, and publish the version of the function's parameters.
+
+        Return extra columns for the inbox rows. Their `problem` lists what delivery must still set up.
+        """
         prepared = self._connection.prepared
         target = self._task, spec.queue
         if facts.queue and (target in prepared or is_listed(self._version(), facts.signatures)):
@@ -152,8 +167,8 @@ class AppTransaction:
     def _version(self) -> Version:
         return version_of(self._task, self._connection.runtime.now_us())
 
-    def _ask_store(self, wanted: Lookup) -> StoreSnapshot:
-        return self._transport().engine.read(read_snapshot, wanted)
+    def _ask_store(self, lookup: Lookup) -> StoreSnapshot:
+        return self._transport().engine.read(read_snapshot, lookup)
 
     def _transport(self) -> LocalTransport:
         return cast(LocalTransport, self._connection.store.door)

@@ -1,4 +1,8 @@
-"""An app's store, which is opened on first use and again after a fork."""
+"""An app's store, which is opened on first use and again after a fork.
+
+The store's *inbox* is the table through which an application enqueues in its own database transaction. A
+store's `door` is its transport: direct access to a database, or HTTP.
+"""
 
 from __future__ import annotations
 

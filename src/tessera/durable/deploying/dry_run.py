@@ -1,4 +1,9 @@
-"""Replay unfinished tasks against an app's code, without running steps or writing to the store."""
+"""Check new code before a deployment, by replaying unfinished tasks against it.
+
+To *replay* a task is to run its function from the top while its steps return their recorded results. A dry
+run does that under a made-up lease and on a read-only store, and ends where the recorded history ends. It
+reports a `Problem` for each task that a real worker with this code could not continue.
+"""
 
 from __future__ import annotations
 
@@ -70,7 +75,7 @@ class Problem(Struct, frozen=True):
 
 
 class Doubted(Struct, frozen=True):
-    """A doubt that an earlier version has stored about a task."""
+    """A warning that a task's replay may be inexact, which an earlier version of Tessera has stored."""
 
     task_id: str
     title: str
@@ -105,12 +110,12 @@ class ReadOnlyTransport:
 
 def unfinished(store: Tessera, queues: Iterable[str]) -> list[models.FoundTask]:
     """Return the tasks in `queues` that are ready, running or waiting."""
-    found: dict[str, models.FoundTask] = {}
+    tasks_by_id: dict[str, models.FoundTask] = {}
     for queue in queues:
         for state in (*_UNFINISHED, "ready"):  # a waiting task may have become ready meanwhile
             for task in all_items(store.find_tasks, queue=queue, state=state, sort="oldest", limit=PAGE_MAX):
-                found[task.task_id] = task
-    return list(found.values())
+                tasks_by_id[task.task_id] = task
+    return list(tasks_by_id.values())
 
 
 class DryRun:
@@ -131,14 +136,14 @@ class DryRun:
         """Return the problem that a worker with this code would have with a task, if any."""
         with suppress(NotFound):  # it has ended and was removed
             view = self._store.task(task.task_id)
-            if view.state in (*_UNFINISHED, task.state) and (found := self._find_problem(view)):
-                next_step = found.next_step or _NEXT_STEPS[found.code]
-                return Problem(task.task_id, task.title, task.kind, found.code, found.reason, next_step)
+            if view.state in (*_UNFINISHED, task.state) and (finding := self._find_problem(view)):
+                next_step = finding.next_step or _NEXT_STEPS[finding.code]
+                return Problem(task.task_id, task.title, task.kind, finding.code, finding.reason, next_step)
         return None
 
     def doubts(self, task: models.FoundTask) -> list[Doubted]:
-        """Return the stored doubts of a task."""
-        texts = dict.fromkeys(each.text for each in visible_doubts(self._store, task.task_id).doubts)
+        """Return the stored warnings that a task's replay may be inexact."""
+        texts = dict.fromkeys(doubt.text for doubt in visible_doubts(self._store, task.task_id).doubts)
         return [Doubted(task.task_id, task.title, task.kind, text) for text in texts]
 
     def close(self) -> None:
@@ -146,6 +151,8 @@ class DryRun:
         self._loop.call_soon_threadsafe(self._closed.set)
 
     def _start_loop(self) -> None:
+        """Start a new event loop for replays in its own thread, with an async view of the store."""
+
         async def serve(closed: asyncio.Event) -> None:
             store, _ = async_view(self._store)
             started.set_result((asyncio.get_running_loop(), store))
@@ -179,12 +186,27 @@ class DryRun:
             return _Finding("not_checked", f"the replay did not end within {self._seconds:g} s")
 
     async def _replay(self, task: Declaration, lease: models.Lease) -> BaseException | None:
+        """Run a task's function as a worker would, and return the exception that ends it, if any."""
         clock = StoreClock()
         batcher = HeartbeatBatcher(self._async_store)
         clock.observe(self._runtime.elapsed_us(), lease.claimed_at)
-        link = Link(self._async_store, batcher, batcher, self._runtime, clock, SharedTimer())
+        link = Link(
+            self._async_store,
+            results=batcher,
+            heartbeats=batcher,
+            runtime=self._runtime,
+            clock=clock,
+            timer=SharedTimer(),
+        )
         context = Context(self._store, AttemptState(HeldLease(link, lease), Slot()))
-        handler = TaskHandler(task, (), {}, {}, self._runtime, self._app._signature(task))
+        handler = TaskHandler(
+            task,
+            limits=(),
+            attempts={},
+            max_attempts={},
+            runtime=self._runtime,
+            signature=self._app._signature(task),
+        )
         policy = replace(handler.policy(lease), is_dry_run=True)
         try:
             if task.parameters.is_async:
@@ -197,29 +219,42 @@ class DryRun:
 
     def _lease(self, view: models.TaskView) -> models.Lease:
         """Return a lease like the task's next one, with a fencing token that is never valid."""
-        fields = {k: v for k, v in structs.asdict(view).items() if k in models.Lease.__struct_fields__}
+        fields = {
+            name: value
+            for name, value in structs.asdict(view).items()
+            if name in models.Lease.__struct_fields__
+        }
         fields |= dict.fromkeys(("claimed_at", "expires_at", "hard_expires_at"), view.updated_at)
         fields |= {"worker": "replay", "fencing_token": 0, "attempts": view.attempts + 1}
         return models.Lease(**fields, heartbeat_seconds=1, inputs=self._answers(view) if view.parks else [])
 
     def _answers(self, view: models.TaskView) -> list[models.Input]:
-        """Return the answers to a task's parks, including those that it has inherited from a requeue."""
+        """Return the answers that a task has received, as its next lease would have them.
+
+        A task *parks* when it gives up its lease to wait for an answer, and its parks are numbered. A retried
+        task inherits the answers of the task that it replaces, unless it has parked under the same number.
+        """
         answers: dict[int, models.Input] = {}
         with suppress(NotFound):
             if view.requeued_from:
-                answers = {each.park: each for each in self._answers(self._store.task(view.requeued_from))}
-        for each in all_items(self._store.questions, view.task_id, limit=PAGE_MAX):
-            answers.pop(each.park or 0, None)
-            if each.park and (each.timed_out or each.answered_at):
-                answer: Any = {"timed_out": True} if each.timed_out else each.answer
-                answers[each.park] = models.Input(each.park, answer, each.answered_at or each.asked_at)
+                answers = {
+                    earlier.park: earlier for earlier in self._answers(self._store.task(view.requeued_from))
+                }
+        for question in all_items(self._store.questions, view.task_id, limit=PAGE_MAX):
+            answers.pop(question.park or 0, None)
+            if question.park and (question.timed_out or question.answered_at):
+                answer: Any = {"timed_out": True} if question.timed_out else question.answer
+                answers[question.park] = models.Input(
+                    question.park, answer, question.answered_at or question.asked_at
+                )
         return list(answers.values())
 
 
 def _explain(error: BaseException | None, view: models.TaskView) -> _Finding | None:
+    """Return what the exception that ended a replay says about the new code, or None if it is harmless."""
     if isinstance(error, CodeChanged):
-        remedies = " ".join(text for each, text in _REMEDIES.items() if each in error.remedies)
-        options = " or ".join(f"--{each}-changed" for each in error.remedies)
+        remedies = " ".join(text for remedy, text in _REMEDIES.items() if remedy in error.remedies)
+        options = " or ".join(f"--{remedy}-changed" for remedy in error.remedies)
         later = f"Once it has stopped, `tessera retry` can continue it with {options}." if options else ""
         next_step = f"{error.advice}." if error.advice else remedies
         return _Finding("code_changed", error.difference, f"{next_step} {later}".strip())
@@ -230,9 +265,11 @@ def _explain(error: BaseException | None, view: models.TaskView) -> _Finding | N
     text = f"{type(error).__name__}: {error}"
     shown = failures.storable_error(text, view.brief)
     message = failures.storable_error(str(error), view.brief)
-    # The worker may have had other secrets, or another version's rules.
-    stored = "*".join(map(glob.escape, (view.last_error or "").split(MARK)))
-    is_repeated = stored and any(fnmatchcase(each, stored) for each in (text, str(error), shown, message))
+    # A redacted part of the stored error matches any text: its worker may have had other secrets or rules.
+    last_error_pattern = "*".join(map(glob.escape, (view.last_error or "").split(MARK)))
+    is_repeated = last_error_pattern and any(
+        fnmatchcase(form, last_error_pattern) for form in (text, str(error), shown, message)
+    )
     # A task that is being retried after the same error is not broken by this code.
     if error is None or isinstance(error, Suspended) or is_repeated:
         return None

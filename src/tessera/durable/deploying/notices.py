@@ -2,6 +2,8 @@
 
 A task may be waiting for an answer to a question, or may still be leased to a worker that was killed. Logs
 must not contain task input or output. Questions often quote both, so their text is never logged.
+
+A task *parks* when it gives up its lease to wait for an answer. A question's `park` numbers that wait.
 """
 
 from __future__ import annotations
@@ -62,6 +64,7 @@ class Notices:
         return lines
 
     def _is_new(self, task_id: str, park: int | None) -> bool:
+        """Remember a question, and return True the first time. `setdefault` makes this thread-safe."""
         mark = object()
         is_new = self._announced.setdefault((task_id, park), mark) is mark
         if len(self._announced) > REMEMBERED_MAX:
@@ -71,10 +74,10 @@ class Notices:
     def _question_lines(self, queue: str) -> list[str]:
         page = self._connection.store.questions(queue=queue, open=True, limit=LISTED_MAX)
         lines = [
-            self._question_line(each)
-            for each in page.questions
-            if each.kind in self._kinds and each.park and not each.timed_out
-            if self._is_new(each.task_id, each.park)
+            self._question_line(question)
+            for question in page.questions
+            if question.kind in self._kinds and question.park and not question.timed_out
+            if self._is_new(question.task_id, question.park)
         ]
         if page.next is not None:
             lines.append(f"queue {queue} has more open questions: {self._command('answer')}")
@@ -94,14 +97,14 @@ class Notices:
 
     def _lease_lines(self, queue: str) -> list[str]:
         page = self._connection.store.tasks(queue, state="leased")
-        held = [
+        leased = [
             (task.expires_at, task) for task in page.tasks if task.kind in self._kinds and task.expires_at
         ]
-        if not held:
+        if not leased:
             return []
-        expires_at, last = max(held, key=lambda pair: pair[0])
+        expires_at, last = max(leased, key=lambda pair: pair[0])
         seconds = math.ceil((instant_us(expires_at) - self._connection.runtime.now_us()) / SECOND_US)
-        others = " and others are" if held[1:] else " is"
+        others = " and others are" if leased[1:] else " is"
         when = f"after its lease expires in {seconds} s" if seconds > 0 else "shortly: its lease has expired"
         return [
             f"task {last.task_id}{others} still leased by an earlier worker ({last.worker}). If that worker "
@@ -127,8 +130,8 @@ class NoticeLog(Log):
 
     def started(self, line: str) -> None:
         """Log the worker's startup `line`, then the tasks that need an answer or are leased elsewhere."""
-        for each in (line, *self._first_lines):
-            announce(each)
+        for text in (line, *self._first_lines):
+            announce(text)
 
     def settled(self, report: Report) -> None:
         """Log how an attempt ended. If the task now waits for an answer, also log how to give it."""

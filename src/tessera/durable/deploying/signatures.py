@@ -2,7 +2,8 @@
 
 An unknown field can be new, removed or misspelled, and the input does not say which. So each process that
 enqueues or runs a task function notes its signature in a record, which lists the versions in the order in
-which they appeared. Only input that a later version may understand is left alone.
+which they appeared. A worker puts a task back in its queue only if a later version may understand its input
+(its `brief`).
 """
 
 from __future__ import annotations
@@ -58,7 +59,8 @@ def is_listed(version: Version, record: str | None) -> bool:
     """Return True if the JSON of a function's record has this version."""
     try:
         return any(
-            each.digest == version.digest for each in msgspec.json.decode(record or "[]", type=list[Version])
+            listed.digest == version.digest
+            for listed in msgspec.json.decode(record or "[]", type=list[Version])
         )
     except msgspec.ValidationError:
         return False
@@ -75,7 +77,7 @@ class Signature:
         self._digest = version.digest
         self._names = version.names
         self._is_published = False
-        self._extra: set[str] = set()  # fields for which no newer worker came
+        self._ignored_fields: set[str] = set()  # fields for which no newer worker came
         self._warned: set[str] = set()
 
     def publish(self, *, is_worker: bool) -> None:
@@ -88,7 +90,7 @@ class Signature:
         with suppress(Forbidden, ScopeDenied):
             while True:
                 versions, revision = self._read()
-                others = [each for each in versions if each.digest != self._digest]
+                others = [version for version in versions if version.digest != self._digest]
                 is_known = others != versions
                 if is_known and (
                     not is_worker or versions[-1].digest == self._digest or self._newer(versions)
@@ -114,17 +116,21 @@ class Signature:
         is_invalid = isinstance(problem, InvalidValue)
         names = set() if isinstance(problem, InvalidValue) else problem
         try:
-            added = [Counter(each.names) - Counter(self._names) for each in self._newer(self._read()[0])]
-            should_wait = any(is_invalid or names & each.keys() for each in added)
+            added_names = [
+                Counter(other.names) - Counter(self._names) for other in self._newer(self._read()[0])
+            ]
+            should_wait = any(is_invalid or names & other.keys() for other in added_names)
         except TesseraError:
-            should_wait = lease.attempts <= BLIND_ATTEMPTS_MAX and (is_invalid or not names <= self._extra)
+            should_wait = lease.attempts <= BLIND_ATTEMPTS_MAX and (
+                is_invalid or not names <= self._ignored_fields
+            )
         cause = str(problem) if is_invalid else f"unknown fields: {', '.join(sorted(names))}"[:200]
         if should_wait:
             reason = f"left for a worker with a newer version of {self._task.name} ({cause})"
             self._warn_once(lease, f"{reason}. Start one, or correct the input with `tessera edit`")
             return Release(delay_seconds=min(2 ** min(lease.attempts, 10), DELAY_SECONDS_MAX), reason=reason)
         if not is_invalid:
-            self._extra |= names
+            self._ignored_fields |= names
             self._warn_once(lease, f"{self._task.name} ignores part of its input ({cause})")
         return None
 
@@ -134,9 +140,14 @@ class Signature:
             log.warning("%s: %s", lease.task_id, text)
 
     def _newer(self, versions: list[Version]) -> list[Version]:
-        start = next((index + 1 for index, each in enumerate(versions) if each.digest == self._digest), 0)
+        """Return the versions that were published after this one, within the last 24 hours."""
+        start = next(
+            (index + 1 for index, version in enumerate(versions) if version.digest == self._digest), 0
+        )
         return [
-            each for each in versions[start:] if self._runtime.now_us() < each.since_us + DEPLOYMENT_US_MAX
+            version
+            for version in versions[start:]
+            if self._runtime.now_us() < version.since_us + DEPLOYMENT_US_MAX
         ]
 
     def _read(self) -> tuple[list[Version], int | None]:
@@ -167,6 +178,7 @@ def _is_whole(brief: Any, arguments: dict[str, Any]) -> bool:
 
 
 def _dropped(given: Any, kept: Any) -> Iterator[str]:
+    """Yield the keys, at any depth, that are in `given` but not in `kept`."""
     if isinstance(given, dict) and isinstance(kept, dict) and given != kept:
         for key, item in given.items():
             yield from _dropped(item, kept[key]) if key in kept else [key]

@@ -70,8 +70,8 @@ class StoreSetup:
         self._most_attempts = max((task.attempts or 0 for task in tasks), default=0)
         self._queues = {queue.name: queue for queue in store.queues()}
         self._usual_attempts: dict[str, int] = {}  # by queue, for tasks that declare no retries
-        self._missing: list[str] = []  # commands without which the app cannot run as declared
-        self._different: list[str] = []
+        self._missing_commands: list[str] = []  # commands without which the app cannot run as declared
+        self._outdated_commands: list[str] = []  # commands that would correct existing settings
         self._of_tasks: dict[SettingName, Settings | None] = {}  # None if the task declares no such thing
         for task in tasks:
             self._of_tasks[SettingName(LIMIT, task.name, task.queue)] = task.limit
@@ -89,8 +89,8 @@ class StoreSetup:
         """
         if name not in self._queues:
             self._define_queue(name, is_needed=True)
-        if self._missing:
-            raise NotFound(_advice(f"queue {name} does not exist", self._missing))
+        if self._missing_commands:
+            raise NotFound(_advice(f"queue {name} does not exist", self._missing_commands))
 
     def apply(self, queues: Collection[str], served: Collection[str]) -> None:
         """Create or update the app's `queues`, limits and schedules in the store.
@@ -123,23 +123,27 @@ class StoreSetup:
         if recorded is not None:  # before the definitions, so that a crash cannot leave one unrecorded
             self._record(applied, entries)
         for target, settings in self._wanted.items():
-            found = current.get(target)
-            if target in applied and _is_overridden(target, found, recorded or []):
+            stored_settings = current.get(target)
+            if target in applied and _is_overridden(target, stored_settings, recorded or []):
                 log.warning(
                     "Kept %s, which was changed by hand. To restore the declared limit, run: %s",
                     target,
                     _define_command(target, settings),
                 )
-            elif _are_same(found, settings) or self._define(
-                target, settings, found, target.queue in ("", *served)
+            elif _are_same(stored_settings, settings) or self._define(
+                target, settings, stored_settings, target.queue in ("", *served)
             ):
                 applied.add(target)
         if recorded is not None:
             self._record(applied, entries)
-        if self._missing:
-            raise NotFound(_advice("the store is not set up for this app", self._missing + self._different))
-        if self._different:
-            log.warning("%s", _advice("the store's settings differ from the app's", self._different))
+        if self._missing_commands:
+            raise NotFound(
+                _advice(
+                    "the store is not set up for this app", self._missing_commands + self._outdated_commands
+                )
+            )
+        if self._outdated_commands:
+            log.warning("%s", _advice("the store's settings differ from the app's", self._outdated_commands))
 
     @property
     def max_attempts(self) -> dict[str, int]:
@@ -174,6 +178,7 @@ class StoreSetup:
         default = queue_settings.defaults()["max_attempts"]
         current = self._queues[name].max_attempts if name in self._queues else default
         entries = [entry for entry in recorded if entry.target == target]
+        # An entry says that an app has raised the queue's limit from `usual` to `needed`.
         raised = [entry.settings["usual"] for entry in entries if entry.settings["needed"] == current]
         usual = self._usual_attempts[name] = self._settings.get("max_attempts", min(raised, default=current))
         if usual == self._most_attempts and not raised and "max_attempts" not in self._settings:
@@ -195,7 +200,7 @@ class StoreSetup:
             self._queues[name] = self._store.define_queue(name, **changes | crash_limit)
         except (Forbidden, ScopeDenied):
             if is_needed:
-                commands = self._different if current else self._missing
+                commands = self._outdated_commands if current else self._missing_commands
                 commands.append(_command("queues define", name, **changes | crash_limit))
 
     def _define(
@@ -210,12 +215,15 @@ class StoreSetup:
                     log.warning("Changed %s to what the app declares.", target)
                 return True
         if is_needed:
-            (self._different if current else self._missing).append(_define_command(target, settings))
+            (self._outdated_commands if current else self._missing_commands).append(
+                _define_command(target, settings)
+            )
         return False
 
     def _record(self, applied: Collection[SettingName], more: list[Declared]) -> None:
         entries = [
-            Declared(each, self._owner, wanted, each in applied) for each, wanted in self._wanted.items()
+            Declared(target, self._owner, settings, target in applied)
+            for target, settings in self._wanted.items()
         ]
         _write_record(self._store, self._is_mine, entries + more)
 
@@ -251,7 +259,7 @@ class StoreSetup:
                     _remove_target(self._store, target)
                     log.warning("Removed %s, which the app no longer declares.", target)
                 except (Forbidden, ScopeDenied):
-                    self._different.append(_remove_command(target))
+                    self._outdated_commands.append(_remove_command(target))
                     remaining += mine
         return remaining
 
@@ -323,7 +331,7 @@ def _read_targets(
         queues: The queues whose per-function limits to read.
         known: The shared limits and budgets to read. Other targets are ignored.
     """
-    found = {
+    targets = {
         SettingName(SCHEDULE, each.name, _task(each)["queue"]): {
             "task": _task(each),
             "cron": each.cron,
@@ -334,16 +342,16 @@ def _read_targets(
     }
     for queue in queues:
         limits = store.limits(queue, limit=1).limits
-        found |= {
+        targets |= {
             SettingName(LIMIT, limit.kind, queue): _limit_settings(limit) for limit in limits if limit.kind
         }
     for target in (each for each in known if each.form == BUDGET):
         for rule in store.budgets(*target.name.split("=", 1)).rules:
-            found[target] = {"usd": rule.usd, "tokens": rule.tokens, "per": rule.per}
+            targets[target] = {"usd": rule.usd, "tokens": rule.tokens, "per": rule.per}
     for resource in (each.name for each in known if each.form == SHARED_LIMIT):
         shared = store.shared_limits(resource).limits
-        found |= {SettingName(SHARED_LIMIT, limit.resource): _limit_settings(limit) for limit in shared}
-    return found
+        targets |= {SettingName(SHARED_LIMIT, limit.resource): _limit_settings(limit) for limit in shared}
+    return targets
 
 
 def _are_same(first: Settings | None, second: Settings) -> bool:

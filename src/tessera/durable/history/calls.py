@@ -1,4 +1,8 @@
-"""The calls that a task function makes in a run, and the branches (asyncio tasks and threads) that make them.
+"""The calls that a task function makes in a run, and the branches (asyncio tasks and threads) behind them.
+
+A *call* is a step or a wait. On a replay, it is matched with its record in the task's history by its *place*:
+its branch, and its position (`ordinal`) in that branch. Calls and branches also track which history entries
+they have *seen*, so that a retry knows what a failure has influenced.
 
 A set of history entries is an integer, with one bit for each entry.
 """
@@ -87,7 +91,7 @@ class Call:
 
     @property
     def concealed(self) -> dict[str, str]:
-        """See `Identity`. Only steps use credentials."""
+        """Hashes of the inputs that contain a secret, without the secret. Only steps use credentials."""
         if self._concealed is None:
             self._concealed = self.run_state.concealed(self.inputs.outlines) if self.kind == "step" else {}
         return self._concealed
@@ -171,7 +175,7 @@ class Reaction(NamedTuple):
 
     def handles(self, errors: Container[int]) -> bool:
         """Return True if the call is inside a handler of one of the exceptions with these ids."""
-        return self.handling is not None and any(id(each) in errors for each in causes(self.handling))
+        return self.handling is not None and any(id(cause) in errors for cause in causes(self.handling))
 
 
 class Branch:
@@ -234,7 +238,7 @@ class Branch:
             for task, seen in self._failed:
                 if not _is_unread(task):
                     self.seen |= seen
-            self._failed = [each for each in self._failed if _is_unread(each[0])]
+            self._failed = [(task, seen) for task, seen in self._failed if _is_unread(task)]
         return self.seen
 
     def lineage(self) -> Iterator[Branch]:

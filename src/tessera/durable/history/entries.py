@@ -1,4 +1,9 @@
-"""The stored format of a task's history. An entry is a row of `steps`, whose `detail` is an `Event`."""
+"""The stored format of a task's history. An entry is a row of `steps`, whose `detail` is an `Event`.
+
+The history is an append-only list of what happened to the task function's *calls* (its steps and waits). A
+replay runs the function again and takes each call's outcome from it. A *branch* is one asyncio task or thread
+of the function. An *effect* is a call that the outside world notices: a step, question or child task.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,6 @@
 """Read and write a task's history on behalf of the worker that holds its lease.
 
+The history is the list of a task's recorded steps and waits. Each of its entries is a row in the store.
 Coroutines run on the worker's event loop. The other methods are safe in any thread.
 
 In the first format, called *legacy* here, a call's key was a hash of its name and arguments. Such rows are
@@ -80,7 +81,7 @@ class Journal:
         stored: The keys of the rows that were loaded.
         notes: The loaded rows that have no event.
         unsent: The queued rows by key, with their outputs as JSON.
-        barrier: The key of the last row that must be durable before an effect starts.
+        barrier: The key of the last row that must be durable before the next step starts.
     """
 
     def __init__(
@@ -137,20 +138,20 @@ class Journal:
         entries = _convert_legacy(rows, self._held.lease.inputs)
         self.is_legacy |= bool(entries)
         entries += loaded
-        scopes = [each.event.scope for each in entries if isinstance(each.event, _NEW_SCOPE)]
+        scopes = [item.event.scope for item in entries if isinstance(item.event, _NEW_SCOPE)]
         self.scope = scopes[-1] if scopes else self.scope
         return entries
 
     async def former_ids(self, entries: list[Entry]) -> list[tuple[str, str]]:
-        """Pair the task's id with that of each task whose history it has inherited."""
+        """Pair the task's id with that of each task whose history it has inherited by a retry or rerun."""
         ids = [self._task_id]
         with suppress(NotFound, Forbidden):  # retention has removed it, or the key cannot read it
             while self._is_inherited and (
                 earlier := (await self._retrying(self._store.task, ids[-1])).requeued_from
             ):
                 ids.append(earlier)
-        ids += [each.event.origin for each in entries if isinstance(each.event, Forked) and each.event.origin]
-        return [(self._task_id, each) for each in ids[1:]]
+        ids += [item.event.origin for item in entries if isinstance(item.event, Forked) and item.event.origin]
+        return [(self._task_id, item) for item in ids[1:]]
 
     async def recorded_input(self, key: str) -> str | None:
         """Return the inputs of the step in a row, if they were stored for people to read."""
@@ -264,6 +265,7 @@ class Journal:
 
     @property
     def _is_streaming(self) -> bool:
+        """True if emitted chunks are waiting to be written. This does not create the cached `stream`."""
         return "stream" in vars(self) and self.stream.is_pending
 
     async def _announce(self) -> None:
@@ -382,7 +384,8 @@ class LegacyKeys:
 
     def next(self, *identity: object) -> str:
         """Return a hash of `identity`, followed by the number of times that it has been used."""
-        self._occurrences[base := digest(*identity)] += 1
+        base = digest(*identity)
+        self._occurrences[base] += 1
         return f"{base}.{self._occurrences[base]}"
 
     def of_call(self, kind: Kind, identity: list[str], *, is_main: bool) -> str:
@@ -402,12 +405,14 @@ def is_legacy(row: models.Step) -> bool:
 
 
 def _convert_legacy(rows: Sequence[models.Step], answers: Sequence[models.Input]) -> list[Entry]:
-    """Return the history that a journal and the answers to its task's parks amount to."""
+    """Convert the rows of the first format, and the answers to the task's questions, to entries."""
     placed = _LegacyJournal(rows, answers).entries()
     return [entry for _, entry in sorted(placed, key=lambda pair: pair[0])]
 
 
 class _LegacyJournal:
+    """Converts rows of the first format. Each entry gets a sort key: a fraction puts it between two rows."""
+
     def __init__(self, rows: Sequence[models.Step], answers: Sequence[models.Input]) -> None:
         self._keys = {row.key for row in rows}
         rows = [row for row in rows if isinstance(row.detail, dict) and row.detail.get("run")]

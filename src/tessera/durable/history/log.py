@@ -1,8 +1,9 @@
 """`History`: a task's entries in order, and which of them a retry may withdraw.
 
-A *failure* is an outcome that another attempt could improve: an exception, a timeout or a cancelled step. It
-is *retryable* until an effect relies on it. When the function fails, its retryable failures are withdrawn, so
-that the next attempt makes those calls again.
+An entry records something that happened to a *call*, that is, to a step or a wait of the task function. A
+*failure* is an outcome that another attempt could improve: an exception, a timeout or a cancelled step. It is
+*retryable* until an effect (a step, question or child task) has started in response to it. When the function
+fails, its retryable failures are withdrawn, so that the next attempt makes those calls again.
 """
 
 from __future__ import annotations
@@ -72,7 +73,7 @@ class History:
     Attributes:
         lock: Guards the history and its replays, because steps can run in threads.
         former_ids: The task's id, paired with each id that it had before a retry.
-        decisions: What an operator has decided about earlier stops.
+        decisions: What an operator has decided about earlier replays that stopped with `CodeChanged`.
         results: The outcomes of steps and children.
         retryable_failures: The failures that no effect relies on.
         all_failures: The failures, including the permanent and the withdrawn ones.
@@ -176,7 +177,7 @@ class History:
 
     def withdraw_failures_inside(self, outer: str) -> None:
         """Withdraw the retryable failures of the calls inside the step with the key `outer`."""
-        outcomes = sum(each.end.bit for each in self.inside(outer) if each.end)
+        outcomes = sum(record.end.bit for record in self.inside(outer) if record.end)
         self.withdraw(outcomes & self.retryable_failures)
 
     def _apply(self, entry: Entry) -> None:
@@ -275,9 +276,9 @@ class History:
 
 
 class Decisions:
-    """What an operator has decided about the stops of a task's replays.
+    """What an operator has decided about the replays of a task that stopped with `CodeChanged`.
 
-    A worker records the causes of each stop, and a requeue with `on_change` adds the decision after it.
+    A worker records the causes of each stop, and a retry with `on_change` adds the decision after it.
 
     Why: docs/decisions/replay.md#stops
 

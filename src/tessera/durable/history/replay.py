@@ -1,5 +1,8 @@
 """Match the calls of this run with those that earlier runs recorded, and detect changed code.
 
+A *call* is a step or a wait, and its *place* is its position in its branch (an asyncio task or thread). A
+call *claims* the record that it matches. The program can also identify a call by an `explicit` key.
+
 A call normally takes the record at its place. Otherwise it is held until the replay can get no further, and
 then takes a record with the same name and inputs. If there is none, the call is new, unless it has replaced a
 recorded call.
@@ -83,22 +86,26 @@ class Replay:
             is_same = (record.identity.explicit, record.identity.exact) == (call.explicit, call.inputs.exact)
             if is_same and self._claim_first(call, [record]):
                 return True
-        if self._claim_first(call, (each for each in self.keyed(call) if self._fits_key(call, each))):
+        if self._claim_first(
+            call, (candidate for candidate in self.keyed(call) if self._fits_key(call, candidate))
+        ):
             return True
         placed = self._at_place(call)
-        if self._claim_first(call, (each for each in placed if each.identity.exact == call.inputs.exact)):
+        if self._claim_first(
+            call, (candidate for candidate in placed if candidate.identity.exact == call.inputs.exact)
+        ):
             return True
-        if runs := {_run(each) for each in self._named(call, call.inputs.exact)}:
+        if runs := {_run(candidate) for candidate in self._named(call, call.inputs.exact)}:
             # A better match shows that the order has changed, unless a value has changed between two runs.
             surroundings = call.inputs.surroundings
             placed = [
-                each
-                for each in placed
-                if _run(each) not in runs
+                candidate
+                for candidate in placed
+                if _run(candidate) not in runs
                 and surroundings
-                and surroundings.differences(each.identity.check or {})
+                and surroundings.differences(candidate.identity.check or {})
             ]
-        return self._claim_first(call, (each for each in placed if self._fits(call, each)))
+        return self._claim_first(call, (candidate for candidate in placed if self._fits(call, candidate)))
 
     @property
     def is_empty(self) -> bool:
@@ -111,8 +118,8 @@ class Replay:
             return False
         others = self._find("keyless" if call.explicit else "name", call.kind, call.name, call.group)
         for records in (self._named(call, call.inputs.exact), others):
-            found = (each for each in records if not (self.differences(call, each) or is_excused(each)))
-            if self._claim_first(call, found):
+            matching = (each for each in records if not (self.differences(call, each) or is_excused(each)))
+            if self._claim_first(call, matching):
                 return True
         return False
 
@@ -142,9 +149,9 @@ class Replay:
         # The first format recorded no branches, and no ids of children.
         is_plain = call.branch.parent is None and call.kind != "children"
         legacy = [
-            each for each in self._named(call, "") if is_plain and each.identity.ordinal == call.ordinal
+            record for record in self._named(call, "") if is_plain and record.identity.ordinal == call.ordinal
         ]
-        return [each for each in self._at_place(call) or legacy if not _has_other_key(call, each)]
+        return [record for record in self._at_place(call) or legacy if not _has_other_key(call, record)]
 
     def keyed(self, call: Call) -> list[Record]:
         """Return the unclaimed records that have a call's key, newest first."""
@@ -171,15 +178,15 @@ class Replay:
             return taken
         if keyed := self.keyed(call):
             return keyed[0]
-        found = None
+        first_conflict = None
         for record in self._rivals(call):
             if record.index >= before:
                 break
             if self._conflicts(call, record) and not is_excused(record):
                 if record.name == call.name:
                     return record
-                found = found or record
-        return found
+                first_conflict = first_conflict or record
+        return first_conflict
 
     def differences(self, call: Call, record: Record) -> dict[str, str]:
         """Name the inputs that differ from a record's, by cause, unless an operator has accepted that."""
@@ -188,27 +195,29 @@ class Replay:
         recorded = record.identity
         if recorded.exact == inputs.exact or call.kind == "sleep":  # it keeps its deadline at any length
             return {}
-        found = {}
+        text_by_cause = {}
         rotated = call.rotated(recorded)
         arguments = cause_of(call.name, ARGUMENTS)
         if not recorded.exact:
-            found[arguments] = "an argument"
+            text_by_cause[arguments] = "an argument"
         elif argument := inputs.difference(recorded.exact, recorded.check, history.former_ids):
             is_renamed = argument == FUNCTION and call.explicit and call.explicit == recorded.explicit
             if not (is_renamed or ARGUMENTS in rotated):
-                found[arguments] = argument
+                text_by_cause[arguments] = argument
         if inputs.surroundings and recorded.check:
             for label in inputs.surroundings.differences(recorded.check):
                 if label not in rotated:
-                    found[cause_of(call.name, label)] = phrase(label)
+                    text_by_cause[cause_of(call.name, label)] = phrase(label)
         return {
-            cause: text for cause, text in found.items() if history.decisions.by_cause.get(cause) != "reuse"
+            cause: text
+            for cause, text in text_by_cause.items()
+            if history.decisions.by_cause.get(cause) != "reuse"
         }
 
     def closest(self, call: Call, placed: Record) -> Record:
         """Return the record with the fewest differences, which is `placed` unless the order has changed."""
-        others = (each for each in self._named(call) if each.first and not _has_other_key(call, each))
-        return min([placed, *others], key=lambda each: len(self.differences(call, each)) or math.inf)
+        others = (record for record in self._named(call) if record.first and not _has_other_key(call, record))
+        return min([placed, *others], key=lambda record: len(self.differences(call, record)) or math.inf)
 
     def may_rerun(self, record: Record, *, has_same_arguments: bool) -> bool:
         """Return True if a call may run in place of a recorded one."""
@@ -226,7 +235,7 @@ class Replay:
                 change += _AFTER_KEYS
         else:
             inputs = [*dict.fromkeys(self.differences(call, replaced).values())][:NAMED_DIFFERENCES_MAX]
-            details = ", ".join(f"{each} differs" for each in inputs)
+            details = ", ".join(f"{name} differs" for name in inputs)
             change = f"{call.name!r} now has " + (
                 f"other inputs ({details})" if inputs else "another key or place"
             )
@@ -254,7 +263,7 @@ class Replay:
 
     def is_unreached(self, label: str) -> bool:
         """Return True if a call with `label` has an entry, and this run has not made it."""
-        return any(each.first for each in self._find("label", label))
+        return any(record.first for record in self._find("label", label))
 
     def _rivals(self, call: Call) -> Iterable[Record]:
         """Return the unclaimed records that a call might have replaced, oldest first.
@@ -291,7 +300,7 @@ class Replay:
         """Return the records at a call's position in its branch, even if that was renamed."""
         place = call.kind, call.name, call.group, call.ordinal
         by_path = self._find("path", call.branch.path, *place)
-        renamed = (each for each in by_path if each.identity.branch not in self._live_labels)
+        renamed = (record for record in by_path if record.identity.branch not in self._live_labels)
         return [*[*self._find("branch", call.branch.label, *place)][::-1], *renamed]  # a rerun comes first
 
     def _named(self, call: Call, *exact: str) -> Iterable[Record]:
@@ -300,8 +309,8 @@ class Replay:
     def _find(self, *key: str) -> Iterable[Record]:
         """Return the unclaimed records under one of the `_index_keys`."""
         for record in self._unindexed:
-            for each in _index_keys(record):
-                self._index[each][record] = None
+            for index_key in _index_keys(record):
+                self._index[index_key][record] = None
         self._unindexed.clear()
         return self._index.get(key, ())
 
@@ -333,6 +342,7 @@ def _run(record: Record) -> str:
 
 
 def _index_keys(record: Record) -> list[tuple[str, ...]]:
+    """Return the keys under which `Replay._find` lists a record. Each starts with the kind of lookup."""
     call = record.identity
     name = call.kind, record.name, call.group
     keys = [("name", *name), ("name", *name, call.exact), *(("label", label) for label in call.labels)]

@@ -1,4 +1,9 @@
-"""Buffer what a task's steps emit, and write it to the store in order and in batches."""
+"""Buffer what a task's steps emit, and write it to the store in order and in batches.
+
+A task's *stream* carries its steps' chunks, such as a model's tokens, to readers. A *reset* withdraws the
+chunks of a step that has failed. The worker writes in *rounds*, each of which combines the appends of all its
+tasks.
+"""
 
 from __future__ import annotations
 

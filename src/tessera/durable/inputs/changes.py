@@ -1,4 +1,10 @@
-"""Record a step's changes to plain data so that a replay can repeat them, and notice all other changes."""
+"""Record a step's changes to plain data so that a replay can repeat them, and notice all other changes.
+
+A replay skips a recorded step, so what the step did to its inputs, such as appending to a list, is stored as
+patches. A change that cannot be repeated is marked as *lost*, and stops a replay that lacks it. A *label*
+names one input, such as "argument 1". `Sharing` handles the objects that concurrent *branches* (asyncio tasks
+or threads) use together.
+"""
 
 from __future__ import annotations
 
@@ -23,14 +29,14 @@ from tessera.durable.stored import codec, credentials
 _HIDDEN: Final = "hidden"
 NEIGHBOURS_MAX: Final = 64  # running steps that are searched for an object that a step has changed
 RECENT_OBJECTS_MAX: Final = 64
-OBSERVED_OBJECTS_MAX: Final = 8  # while the order is recorded, and only `overlapped` depends on them
+OBSERVED_OBJECTS_MAX: Final = 8  # shared objects that are compared while branches run in a recorded order
 
 
 class Changes:
     """Watches the inputs of one step, from its call until it returns.
 
     Attributes:
-        lost: See `Outcome`. No state shows a change that is marked `_HIDDEN`.
+        lost: By label, hashes of the states that show a lost change, or `_HIDDEN` if no state shows it.
     """
 
     def __init__(self, inputs: Inputs, state: Mapping[str, object], run: RunState, sharing: Sharing) -> None:
@@ -40,7 +46,7 @@ class Changes:
         self._run = run
         self._sharing = sharing
         self._watched = inputs.watched | {
-            k: Snapshot(v, run.lifetimes, is_explicit=False) for k, v in state.items()
+            label: Snapshot(value, run.lifetimes, is_explicit=False) for label, value in state.items()
         }
         self._changed = inputs.surroundings.changed if inputs.surroundings else set()
         self._unstable: set[str] = set()  # the labels whose values a replay may not reproduce
@@ -58,11 +64,13 @@ class Changes:
         lifetimes = self._run.lifetimes
         joined: dict[int, Use] = {}  # one object can have several labels
         with sharing.lock:
-            for label, each in self._watched.items():
-                if each.is_mutable:
-                    key = id(each.value)
+            for label, snapshot in self._watched.items():
+                if snapshot.is_mutable:
+                    key = id(snapshot.value)
                     if key not in joined:
-                        joined[key] = sharing.join(each, lifetimes, branch, code, in_thread=self._in_thread)
+                        joined[key] = sharing.join(
+                            snapshot, lifetimes, branch, code, in_thread=self._in_thread
+                        )
                     self._uses[label] = joined[key]
             surroundings = self._inputs.surroundings
             for label, hashed in surroundings.traits.items() if surroundings else ():
@@ -110,7 +118,7 @@ class Changes:
         """
         lifetimes = self._run.lifetimes
         seen = set[int]()
-        found = []
+        repeatable = []
         required = []
         is_unordered = self._in_thread or (
             self._sharing.is_unordered and self._sharing.turns > self._turns_at_start
@@ -123,11 +131,11 @@ class Changes:
             for change in changes:
                 self._changed |= {label, label.removeprefix("*")}
                 if self._should_repeat(label, change, is_unordered=is_unordered):
-                    found.append([label, *change.patch])
+                    repeatable.append([label, *change.patch])
                     if change.replaces:  # a replay must notice if the attribute was renamed
                         path, _, attribute, *_ = change.patch
                         required.append([label, path, "require", attribute])
-        return self._dump(required, found) if found else None
+        return self._dump(required, repeatable) if repeatable else None
 
     def describe(self, event: End) -> None:
         """Add the changes that a replay cannot repeat to a step's outcome. Call `find` first."""
@@ -205,10 +213,10 @@ class Changes:
         required = [] if isinstance(changes[0], str) else changes[0]  # version 0.4 stored a hash there
         for label, *patch in (*changes[1:], *required):
             by_label[label].append(patch)
-        for label, listed in reversed(by_label.items()):
+        for label, label_patches in reversed(by_label.items()):
             self._changed |= {label, label.removeprefix("*")}
             if use := self._uses.get(label):
-                use.written.update(map(use.part_of, listed))
+                use.written.update(map(use.part_of, label_patches))
             if label not in self._watched:
                 return self.name_of(label)
             snapshot = self._watched[label].with_copies()
@@ -218,17 +226,17 @@ class Changes:
                 surroundings = self._inputs.surroundings
                 may_be_older = check and surroundings and surroundings.may_be_older(label, check)
                 older = lifetimes.all_older if may_be_older else lifetimes.older
-                patches.apply(snapshot, listed, older, is_alone=is_alone)
+                patches.apply(snapshot, label_patches, older, is_alone=is_alone)
             except (LookupError, AttributeError, TypeError, ValueError) as error:
                 return f"{phrase(label)}, which now has another structure ({error!r})"
         return None
 
-    def _dump(self, required: list[Any], found: list[Any]) -> list[Any] | str | None:
+    def _dump(self, required: list[Any], repeatable: list[Any]) -> list[Any] | str | None:
         """Return changes as they are recorded, or the reason why they cannot be stored."""
         try:
-            output, types, _ = codec.dump([required, *found])
+            output, types, _ = codec.dump([required, *repeatable])
         except InvalidValue as error:
-            self._unstable.update(label for label, *_ in found)
+            self._unstable.update(label for label, *_ in repeatable)
             return error.reason
         output, variables = credentials.conceal(output)
         return [output, types, *variables]
@@ -266,7 +274,7 @@ class Changes:
         """Return True if the inputs of another running step contain an object."""
         for step, snapshots in list(self._sharing.running.items())[:NEIGHBOURS_MAX]:
             if step is not self and any(
-                id(target) in each.before or id(target) in each.plain for each in snapshots
+                id(target) in snapshot.before or id(target) in snapshot.plain for snapshot in snapshots
             ):
                 return True
         return False
@@ -336,7 +344,9 @@ class Use:
 
     def compare(self, *, by_steps: bool) -> None:
         """Note who has made the changes since the last comparison."""
-        if parts := {self.part_of(each.patch) for each in patches.find(self.latest, self.lifetimes, set())}:
+        if parts := {
+            self.part_of(change.patch) for change in patches.find(self.latest, self.lifetimes, set())
+        }:
             if by_steps and self.is_observed:
                 self.written |= parts
             self.latest = Snapshot(self.latest.value, self.lifetimes, is_explicit=False)

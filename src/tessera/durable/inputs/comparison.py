@@ -1,7 +1,9 @@
 """Compare the inputs of a call with those of a recorded call, of which only hashes are known.
 
-`Inputs` compares the data in the arguments, and `Surroundings` the captured variables and other objects. The
-package's docstring explains labels, outlines and traits.
+`Inputs` compares the data in the arguments, and `Surroundings` the captured variables and other objects. A
+*label* names an input, such as "argument 1". An *outline* is a copy of a value for hashing. A *trait* is an
+attribute that may identify an object that is not plain data, such as a client's URL. A `check` is the JSON
+with the hashes that a recorded call has left for this comparison.
 """
 
 from __future__ import annotations
@@ -112,16 +114,17 @@ class Inputs:
 
         `former_ids` pairs the task's id with each id that it had before a retry.
         """
-        found = self._differing(self._arguments, exact, check)
-        if found is None:
+        differing = self._differing(self._arguments, exact, check)
+        if differing is None:
             return None
         for task_id, former_id in former_ids:
             as_before_retry = with_text_replaced(self._arguments, task_id, former_id)
             if self._differing(as_before_retry, exact, check) is None:
                 return None
-        return found
+        return differing
 
     def _differing(self, arguments: dict[str, Any], exact: str, check: dict[str, Any] | None) -> str | None:
+        """Name the first argument that differs from the recorded hashes, or return None."""
         if check is None:
             digest = self.digest if arguments is self._arguments else hash_of(arguments, without_defaults)
             subject = "the function or an argument" if FUNCTION in arguments else "the input"
@@ -173,21 +176,31 @@ class Surroundings:
 
     def fingerprint(self) -> tuple[dict[str, str], list[list[str]]]:
         """Return the hashes of the traits, and the origins of the objects in each input."""
-        traits = {k: v for k, v in self.traits.items() if not self._library_inputs.get(_root(k))}
+        traits = {
+            label: hashed
+            for label, hashed in self.traits.items()
+            if not self._library_inputs.get(_root(label))
+        }
         return traits, list(map(self._origins, self._states))
 
     def check(self, classes: list[list[str]], unstable: Collection[str]) -> dict[str, Any]:
         """Return what to record. The step's changes to `unstable` inputs may be missing on a replay."""
         lifetimes = self.run.lifetimes
         now = traits_of(self._objects, lifetimes)
-        changed = {k for k, v in self.traits.items() if hash_of_trait(now.get(k), lifetimes) != v}
+        changed = {
+            label for label, value in self.traits.items() if hash_of_trait(now.get(label), lifetimes) != value
+        }
         changed |= self.changed | (self.outlines.keys() & unstable)
         repeated = self.changed - {*unstable}
         hashes = {
-            k: v for k, v in self._stored_hashes(classes).items() if k not in changed or _root(k) in repeated
+            label: value
+            for label, value in self._stored_hashes(classes).items()
+            if label not in changed or _root(label) in repeated
         }
         objects = {
-            k: short_hash(self._origins(k)) for k, v in self._states.items() if v and k not in unstable
+            label: short_hash(self._origins(label))
+            for label, value in self._states.items()
+            if value and label not in unstable
         }
         return {"around": hashes, "changed": sorted(changed), "objects": objects, "salt": self.run.salt}
 
@@ -197,11 +210,13 @@ class Surroundings:
         now = self._stored_hashes(check.get("classes", ()))
         changed = check.get("changed", ())
         former = [self._stored_hashes(check.get("classes", ()), pair) for pair in self.run.former_ids]
-        equal = {k for k in now if any(each[k] == recorded.get(k) for each in (now, *former))}
+        equal = {name for name in now if any(hashes[name] == recorded.get(name) for hashes in (now, *former))}
         objects = self._other_objects(check)
         same_inputs = equal & self.captured.keys()
         if "objects" in check:  # a row's attributes may show what later steps have changed
-            same_inputs |= {k for k, has_state in self._library_inputs.items() if has_state} - {*objects}
+            same_inputs |= {name for name, has_state in self._library_inputs.items() if has_state} - {
+                *objects
+            }
         renamed = [hashed for label, hashed in now.items() if label not in recorded and label not in changed]
         labels = []
         for label, hashed in recorded.items():
@@ -214,9 +229,9 @@ class Surroundings:
         """Return True if what a step changed in an input is not in its original state on this replay."""
         if "around" not in check:
             return True
-        labels = [each for each in check["changed"] if each.startswith(f"{root}.")] or [root]
+        labels = [label for label in check["changed"] if label.startswith(f"{root}.")] or [root]
         now = self._stored_hashes(check["classes"])
-        return any(now.get(each) != check["around"].get(each) for each in labels)
+        return any(now.get(label) != check["around"].get(label) for label in labels)
 
     def _is_exempt(self, label: str, check: dict[str, Any]) -> bool:
         """Return True for a client's credential or private attribute, and for state that steps change."""
@@ -231,15 +246,20 @@ class Surroundings:
     def _other_objects(self, check: dict[str, Any]) -> list[str]:
         """Return the inputs in which a library's object is not the recorded one, nor a later state of it."""
         recorded = check.get("objects", {})
-        found = [k for k in recorded if self._states.get(k) and recorded[k] != short_hash(self._origins(k))]
+        differing = [
+            name
+            for name in recorded
+            if self._states.get(name) and recorded[name] != short_hash(self._origins(name))
+        ]
         # Histories up to 0.8 hold the state itself, which is comparable for an object without attributes.
         for label, (_, hashed) in check.get("states", {}).items():
             is_comparable = self._library_inputs.get(label) and label in self.traits
             if is_comparable and hashed != self.run.salted(short_hash(self._states[label])):
-                found.append(label)
-        return [label for label in found if not self._is_long_lived(label)]
+                differing.append(label)
+        return [label for label in differing if not self._is_long_lived(label)]
 
     def _origins(self, label: str) -> list[str]:
+        """Return the first recorded states of the library objects in an input."""
         return sorted(map(self.run.objects.origin, self._states[label]))
 
     def _is_long_lived(self, label: str) -> bool:
@@ -299,10 +319,10 @@ class RunState:
     def concealed(self, outlines: dict[str, Any]) -> dict[str, str]:
         """Hash the labelled outlines that contain a credential of the environment, whatever its value is."""
         try:
-            found = self._secrets.conceal(outlines)
+            with_secrets = self._secrets.conceal(outlines)
         except RecursionError:  # such deep inputs must match as they are
             return {}
-        return {label: self.salted(hash_of(each)[:HASH_CHARS]) for label, each in found.items()}
+        return {label: self.salted(hash_of(outline)[:HASH_CHARS]) for label, outline in with_secrets.items()}
 
 
 def phrase(label: str) -> str:
@@ -318,7 +338,7 @@ def phrase(label: str) -> str:
 
 
 def cause_of(step: str, label: str) -> str:
-    """Name an input as the cause of a stop. A captured variable is the same cause in every step."""
+    """Name an input as the cause of a `CodeChanged`. A captured variable is the same cause in every step."""
     owner = label.partition(".")[0]
     return f"{step}: {label}" if " " in owner or owner == "self" else label
 

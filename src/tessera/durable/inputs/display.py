@@ -1,4 +1,8 @@
-"""Describe a step's inputs for people: as JSON, shortened to a size limit, and without secrets."""
+"""Describe a step's inputs for people: as JSON, shortened to a size limit, and without secrets.
+
+The description is stored with the step. If a replay finds that the inputs have changed, `both_values`
+compares two descriptions for the error message.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +42,8 @@ def describe(function: partial[Any], captured: Mapping[str, Any]) -> str | None:
     """Return a JSON object with a call's arguments by name, and the variables that its function captures."""
     target = getattr(function.func, "__func__", function.func)
     code = target.__code__ if isinstance(target, FunctionType) else None
-    names = code.co_varnames[target is not function.func : code.co_argcount] if code else ()
+    first = 0 if target is function.func else 1  # skips a bound method's `self`
+    names = code.co_varnames[first : code.co_argcount] if code else ()
     labels = (*names, *(f"argument {number + 1}" for number in range(len(names), len(function.args))))
     inputs = {**captured, **dict(zip(labels, function.args, strict=False)), **function.keywords}
     for chars, items in _SIZES if inputs else ():
@@ -54,7 +59,10 @@ def both_values(old: str, new: str, difference: str) -> str | None:
     was = msgspec.json.decode(old)
     now = msgspec.json.decode(new)
     if "`" in difference and isinstance(was, dict) and isinstance(now, dict):
-        was, now = ({k: v for k, v in each.items() if f"`{k}`" in difference} for each in (was, now))
+        was, now = (
+            {name: value for name, value in inputs.items() if f"`{name}`" in difference}
+            for inputs in (was, now)
+        )
     return _first_difference(was, now)
 
 
@@ -90,7 +98,7 @@ class _Shortener:
     def __init__(self, chars: int, items: int) -> None:
         self._chars = chars
         self._items = items
-        self._room = STEP_INPUT_CHARS_MAX
+        self._chars_left = STEP_INPUT_CHARS_MAX
         self._redactor = for_process()
 
     def fields(self, named: Mapping[Any, Any], depth: int) -> dict[str, Any]:
@@ -105,13 +113,13 @@ class _Shortener:
 
     def _key(self, name: Any) -> str:
         if type(name) is str and len(name) <= _VALUE_CHARS and name.isascii():
-            self._room -= len(name)
+            self._chars_left -= len(name)
             return _redacted_key(name, self._redactor)
         return str(key() if callable(key := self._plain(name, _DEPTH_MAX)) else key)
 
     def _plain(self, value: Any, depth: int) -> Any:
-        self._room -= 2 + (min(len(value), self._chars) if isinstance(value, str) else 0)
-        if self._room < 0:
+        self._chars_left -= 2 + (min(len(value), self._chars) if isinstance(value, str) else 0)
+        if self._chars_left < 0:
             raise _TooLarge
         if value is None or type(value) in (bool, int, float):
             return value
@@ -157,9 +165,9 @@ def _fields_of(value: Any) -> Mapping[Any, Any] | None:
     declared = getattr(kind, "__pydantic_fields__", None)
     if declared is not None:
         return {
-            name: each
-            for name, each in value
-            if each is not None and getattr(declared.get(name), "repr", True)
+            name: item
+            for name, item in value
+            if item is not None and getattr(declared.get(name), "repr", True)
         }
     return None
 

@@ -61,13 +61,13 @@ def is_own_class(kind: Any, package: str) -> bool:
 
 def attributes_of(value: Any) -> dict[str, Any]:
     """Return the attributes in an object's `__dict__` and slots."""
-    found: dict[str, Any] = {}
+    attributes: dict[str, Any] = {}
     for name in _slots(value.__class__):
         with suppress(AttributeError, ValueError):  # not assigned yet
-            found[name] = object.__getattribute__(value, name)
+            attributes[name] = object.__getattribute__(value, name)
     with suppress(AttributeError, TypeError):
-        found |= object.__getattribute__(value, "__dict__")
-    return found
+        attributes |= object.__getattribute__(value, "__dict__")
+    return attributes
 
 
 def members_of(value: Any) -> Any:
@@ -153,14 +153,14 @@ class Lifetimes:
 
     def _search(self, limit: int, queue: list[Any]) -> dict[int, object]:
         """Return by id what can be reached from `queue`, breadth first, up to about `limit` objects."""
-        found: dict[int, object] = {}
+        reached: dict[int, object] = {}
         for value in queue:
-            if type(value) not in SCALARS and id(value) not in found:
-                found[id(value)] = value
+            if type(value) not in SCALARS and id(value) not in reached:
+                reached[id(value)] = value
                 if len(queue) < limit:
                     with suppress(Exception):  # a proxy, or a container that another thread is changing
                         queue += islice(self._referents(value), limit // 4)
-        return found
+        return reached
 
     def _referents(self, value: Any) -> Iterable[object]:
         """Return what the application's code can reach through a function, container or object."""
@@ -190,5 +190,10 @@ class Lifetimes:
 @lru_cache(maxsize=1024)
 def _globals_of(code: CodeType) -> tuple[str, ...]:
     """Return the globals and attributes that a function and its nested functions use, in order of use."""
-    nested = (name for each in code.co_consts if isinstance(each, CodeType) for name in _globals_of(each))
+    nested = (
+        name
+        for constant in code.co_consts
+        if isinstance(constant, CodeType)
+        for name in _globals_of(constant)
+    )
     return tuple(dict.fromkeys((*code.co_names, *nested)))

@@ -2,6 +2,9 @@
 
 A patch is `[path, operation, *operands]`. The path leads to a container or object through the value as it was
 when the step was called. Operands are absolute, so a patch that is applied twice has no further effect.
+
+A replay skips the recorded steps, so it needs patches to see, for example, what a step appended to a list.
+`older` has the ids of objects that existed before the run began, which are never patched.
 """
 
 from __future__ import annotations
@@ -164,7 +167,8 @@ def _tail(target: Any, old: Any, start: int, items: list[Any]) -> None:
         available[key].append(item)
     keys = list(map(_key, items))
     target.extend(
-        available[k].popleft() if available[k] else item for k, item in zip(keys, items, strict=True)
+        available[item_key].popleft() if available[item_key] else item
+        for item_key, item in zip(keys, items, strict=True)
     )
     known = Counter(keys) | Counter(map(_key, old[start:]))
     for key, item in current:
@@ -181,6 +185,7 @@ def _array(target: Any, _old: Any, new: Any) -> None:
 
 
 def _key(value: object) -> str:
+    """Return a hash of a value's contents."""
     return hash_of(Snapshot(value, _NO_RUN).outline)
 
 
@@ -201,6 +206,7 @@ def _are_equal(containers: list[Any], copies: list[Any]) -> bool:
 
 
 _NO_RUN = Lifetimes(None)
+# Each takes the target, its shallow copy from before the step, and the patch's operands.
 _OPERATIONS: dict[str, Any] = {
     "require": lambda target, _old, key: members_of(target)[key],
     "set": _set,

@@ -1,4 +1,10 @@
-"""Collect the inputs of a step: its arguments, and what its function has captured."""
+"""Collect the inputs of a step: its arguments, and what its function has captured.
+
+A replay compares them with the recorded ones, to notice that a call has changed. Each input gets a *label*,
+such as "argument 1", and a `Snapshot` with its *outline*, a copy for hashing. An object that is not plain
+data is compared by its *traits*, the attributes that may identify it. `older` objects existed before the run
+began.
+"""
 
 from __future__ import annotations
 
@@ -67,17 +73,17 @@ class InputReader:
         return _hash_of_items(self.frames(), self.run.lifetimes)
 
     def _confirm(self, function: partial[Any], expected: str) -> Inputs | None:
-        """Skim a step's inputs. Return None, and forget what was found, if a full reading might differ."""
+        """Read the inputs without copying long lists. Return None if a full reading might differ."""
         oversized = self.run.lifetimes.oversized
         token = skimmer.set(self._lists.read)
-        count = len(oversized)
+        known_count = len(oversized)
         try:
             inputs = self._read(function)
         finally:
             skimmer.reset(token)
-        if not self._lists.is_used or (inputs.exact == expected and len(oversized) == count):
+        if not self._lists.is_used or (inputs.exact == expected and len(oversized) == known_count):
             return inputs
-        while len(oversized) > count:
+        while len(oversized) > known_count:
             oversized.popitem()
         return None
 
@@ -164,7 +170,7 @@ class _Call:
                 if is_local or id(value) not in older or id(cell) not in older:
                     self._add(name, value, is_local=is_local)
             if name in control_flow.read_code(code).assigned:
-                self._watch(self._unused(f"*{name}"), cell)
+                self._watch(self._unique_label(f"*{name}"), cell)
         for name, value in _defaults(function).items() if outer or not is_near_task else ():
             self._add(name, value, is_local=bool(outer))
 
@@ -172,7 +178,7 @@ class _Call:
         """Add a captured value. Plain data of this run is compared whole, and anything else by its traits."""
         if type(value).__module__.startswith("tessera.durable"):
             return
-        label = self._unused(name)
+        label = self._unique_label(name)
         snapshot = self._watch(label, value)
         if is_data := is_local and not snapshot.objects and snapshot.is_complete:
             self.captured[label] = snapshot.outline
@@ -187,9 +193,9 @@ class _Call:
             self._lifetimes.oversized[id(value)] = value
         return snapshot
 
-    def _unused(self, label: str) -> str:
+    def _unique_label(self, label: str) -> str:
         """Return a label, with apostrophes added until no other input has it."""
-        return self._unused(f"{label}'") if label in self.watched else label
+        return self._unique_label(f"{label}'") if label in self.watched else label
 
 
 def _own_frames(lifetimes: Lifetimes) -> list[FrameType]:
@@ -238,12 +244,12 @@ def _hash_of_items(frames: list[FrameType], lifetimes: Lifetimes) -> str:
             values = list(map(frame.f_locals.get, variables))
             items += values
             identifying += _traits(values, lifetimes)
-    items = [each for each in items if id(each) not in lifetimes.variables]
-    items = [vars(each) if type(each) is SimpleNamespace else each for each in items]
-    data = [Snapshot(each, is_explicit=False).outline for each in items]
+    items = [item for item in items if id(item) not in lifetimes.variables]
+    items = [vars(item) if type(item) is SimpleNamespace else item for item in items]
+    data = [Snapshot(item, is_explicit=False).outline for item in items]
     return short_hash([list(map(short_hash, identifying)), data, _traits(items, lifetimes)])
 
 
 def _traits(values: Iterable[Any], lifetimes: Lifetimes) -> list[Any]:
-    traits = traits_of({str(number): each for number, each in enumerate(values)}, lifetimes)
+    traits = traits_of({str(number): value for number, value in enumerate(values)}, lifetimes)
     return [outline_of(traits[label], lifetimes) for label in sorted(traits)]

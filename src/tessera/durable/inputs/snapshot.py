@@ -1,7 +1,8 @@
 """Capture a value as it is now, to hash it and to find out later what has changed in it.
 
 The value's *outline* is a copy for hashing, in which each object is a `Node`. A *view* selects what counts of
-each node.
+each node. A replay uses the hashes to check that a step has the same inputs as when it was recorded. To
+*skim* a long list is to read only its new items; see `GrowingLists`.
 """
 
 from __future__ import annotations
@@ -80,7 +81,7 @@ class ListOutline:
     Attributes:
         token: A hash of its contents that, unlike the stored one, can be extended as the list grows.
         classes: See `Snapshot`.
-        cost: At least what reading it in full takes of `READ_VALUES_MAX`.
+        cost: An upper bound on how much of `READ_VALUES_MAX` a full reading would use.
         encode: Returns its encoding in a view.
     """
 
@@ -179,7 +180,7 @@ class Snapshot:
         self.unread: list[Any] = []
         self._lifetimes = lifetimes
         self._skim = skimmer.get() if may_skim else None
-        self._outer: set[int] = set()
+        self._enclosing_ids: set[int] = set()
         self.budget = budget or (1 if lifetimes and id(value) in lifetimes.oversized else READ_VALUES_MAX)
         self.outline = self._read(value, is_explicit)
         self.is_complete = self.budget >= 0
@@ -200,16 +201,16 @@ class Snapshot:
         if is_simple(value):
             return value
         is_older = self._lifetimes is not None and id(value) in self._lifetimes.older
-        if id(value) in self._outer:
+        if id(value) in self._enclosing_ids:
             return None
         if is_explicit or (not is_older and self._spend(1, is_explicit)) or isinstance(value, Enum):
-            self._outer.add(id(value))
+            self._enclosing_ids.add(id(value))
             try:
                 return self._outline(value, is_explicit, is_older)
             except Exception:  # looking at an arbitrary object can raise anything
                 self.before.pop(id(value), None)
             finally:
-                self._outer.discard(id(value))
+                self._enclosing_ids.discard(id(value))
         return self._opaque(value)
 
     def _spend(self, values: int, is_explicit: bool) -> bool:
@@ -262,7 +263,7 @@ class Snapshot:
             if all(isinstance(key, str) for key in value):
                 return {read(key): read(item) for key, item in value.items()}
             return sorted(
-                ([read(key), read(item)] for key, item in value.items()), key=lambda p: _order(p[0])
+                ([read(key), read(item)] for key, item in value.items()), key=lambda pair: _order(pair[0])
             )
         if isinstance(value, Set):
             return sorted(map(read, value), key=_order)
@@ -395,8 +396,11 @@ def hasher(classes: Sequence[Sequence[str]], *, only_known: bool = False) -> Cal
     def view(node: Node) -> Any:
         if node.defaulted is None or not (node.defaulted or only_known):
             return without_defaults(node)
-        candidates = [each for each in classes if node.fields.keys() >= {*each[1:]}]
-        name, *fields = max(candidates, key=lambda each: (each[0] == node.name, len(each)), default=[""])
+        # Each recorded class is its name, followed by the names of its fields.
+        candidates = [recorded for recorded in classes if node.fields.keys() >= {*recorded[1:]}]
+        name, *fields = max(
+            candidates, key=lambda recorded: (recorded[0] == node.name, len(recorded)), default=[""]
+        )
         known = {field: node.fields[field] for field in fields}
         return known if only_known and name == node.name else without_defaults(node) | known
 

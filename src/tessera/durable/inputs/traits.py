@@ -1,7 +1,8 @@
 """Recognise objects that are not plain data, such as clients and database rows, on a replay.
 
 An object's *traits* are the attributes that may identify it. Its *state* is a hash of its data, which shows
-whether it already has a change that a replay cannot repeat.
+whether it already has a change that a replay cannot repeat. An *outline* is a copy of a value for hashing,
+and an *older* object is one that existed before the run began.
 """
 
 from __future__ import annotations
@@ -53,11 +54,11 @@ _RESOURCE_METHODS: Final = ("close", "aclose", "__enter__", "__aenter__", "__cal
 
 def traits_of(objects: dict[str, Any], lifetimes: Lifetimes) -> dict[str, Any]:
     """Return the traits of the labelled objects, under labels such as `self.name`."""
-    found: dict[str, Any] = {}
+    traits: dict[str, Any] = {}
     for label, value in objects.items():
         with suppress(Exception):  # looking at an arbitrary object can raise anything
-            found |= {label + suffix: item for suffix, item in _values(value, lifetimes)}
-    return found
+            traits |= {label + suffix: item for suffix, item in _values(value, lifetimes)}
+    return traits
 
 
 def hash_of_trait(value: Any, lifetimes: Lifetimes) -> str:
@@ -98,7 +99,7 @@ def _values(value: Any, lifetimes: Lifetimes) -> Iterator[tuple[str, Any]]:
             kind is dict or is_own_module(kind.__module__, lifetimes.package)
         )
         # A number in a long-lived service may be a counter, so it counts only if nothing else is distinctive.
-        others = (each for each in lifetimes.older.values() if type(each) is kind and each is not value)
+        others = (other for other in lifetimes.older.values() if type(other) is kind and other is not value)
         is_data = kind is dict or fields_of(value) is not None
         counts_numbers = is_data or (is_older and _texts(value) in map(_texts, others))
         items = [(str(name), item) for name, item in islice(members.items(), TRAITS_PER_OBJECT_MAX)]
@@ -146,10 +147,10 @@ def columns_of(value: Any) -> dict[str, Any] | None:
     if state := attributes.get("_sa_instance_state"):
         # A commit clears the columns, so their last known values are kept. Others are set by the database.
         known = state.info.setdefault("tessera.columns", {})
-        for each in state.mapper.column_attrs:
-            is_generated = any(getattr(part, "onupdate", None) is not None for part in each.columns)
-            if each.key in attributes and not (each.deferred or is_generated):
-                known[each.key] = _as_stored(attributes[each.key])
+        for column in state.mapper.column_attrs:
+            is_generated = any(getattr(part, "onupdate", None) is not None for part in column.columns)
+            if column.key in attributes and not (column.deferred or is_generated):
+                known[column.key] = _as_stored(attributes[column.key])
         return {"": state.identity, **known}
     if type(attributes.get("_state")).__module__.startswith("django."):
         return {name: _as_stored(item) for name, item in _without_caches(value).items() if name[0] != "_"}
@@ -199,7 +200,9 @@ def _without_caches(value: Any) -> dict[str, Any]:
 def _data(attributes: dict[str, Any], lifetimes: Lifetimes) -> dict[str, Any]:
     """Return the outlines of the attributes that hold data. Objects are often created on first use."""
     outlines = {name: outline_of(item, lifetimes) for name, item in attributes.items() if item is not None}
-    return {name: each for name, each in outlines.items() if not isinstance(each, Node) or each.fields}
+    return {
+        name: outline for name, outline in outlines.items() if not isinstance(outline, Node) or outline.fields
+    }
 
 
 @lru_cache(maxsize=1024)
@@ -254,15 +257,15 @@ class ObjectStates:
         if first == before == after:
             return {}
         origin = self.origin(first)
-        return {each: self._origins.setdefault(each, origin) for each in map(self.stored, (before, after))}
+        return {state: self._origins.setdefault(state, origin) for state in map(self.stored, (before, after))}
 
     def have_reached(self, states: Iterable[str], recorded: Collection[str], index: int) -> bool:
         """Return True if objects have the states that the entry at `index` has recorded, or later ones."""
         now = set(map(self.stored, states))
         # Unlike a row, a buffer that has its first state again looks like a new one.
-        later = [each for each in now if each.startswith(ROW) or self._origins.get(each) != each]
-        origins = {self._origins[each] for each in later if self._left_at.get(each, -1) > index}
-        return all(each in now or self._origins.get(each) in origins for each in recorded)
+        later = [state for state in now if state.startswith(ROW) or self._origins.get(state) != state]
+        origins = {self._origins[state] for state in later if self._left_at.get(state, -1) > index}
+        return all(state in now or self._origins.get(state) in origins for state in recorded)
 
     def first_hash(self, snapshot: Snapshot) -> str | None:
         """Return the hash that a value had at its first step, if it is too large to copy for every step."""

@@ -4,8 +4,8 @@ Messages carry timestamps and random ids, with which a replay would never find a
 identified only by the parts of its operation that are the same on every replay.
 
 The steps of a run are identified by their position in it, because their inputs contain times and random ids.
-A group therefore starts with a marker step, which has the run's inputs. Every step in the group belongs to
-that marker, so the steps of two runs cannot be mixed up.
+So each run is a *group* that starts with a marker step, which has the run's inputs. Every step in the group
+belongs to that marker, so the steps of two runs cannot be mixed up.
 
 Pydantic AI decides outside any step whether a call is valid and whether it needs approval. After a deploy, a
 replay could therefore run a call that a person denied, or tell the model that a completed call failed. Steps
@@ -200,7 +200,8 @@ def _question(agent_name: str, call: ToolCallPart) -> str:
     room = _QUESTION_BYTES_MAX - len(start.encode()) - 1
     if room >= size:
         return f"{start}{arguments}?"
-    while len(arguments.encode()) > room and (chars_max := chars_max // 2) >= _STRING_CHARS_MIN:
+    while len(arguments.encode()) > room and chars_max // 2 >= _STRING_CHARS_MIN:
+        chars_max //= 2
         arguments = json.dumps(_shortened(call.args_as_dict(), chars_max), ensure_ascii=False)
     shown = arguments.encode()[:room]
     return (
@@ -270,7 +271,7 @@ class StepBackend(JournalCallableOperationBackend[None]):
     ) -> object:
         """Run an operation and record its result, or return the result that is already recorded."""
         context = _task_context()
-        parameters = cache_key[0]
+        parameters = cache_key[0]  # put there by `_WithParameters`
         executed = False
         options = _options_digest(parameters) if isinstance(parameters, ModelRequestParams) else None
 

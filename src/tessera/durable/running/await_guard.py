@@ -31,6 +31,7 @@ _NO_CONTEXT: Final = (
 
 def tracked(calls: Dispatcher, what: str, coroutine: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
     """Return the coroutine of a step or wait, and keep it for `report_missed_calls`."""
+    # True in another thread of an async task function, where nothing can await the coroutine.
     is_in_thread = asyncio._get_running_loop() is None and calls.execution.worker.loop in calls.schedulers
     calls.execution.expect_await(coroutine, what, is_in_thread)
     return coroutine
@@ -46,15 +47,17 @@ def report_missed_calls(calls: Dispatcher) -> None:
     error = calls.execution.error
     if isinstance(error, AttributeError) and error.obj is None and error.name in ("step", "options"):
         error.args = (f"{error}. {_NO_CONTEXT}",)  # a note would be missing from the task's last error
-    has_ended = not (execution.interruption or calls.waits.is_suspending or execution.history.cancellation)
+    ended_by_itself = not (
+        execution.interruption or calls.waits.is_suspending or execution.history.cancellation
+    )
     problems = set()
     for coroutine, what, is_in_thread in execution.coroutines:
         if inspect.getcoroutinestate(coroutine) != inspect.CORO_CREATED:
             continue
         coroutine.close()
-        if is_in_thread and has_ended:
+        if is_in_thread and ended_by_itself:
             execution.note_missing_await(_IN_THREAD.format(what))
-        elif is_in_thread or has_ended:
+        elif is_in_thread or ended_by_itself:
             problems.add((_IN_THREAD if is_in_thread else _ON_LOOP).format(what))
     for problem in () if execution.policy.is_dry_run else sorted(problems):
         log.warning("%s: %s", execution.held.lease.task_id, problem)

@@ -41,8 +41,8 @@ def is_cancelling() -> bool:
     """Return True if the caller is handling a cancellation."""
     error = sys.exception()
     errors = [] if error is None else list(causes(error))
-    timeouts = [each.__cause__ for each in errors if isinstance(each, TimeoutError)]
-    return any(isinstance(each, asyncio.CancelledError) and each not in timeouts for each in errors)
+    timeouts = [cause.__cause__ for cause in errors if isinstance(cause, TimeoutError)]
+    return any(isinstance(cause, asyncio.CancelledError) and cause not in timeouts for cause in errors)
 
 
 def handler_endings() -> set[Ending]:
@@ -104,7 +104,7 @@ def is_next_item(error: BaseException) -> bool:
     frame = caught.tb_frame
     code = read_code(caught.tb_frame.f_code)
     return frame in stack() and any(
-        each in code.guards(frame.f_lasti) for each in code.guards(caught.tb_lasti)[:1]
+        handler in code.guards(frame.f_lasti) for handler in code.guards(caught.tb_lasti)[:1]
     )
 
 
@@ -147,15 +147,15 @@ class Code:
         self._in_handler = lru_cache(self._find_in_handler)
         self.loops = lru_cache(self._loops)
         nested = (
-            read_code(each).assigned & {*each.co_freevars}
-            for each in code.co_consts
-            if type(each) is CodeType
+            read_code(constant).assigned & {*constant.co_freevars}
+            for constant in code.co_consts
+            if type(constant) is CodeType
         )
         self.assigned: set[str] = set(_stored(self._instructions)).union(*nested)
 
     def is_handling(self, offset: int) -> bool:
         """Return True inside a handler: an exception there would leave more handlers than it enters."""
-        names = [self._names(handler)[0] for handler in self._handlers(offset)]
+        names = [self._opnames_from(handler)[0] for handler in self._handlers(offset)]
         return names.count("COPY") > names.count("PUSH_EXC_INFO")
 
     def is_in_finally(self, offset: int) -> bool:
@@ -164,14 +164,14 @@ class Code:
 
     def has_rest(self, offset: int, contexts: Container[str]) -> bool:
         """Return True if the rest of this `finally` block or function does more than use `contexts`."""
-        listed = self._instructions
+        instructions = self._instructions
         start = self._index(self._in_handler(offset) or offset)
-        ends = {index for index, each in enumerate(listed) if each.opname in (*_EXITS, "POP_EXCEPT")}
+        ends = {index for index, each in enumerate(instructions) if each.opname in (*_EXITS, "POP_EXCEPT")}
         statements: list[list[dis.Instruction]] = [[]]
         rest = _reachable(start, self._next, ends)
         for index in sorted(rest, key=lambda index: (index < start, index)):
-            statements[-1].append(listed[index])
-            if listed[index].opname.startswith(("POP_TOP", "POP_JUMP", "STORE_", "DELETE_")):
+            statements[-1].append(instructions[index])
+            if instructions[index].opname.startswith(("POP_TOP", "POP_JUMP", "STORE_", "DELETE_")):
                 statements.append([])
         later = statements[1 : -1 if start in rest else None]  # in a loop, the last one is this call
         return any(_has_effect(each, contexts) for each in later)
@@ -183,7 +183,7 @@ class Code:
 
     def discards_result(self, offset: int) -> bool | None:
         """Return True if the awaited result of a call is unused, or None if the function returns it."""
-        consumer = next((name for name in self._names(offset)[1:] if name not in _AWAIT), "")
+        consumer = next((name for name in self._opnames_from(offset)[1:] if name not in _AWAIT), "")
         return None if consumer == "RETURN_VALUE" else consumer == "POP_TOP"
 
     def endings(self, frame: FrameType) -> set[Ending]:
@@ -192,11 +192,11 @@ class Code:
 
     def _find_in_handler(self, offset: int) -> int | None:
         """Return the same position in the handler of a `finally` block, which is compiled several times."""
-        own = self._instructions[self._index(offset)]
+        current = self._instructions[self._index(offset)]
         copies = [
             each.offset
             for each in self._instructions
-            if (each.opname, each.positions) == (own.opname, own.positions)
+            if (each.opname, each.positions) == (current.opname, current.positions)
         ]
         handlers = (
             each for each in reversed(copies) if self.is_handling(each) and not self.is_leaving_with(each)
@@ -213,30 +213,44 @@ class Code:
         backward = defaultdict(list)
         loops = []
         heads = set[int]()
-        for index, each in enumerate(self._instructions):
-            forward[index] = [*self._next[index], *map(self._index, self._handlers(each.offset))]
+        for index, instruction in enumerate(self._instructions):
+            forward[index] = [*self._next[index], *map(self._index, self._handlers(instruction.offset))]
             for successor in forward[index]:
                 backward[successor].append(index)
         start = self._index(offset)
         while body := sorted(_reachable(start, forward, heads) & _reachable(start, backward, heads)):
             heads.add(body[0])
-            inside = [each for index in body if (each := self._instructions[index]).opname != "EXTENDED_ARG"]
-            rest = dropwhile(lambda each: not each.opname.startswith(_TARGETS), inside)
-            variables = _stored(takewhile(lambda each: each.opname.startswith(_TARGETS), rest))
+            inside = [
+                instruction
+                for index in body
+                if (instruction := self._instructions[index]).opname != "EXTENDED_ARG"
+            ]
+            rest = dropwhile(lambda instruction: not instruction.opname.startswith(_TARGETS), inside)
+            variables = _stored(takewhile(lambda instruction: instruction.opname.startswith(_TARGETS), rest))
             if inside[0].opname in ("FOR_ITER", "GET_ANEXT"):
                 loops.append(variables)
         return loops
 
     def _ends(self, offset: int) -> list[tuple[dis.Instruction, dis.Instruction]]:
         """Return the last two instructions of each path out of the current handler or function."""
-        listed = self._instructions
+        instructions = self._instructions
         start = self._index(offset)
-        ends = {index for index, each in enumerate(listed) if each.opname in (*_EXITS, "POP_EXCEPT")}
+        ends = {
+            index
+            for index, instruction in enumerate(instructions)
+            if instruction.opname in (*_EXITS, "POP_EXCEPT")
+        }
         inside = {start} | _reachable(start, self._next, ends)
-        return [(listed[index], listed[end]) for index in inside for end in self._next[index] if end in ends]
+        return [
+            (instructions[index], instructions[end])
+            for index in inside
+            for end in self._next[index]
+            if end in ends
+        ]
 
     def _may_recover(self, handler: int) -> bool:
-        names = self._names(handler)
+        """Return True for an `except` block that can end without raising."""
+        names = self._opnames_from(handler)
         is_except = names[0] == "PUSH_EXC_INFO" and names[1] != "WITH_EXCEPT_START"
         return is_except and any(end.opname == "POP_EXCEPT" for _, end in self._ends(handler))
 
@@ -248,11 +262,13 @@ class Code:
             yield self._index(instruction.argval)
 
     def _handlers(self, offset: int) -> Iterator[int]:
-        while entry := next((each for each in self._table if each.start <= offset < each.end), None):
+        """Yield the offsets of the exception handlers that cover a position, innermost first."""
+        while entry := next((row for row in self._table if row.start <= offset < row.end), None):
             offset = entry.target
             yield offset
 
-    def _names(self, offset: int) -> list[str]:
+    def _opnames_from(self, offset: int) -> list[str]:
+        """Return the names of the instructions from a position to the end of the function."""
         return [each.opname for each in self._instructions[self._index(offset) :]]
 
     def _index(self, offset: int) -> int:
@@ -263,21 +279,30 @@ read_code: Final = lru_cache(maxsize=1024)(Code)
 
 
 def _reachable(start: int, edges: Mapping[int, list[int]], barred: Container[int]) -> set[int]:
-    found = set[int]()
+    """Return the nodes that can be reached from `start` without entering a `barred` one."""
+    reached = set[int]()
     todo = [start]
     while todo:
-        new = {each for each in edges.get(todo.pop(), ()) if each not in found and each not in barred}
-        found |= new
+        new = {node for node in edges.get(todo.pop(), ()) if node not in reached and node not in barred}
+        reached |= new
         todo += new
-    return found
+    return reached
 
 
 def _has_effect(statement: list[dis.Instruction], contexts: Container[str]) -> bool:
     """Return True if a statement calls or changes something, unless it calls a method of a task's context."""
-    named = (each for each in statement if each.opcode in (*dis.hasname, *dis.haslocal, *dis.hasfree))
-    names = [name for each in named for name in _variables(each)]
+    named = (
+        instruction
+        for instruction in statement
+        if instruction.opcode in (*dis.hasname, *dis.haslocal, *dis.hasfree)
+    )
+    names = [name for instruction in named for name in _variables(instruction)]
     is_step = any(name in contexts for name in names) and any(name in _CONTEXT_METHODS for name in names)
-    return bool(names) and not is_step and any(each.opname.startswith(_EFFECTS) for each in statement)
+    return (
+        bool(names)
+        and not is_step
+        and any(instruction.opname.startswith(_EFFECTS) for instruction in statement)
+    )
 
 
 def _variables(instruction: dis.Instruction) -> tuple[str, ...]:
@@ -286,11 +311,20 @@ def _variables(instruction: dis.Instruction) -> tuple[str, ...]:
 
 
 def _stored(instructions: Iterable[dis.Instruction]) -> list[str]:
-    stores = (each for each in instructions if each.opname.startswith(("STORE_FAST", "STORE_DEREF")))
-    return [name for each in stores for name in _variables(each)[: each.opname.count("STORE_")]]
+    stores = (
+        instruction
+        for instruction in instructions
+        if instruction.opname.startswith(("STORE_FAST", "STORE_DEREF"))
+    )
+    return [
+        name
+        for instruction in stores
+        for name in _variables(instruction)[: instruction.opname.count("STORE_")]
+    ]
 
 
 def _ending(frame: FrameType, operand: dis.Instruction, end: dis.Instruction) -> Ending:
+    """Classify the instruction `end` that leaves a handler. `operand` is the one before it."""
     if end.opname == "POP_EXCEPT":
         return Ending.RECOVERS
     reraises = True

@@ -1,4 +1,8 @@
-"""Decide which calls may run in the clean-up of a task that has died of crashes.
+"""Decide which calls may run in the clean-up of a task that has failed because its worker kept crashing.
+
+A *clean-up task* replays the failed task's function. Recorded calls (steps and waits) return their results,
+and the first new call raises `TaskCrashed`. Only the calls in `except`, `finally` and `with` blocks then run.
+A *branch* is one asyncio task or thread of the function.
 
 Why: docs/decisions/waits.md#a-crash-is-raised-in-the-clean-up
 """
@@ -25,7 +29,7 @@ from tessera.worker.children import causes
 # A function that keeps catching the exception is cancelled after this many calls.
 SAME_CALLS_MAX: Final = 100
 CALLS_MAX: Final = 20_000
-LOST_REPLAYS_MAX: Final = 2  # one may have been lost to another task's crash
+LOST_REPLAYS_MAX: Final = 2  # crashes of the clean-up itself; another task may have caused one
 _RAISING: Final = "crashed"  # the key of a row that says that this clean-up raises `TaskCrashed`
 
 
@@ -37,7 +41,7 @@ class Crash:
         self._reason = reason
         self._on_cancel = on_cancel
         self._refused: Counter[object] = Counter()
-        self._count = 0
+        self._refusal_count = 0
         self._latest: dict[Branch, TaskCrashed] = {}
         self._handled: dict[object, TaskCrashed | None] = {}  # by a handler's branch and position
 
@@ -59,10 +63,10 @@ class Crash:
 
     def is_handler(self, call: Call) -> bool:
         """Return True if the call that is being made cleans up. A handler in a loop does so only once."""
-        if not self._count:
+        if not self._refusal_count:
             return False
         handled = causes(call.handling) if call.handling else ()
-        crash = next((each for each in handled if isinstance(each, TaskCrashed)), None)
+        crash = next((cause for cause in handled if isinstance(cause, TaskCrashed)), None)
         frames = _own_frames()
         if not (crash or call.is_cleanup or any(map(control_flow.is_closing, frames))):
             return False
@@ -82,8 +86,8 @@ class Crash:
             return None
         work = _work(call)
         self._refused[work] += 1
-        self._count += 1
-        if self._refused[work] > SAME_CALLS_MAX or self._count > CALLS_MAX:
+        self._refusal_count += 1
+        if self._refused[work] > SAME_CALLS_MAX or self._refusal_count > CALLS_MAX:
             self._on_cancel()
             return asyncio.CancelledError()
         self._latest[call.branch] = TaskCrashed(self._reason)
@@ -91,6 +95,7 @@ class Crash:
 
 
 def _work(call: Call) -> object:
+    """Return what identifies a repeat of the same call."""
     return call.name, call.code, call.inputs.exact
 
 
@@ -102,7 +107,7 @@ def _own_frames() -> list[FrameType]:
 
 def _step_back(history: History, lease: models.Lease) -> None:
     """Raise the crash at the last recorded call, because the code after it also crashes the clean-up."""
-    ends = [each.end for each in history.inside("") if each.end and each.identity.kind != "timer"]
+    ends = [record.end for record in history.inside("") if record.end and record.identity.kind != "timer"]
     if last := max(ends, key=lambda entry: entry.index, default=None):
         text = "%s: the code after %r keeps crashing outside a step, so the clean-up starts at that call"
         reports.log.warning(text, lease.task_id, last.name)

@@ -1,5 +1,9 @@
 """Give each call of a task function its place, and find its outcome in the history.
 
+A *call* is a step or a wait. Its *place* is its position in its *branch*, an asyncio task or thread of the
+function. The *history* has what earlier runs recorded. `seen` is the set of its entries that may have led to
+a call, as an integer with one bit for each entry.
+
 Calls on the function's event loop take turns through a `Scheduler`. Calls from synchronous code, from other
 threads and from inside a step follow the same rules, but are handled as they arrive.
 """
@@ -54,8 +58,8 @@ class Dispatcher:
             execution.detect_shared_objects(self.reader.is_shared)
         self._thread = threading.get_ident()
         self._threads: dict[str, Branch] = {}
-        self._explicit: dict[tuple[str, ...], Call] = {}
-        self._uses: dict[Call, int] = defaultdict(int)
+        self._first_call_by_key: dict[tuple[str, ...], Call] = {}
+        self._key_occurrences: dict[Call, int] = defaultdict(int)
         self._opening = asyncio.Lock()
 
     @cached_property
@@ -104,7 +108,9 @@ class Dispatcher:
                 return True
             if name not in history.patches:
                 replay = execution.replay
-                history.append(Patched(name, all(each.index < replay.delivered for each in replay.unclaimed)))
+                history.append(
+                    Patched(name, all(record.index < replay.delivered for record in replay.unclaimed))
+                )
             return history.patches[name]
 
     def scheduler(self) -> Scheduler | None:
@@ -259,7 +265,7 @@ class Dispatcher:
     def _protect_finally(self, call: Call) -> None:
         """Let a call in a `finally` block return None if it cannot start, so that the rest of the block runs.
 
-        If the block needs the call's result or answer, note the line for a stop.
+        Also note the call's line, for the `CodeChanged` that follows if the call has to raise instead.
         """
         frames = self.reader.frames()
         if control_flow.has_rest(frames):
@@ -313,8 +319,10 @@ class Dispatcher:
     def _branch(self) -> Branch:
         """Return the branch of the calling thread or asyncio task."""
         if threading.get_ident() != self._thread:  # known by what it works on, because pools reuse threads
-            own = (each for each in control_flow.stack() if control_flow.package_of(each) != "tessera")
-            label = THREAD + digest(*map(branch_outline, own))[:12]
+            user_frames = (
+                frame for frame in control_flow.stack() if control_flow.package_of(frame) != "tessera"
+            )
+            label = THREAD + digest(*map(branch_outline, user_frames))[:12]
             return self._threads.setdefault(label, Branch(label, label))
         scheduler = self.scheduler()
         task = scheduler and asyncio.current_task(scheduler.loop)
@@ -322,15 +330,15 @@ class Dispatcher:
 
     def _numbered(self, key: str, call: Call) -> str:
         """Return a hash of a key and its occurrence. Fail the task if two different calls share the key."""
-        first = self._explicit.setdefault((call.kind, call.group, key), call)
+        first = self._first_call_by_key.setdefault((call.kind, call.group, key), call)
         if first is not call and call.inputs.difference(first.inputs.digest, first.inputs.check()):
             message = (
                 f"two calls of {call.name!r} have the same key but different inputs, so a replay could swap "
                 "their results. Give each its own key, such as one that includes the item's id"
             )
             self.execution.interrupt(Failed(message, retry=False))
-        self._uses[first] += 1
-        return digest(key, self._uses[first])
+        self._key_occurrences[first] += 1
+        return digest(key, self._key_occurrences[first])
 
     def _resolve(self, call: Call) -> Iterator[float]:
         """Match a call, and begin it if it has no outcome. Yield the pauses to make meanwhile."""
@@ -366,7 +374,7 @@ class Dispatcher:
         """Pause while other threads may be about to make the recorded calls that `call` seems to replace."""
         replay = self.execution.replay
         waited = 0.0
-        left = -1
+        unclaimed_count = -1
         while waited < THREAD_PATIENCE_SECONDS:
             with self.execution.history.lock:
                 replaced = replay.replaced_by(call)
@@ -374,8 +382,9 @@ class Dispatcher:
                     return
             if not (call.branch.label.startswith(THREAD) or replaced.identity.branch.startswith(THREAD)):
                 return
-            waited = waited + THREAD_POLL_SECONDS if left == len(replay.unclaimed) else 0
-            left = len(replay.unclaimed)
+            # Start waiting again whenever another thread has claimed a record.
+            waited = waited + THREAD_POLL_SECONDS if unclaimed_count == len(replay.unclaimed) else 0
+            unclaimed_count = len(replay.unclaimed)
             yield THREAD_POLL_SECONDS
 
     def _match_changed(self, call: Call) -> None:

@@ -1,5 +1,10 @@
 """Decide what follows a run of a task function, and record what its next run must know.
 
+A run ends when the function returns, raises or has to wait. Its *history* has an entry for each outcome of a
+step or wait, and a set of entries is an integer with one bit for each. A failure that is *withdrawn* from the
+history runs again on the next attempt. A *stop* is a `CodeChanged`: the task fails, and an operator decides
+how it continues.
+
 After a failure, that includes a plan of what `tessera retry --from-failure` must discard. The plan restores
 the history that the task would have had without its exception handlers.
 
@@ -125,7 +130,7 @@ async def _report_unread(execution: Execution) -> None:
     """Warn if a task that takes messages is returning with some still in its mailboxes."""
     history = execution.history
     task_id = execution.held.lease.task_id
-    if history.received or any(each.identity.kind == "message" for each in history.records.values()):
+    if history.received or any(record.identity.kind == "message" for record in history.records.values()):
         with suppress(TesseraError):
             if unread := (await execution.held.link.store.task_messages(task_id, limit=0)).unread:
                 text = "%s: ends with unread messages (%d). To see them: tessera tasks show %s"
@@ -227,15 +232,15 @@ def _as_reported(execution: Execution, error: BaseException) -> BaseException:
     """Return the function's exception, or a final `Failed` if a retry would be pointless."""
     summary = f"{type(error).__name__}: {text_of(error)}"
     task_id = execution.held.lease.task_id
-    standing = [
-        each for each in _entries_behind(execution, error) if not execution.history.is_retryable(each)
+    permanent = [
+        entry for entry in _entries_behind(execution, error) if not execution.history.is_retryable(entry)
     ]
     is_final = isinstance(error, TaskFailed | ApprovalTimeout | MessageTimeout)
     if is_final:
         summary = "; ".join([*getattr(error, "__notes__", ()), summary])
-    if standing and not (isinstance(error, Failed) and not error.retry):
+    if permanent and not (isinstance(error, Failed) and not error.retry):
         summary += (
-            f". A later step has run in response to this failure, so {standing[0].name!r} is not retried. "
+            f". A later step has run in response to this failure, so {permanent[0].name!r} is not retried. "
             f"After a fix, run `tessera retry {task_id} --from-failure`"
         )
     elif not is_final and (not execution.is_exhausted(error) or execution.will_retry(error)):
@@ -251,7 +256,7 @@ def _let_failures_stand(execution: Execution) -> None:
         history = execution.history
         earlier = (1 << execution.postponed_at) - 1  # the set of all entries before that position
         since = history.members(history.retryable_failures & ~earlier)
-        history.withdraw(sum(each.bit for each in since if _is_interruption(each.event)))
+        history.withdraw(sum(entry.bit for entry in since if _is_interruption(entry.event)))
         history.rely_on(execution.postponed)
 
 
@@ -263,7 +268,7 @@ def _is_interruption(event: Event) -> bool:
 
 
 def _abandoned_block(calls: Dispatcher) -> CodeChanged | None:
-    """Return the stop for a wait or a retry that has skipped the rest of a `finally` block, if any."""
+    """Return a `CodeChanged` if a wait or a retry has skipped the rest of a `finally` block."""
     execution = calls.execution
     is_waiting = calls.waits.is_suspending or isinstance(execution.interruption, OverBudget)
     line = execution.abandoned or next(filter(None, (wait.abandons for wait in calls.waits.suspended)), "")
@@ -342,7 +347,7 @@ def _handled_children(execution: Execution, error: BaseException) -> tuple[str, 
     Either a later effect relies on such a failure, or only branches that raised nothing have seen it.
     """
     behind = list(causes(error))
-    blamed = 0 if any(id(each) in execution.escaped for each in behind) else execution.root.observe()
+    blamed = 0 if any(id(cause) in execution.escaped for cause in behind) else execution.root.observe()
     for _, seen in execution.escaped.values():
         blamed |= seen
     blamed &= execution.history.retryable_failures
@@ -357,7 +362,7 @@ def _handled_children(execution: Execution, error: BaseException) -> tuple[str, 
 
 async def _running_children(calls: Dispatcher) -> list[Wait]:
     """Return the waits for children that are still at work. Failing now would cancel them."""
-    waits = {each.store_key: each for each in calls.unfinished if isinstance(each, Children) and each.start}
+    waits = {call.store_key: call for call in calls.unfinished if isinstance(call, Children) and call.start}
     groups = (await calls.waits.send(groups=list(waits))).groups if waits else []
     return [waits[group.group] for group in groups if group.size and group.ended_at is None]
 
@@ -365,15 +370,17 @@ async def _running_children(calls: Dispatcher) -> list[Wait]:
 def _unrelated_timeouts(execution: Execution, error: BaseException) -> int:
     """Return the timers and questions that have expired, if the function has failed for another reason."""
     history = execution.history
-    is_timeout = any(isinstance(each, TimeoutError) for each in _direct_causes(error))
+    is_timeout = any(isinstance(entry, TimeoutError) for entry in _direct_causes(error))
     if is_timeout or not _entries_behind(execution, error):
         return 0
-    ends = (each for each in history.members(history.retryable_failures) if isinstance(each.event, Expired))
-    return sum(each.bit for each in ends)
+    ends = (
+        entry for entry in history.members(history.retryable_failures) if isinstance(entry.event, Expired)
+    )
+    return sum(entry.bit for entry in ends)
 
 
 def _outdated_waits(execution: Execution) -> int:
-    """Return the entries of the timeouts that are set, and of the sleeps that followed an open failure."""
+    """Return the start entries of unexpired timers, and of the sleeps after a retryable failure."""
     history = execution.history
     failed = sum(
         each.bit for each in history.members(history.retryable_failures) if isinstance(each.event, Raised)
@@ -493,9 +500,9 @@ class _RetryPlanner:
 
     def _items(self) -> list[Item]:
         retried = self._retried()
-        failed = [each for each in self._history.records.values() if _outcome(each) & retried]
-        items = [self._item(each) for each in failed if each not in self._discarded]
-        return items + [self._item(each) for each in self._reactions if each in self._discarded]
+        failed = [record for record in self._history.records.values() if _outcome(record) & retried]
+        items = [self._item(record) for record in failed if record not in self._discarded]
+        return items + [self._item(record) for record in self._reactions if record in self._discarded]
 
     def _retried(self) -> int:
         """Return the failures to retry, and others that are permanent only because of discarded calls."""
@@ -525,6 +532,7 @@ class _RetryPlanner:
 
 
 def _outcome(record: Record) -> int:
+    """Return the bit of a record's last entry, or 0 if the call has not ended."""
     return record.end.bit if record.end else 0
 
 
@@ -549,17 +557,17 @@ def _unrecovered(
         passing: The ids of the exceptions whose handlers could not have recovered.
     """
     todo = [error]
-    found = set()
+    visited = set()
     while todo:
-        each = todo.pop()
-        if id(each) in found:
+        current = todo.pop()
+        if id(current) in visited:
             continue
-        found.add(id(each))
-        yield each
-        todo += each.exceptions if isinstance(each, BaseExceptionGroup) else ()
-        todo += filter(None, [each.__cause__])
-        if context := each.__context__:
-            is_replaced = id(each) not in recorded and _is_raised_by_handler(each, context)
+        visited.add(id(current))
+        yield current
+        todo += current.exceptions if isinstance(current, BaseExceptionGroup) else ()
+        todo += filter(None, [current.__cause__])
+        if context := current.__context__:
+            is_replaced = id(current) not in recorded and _is_raised_by_handler(current, context)
             if is_replaced or id(context) in passing:
                 todo.append(context)
 

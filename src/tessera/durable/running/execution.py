@@ -1,4 +1,9 @@
-"""The state of one run of a task function, and the rules for starting a step or a wait in it."""
+"""The state of one run of a task function, and the rules for starting a step or a wait in it.
+
+A run's *calls* are its steps and waits, and its *history* has their recorded outcomes. A *branch* is one
+asyncio task or thread of the function. An *effect* is a call that the outside world notices. A set of history
+entries, such as `seen` or `postponed`, is an integer with one bit for each entry.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +51,7 @@ class Policy:
         on_change: What happens to a call that differs from the recorded one.
         will_retry: Returns True if an exception, after this many counted failures, leads to another attempt.
         function: The undecorated task function.
-        encode_arguments: Converts positional and keyword arguments to a brief.
+        encode_arguments: Converts positional and keyword arguments to the task's JSON input.
         takes_context: True if the function has a parameter for its context.
         is_dry_run: Only replay. Nothing is written, and `EndOfHistory` is raised before any new work.
         budget: The declared `budget_usd` and `budget_tokens`, for a task that has no budget yet.
@@ -116,7 +121,7 @@ class Execution:
         collected: The failures after which a loop has only moved on to its next items.
         errors: The exceptions that the function has received from its calls, by id.
         escaped: The exceptions that have ended branches, by id, with what the first such branch had seen.
-        doubted_writes: See `step_writes.open_doubts`.
+        doubted_writes: The steps that version 0.8 suspected of an uncommitted database write, by name.
         crash: Set if this run cleans up after a task that has died of crashes.
         reactions: What led to each call since the first failure or exception, in order.
     """
@@ -135,14 +140,14 @@ class Execution:
         self.policy = policy
         self.held = worker.held_lease
         self.held.run_durably(policy.will_retry)
-        submit = partial(_submit, worker.loop)  # the method would leave every run to the cycle collector
+        submit = partial(_submit, worker.loop)  # `self.submit` would create a reference cycle
         self.journal = Journal(self.held, submit)
         self.history = History(self.journal.save)
         self.charged = ChargedResponses(self.history.entries)
         self.transactions = Transactions()
         self.doubted_writes: dict[str, bool] = {}
         self.root = Branch()
-        self.labels = {"": self.root}  # the unfinished branches
+        self.labels = {"": self.root}  # the unfinished branches, by label
         self.interruption: BaseException | None = None
         self.coroutines: list[tuple[Coroutine[Any, Any, Any], str, bool]] = []
         self.unawaited: Exception | None = None
@@ -225,6 +230,7 @@ class Execution:
             self._refuse(call, hide(self.interruption or asyncio.CancelledError()))
 
     def _refuse(self, call: Call, error: BaseException) -> NoReturn:
+        """End a call that cannot start: make it return None if it is skippable, or else raise `error`."""
         if call in self.skippable:
             raise Skipped
         self.abandoned = self.abandoned or call.abandons
@@ -249,7 +255,7 @@ class Execution:
 
         Threads replay their steps in any order, but the step that was recorded last must win.
         """
-        for index in sorted(each for each in self._redone if each > entry.index):
+        for index in sorted(position for position in self._redone if position > entry.index):
             self._redone[index]()
         self._redone[entry.index] = redo
 
@@ -440,9 +446,9 @@ class Execution:
         history = self.history
         if call.passing is None or history.cancellation or not (call.kind in EFFECTS or self.postponed):
             return
-        causes = Raised, Expired
+        failure_events = Raised, Expired
         failures = call.seen & history.retryable_failures
-        has_cause = any(isinstance(entry.event, causes) for entry in history.members(failures))
+        has_cause = any(isinstance(entry.event, failure_events) for entry in history.members(failures))
         if has_cause and self.will_retry(call.passing):
             self.postponed |= failures
             self.postponed_at = self.postponed_at or len(history.entries)
@@ -452,7 +458,7 @@ class Execution:
 
     @property
     def is_finishing_steps(self) -> bool:
-        """True while a stop waits for the running steps, which an exception in the function might cancel."""
+        """True while a shutdown or a spent budget waits for running steps, which raising might cancel."""
         return isinstance(self.interruption, Stopped | OverBudget) and bool(self.worker.activity.steps)
 
     @property
@@ -489,7 +495,7 @@ class Execution:
         self.interrupt(CodeChanged(self.held.lease.task_id, difference, remedies, advice, causes))
 
     def decision(self, problem: str, advice: str, *causes: str) -> Remedy:
-        """Return what an operator has decided about the first cause, or stop the task for a decision."""
+        """Return an operator's decision about the first cause. Without one, raise `CodeChanged`."""
         decided = self.history.decisions.by_cause.get(causes[0])
         return decided or self.changed(problem, "reuse", "rerun", advice=advice, causes=causes)
 

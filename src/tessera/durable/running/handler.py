@@ -2,6 +2,9 @@
 
 `TaskHandler` validates the task's input, and decides whether an exception leads to a retry. `run_async` and
 `run_sync` run the function until it returns, raises or has to wait.
+
+The input is the lease's `brief`. With `may_leave`, a task whose input seems to be meant for a newer version
+of the function can be left to another worker; see `deploying/signatures.py`.
 """
 
 from __future__ import annotations
@@ -67,7 +70,7 @@ class TaskHandler:
         self._limits = limits
         self._attempts = attempts
         self._runtime = runtime
-        self._allowed = max_attempts | attempts
+        self._attempts_by_queue = max_attempts | attempts
         self._signature = signature
         self.handle = self._handle_async if task.parameters.is_async else self._handle_sync
 
@@ -142,7 +145,7 @@ class TaskHandler:
 
     def _check_attempts(self, lease: models.Lease) -> None:
         """Raise `Failed` if the task has no retries left."""
-        # If a lapse counts as a failure, the store retries up to `max_attempts`, which can exceed `retries`.
+        # After an expired lease, the store retries up to `max_attempts`, which can exceed `retries`.
         if self._is_exhausted(lease, lease.failures):
             raise Failed(
                 f"no retries are left: attempt {lease.attempts - 1} ended without a result, probably because "
@@ -151,7 +154,7 @@ class TaskHandler:
             )
 
     def _will_retry(self, lease: models.Lease, error: BaseException, failures: float) -> bool:
-        has_attempts = failures + 1 < self._allowed.get(lease.queue, 0)
+        has_attempts = failures + 1 < self._attempts_by_queue.get(lease.queue, 0)
         return self._release_for(error) is not None or (has_attempts and not self._final_causes(error))
 
     def _release_for(self, error: BaseException) -> Release | None:
@@ -161,9 +164,10 @@ class TaskHandler:
         return None if _is_final(error) else release_for(error, self._limits, uses, now_seconds)
 
     def _final_causes(self, error: BaseException) -> list[BaseException]:
+        """Return the exceptions in `error` that rule out another attempt."""
         # The first three need a person.
-        never = (TaskFailed, ApprovalTimeout, MessageTimeout, *self._task.no_retry)
-        return [each for each in leaves(error) if isinstance(each, never) or _is_final(each)]
+        never_retried = (TaskFailed, ApprovalTimeout, MessageTimeout, *self._task.no_retry)
+        return [leaf for leaf in leaves(error) if isinstance(leaf, never_retried) or _is_final(leaf)]
 
     def _is_exhausted(self, lease: models.Lease, failures: int) -> bool:
         return lease.queue in self._attempts and failures >= self._attempts[lease.queue]

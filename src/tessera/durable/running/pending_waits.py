@@ -1,4 +1,9 @@
-"""Keep the store informed of what a task function waits for, and learn from it what has ended."""
+"""Keep the store informed of what a task function waits for, and learn from it what has ended.
+
+A *wait* is a sleep, a question, a message or a call of child tasks. The store knows the children of one call
+as a *group*. A wait is *abandoned* if the function cancels it. `Family`, at the end, chooses the children's
+ids and reads their outcomes.
+"""
 
 from __future__ import annotations
 
@@ -66,7 +71,8 @@ class PendingWaits:
 
     def add(self, wait: Wait) -> None:
         """Start a wait, or continue one that an earlier run started."""
-        if is_new := wait.start is None:
+        is_new = wait.start is None
+        if is_new:
             if isinstance(wait, Children) and not wait.ids:
                 self.family.name(wait)
             wait.record_start(self._execution)
@@ -137,8 +143,10 @@ class PendingWaits:
 
     async def cancel_revived(self) -> None:
         """Cancel the abandoned children again. Requeuing a parent can bring back all its failed children."""
-        records = (each for each in self._execution.history.inside("") if each.identity.kind == "children")
-        ends = ((each.start.key, each.end.event) for each in records if each.start and each.end)
+        records = (
+            record for record in self._execution.history.inside("") if record.identity.kind == "children"
+        )
+        ends = ((record.start.key, record.end.event) for record in records if record.start and record.end)
         if groups := [group for group, end in ends if isinstance(end, entries.Abandoned)]:
             await self.send(cancel=groups)
 
@@ -195,22 +203,25 @@ class PendingWaits:
     async def _ended_children(self, groups: list[models.WaitGroup], waits: dict[str, Any]) -> list[Wait]:
         times_us: dict[Children, int] = {}
         for group in groups:
-            if group.size < len((wait := waits[group.group]).ids):
+            wait = waits[group.group]
+            if group.size < len(wait.ids):
                 # An earlier run stopped before it had created them all.
                 self.is_stale |= not wait.was_sent
                 wait.is_created = False
             elif group.ended_at is not None:
                 times_us[wait] = instant_us(group.ended_at)
         outcomes = await self.family.outcomes([wait.store_key for wait in times_us])
-        ended = [wait for wait in times_us if all(each in outcomes for each in wait.ids)]  # or just requeued
+        ended = [
+            wait for wait in times_us if all(child_id in outcomes for child_id in wait.ids)
+        ]  # or just requeued
         for wait in ended:
-            self._stop_with_children(outcomes[each] for each in wait.ids)
+            self._stop_with_children(outcomes[child_id] for child_id in wait.ids)
             wait.ended_us = times_us[wait]
             wait.conclude(outcomes)
         return [*ended]
 
     def _stop_with_children(self, outcomes: Iterable[dict[str, Any]]) -> None:
-        """Stop if a child's replay has, because a handler would take that for a failure."""
+        """Raise `CodeChanged` if a child has failed with it. The function must not handle that failure."""
         for child in outcomes:
             if child.get("state") == "dead" and (error := str(child["error"])).startswith(STOP_MARK):
                 reason = error.removeprefix(STOP_MARK).partition(". ")[0]
@@ -254,13 +265,15 @@ class Family:
     def name(self, wait: Children) -> None:
         """Give new children ids that derive from their inputs, so that a changed map can reuse some."""
         for spec in wait.specs:
-            fresh = (each for each in self._ids(wait.name, spec) if each not in self._taken)
+            fresh = (child_id for child_id in self._ids(wait.name, spec) if child_id not in self._taken)
             wait.ids.append(spec.get("task_id") or next(fresh))
 
     def name_as_legacy(self, wait: Children) -> list[str]:
         """Give children the ids that they had in the first journal format. Return the wait's identity."""
         derived = [next(self._ids(wait.name, spec)) for spec in wait.specs]
-        wait.ids = [spec.get("task_id", each) for spec, each in zip(wait.specs, derived, strict=True)]
+        wait.ids = [
+            spec.get("task_id", derived_id) for spec, derived_id in zip(wait.specs, derived, strict=True)
+        ]
         wait.legacy_outcomes = self._legacy_outcomes
         return [wait.name, digest(*(values.fingerprint(spec["brief"])[0] for spec in wait.specs))]
 
@@ -304,11 +317,12 @@ class Family:
             return
         record = history.records[entry.event.call.key]
         if isinstance(entry.event, Raised) and record.end is entry and record.start:
-            current = {each["task_id"] for each in (await self.outcomes([record.start.key])).values()}
-            if any(each["task_id"] not in current for each in entry.output if "error" in each):
+            current = {child["task_id"] for child in (await self.outcomes([record.start.key])).values()}
+            if any(child["task_id"] not in current for child in entry.output if "error" in child):
                 history.withdraw(later)
 
     def _ids(self, name: str, spec: dict[str, Any]) -> Iterator[str]:
+        """Yield candidate ids for a child, derived from its name and input."""
         brief = values.fingerprint(spec["brief"])[0]
         scope = self._execution.journal.scope
         ending = self._execution.history.cancellation
@@ -319,10 +333,11 @@ class Family:
 
     @cached_property
     def _taken(self) -> set[str]:
+        """The children's ids that the history already uses, which a new child must not get."""
         execution = self._execution
         reruns = execution.policy.on_change == "rerun" or execution.history.decisions.rerun_before
         replaced = execution.replay.unclaimed if reruns else {}
-        records = (each for each in execution.history.inside("") if each.identity.kind == "children")
-        starts = (each.start for each in records if each.start and each not in replaced)
+        records = (record for record in execution.history.inside("") if record.identity.kind == "children")
+        starts = (record.start for record in records if record.start and record not in replaced)
         current = {task_id for start in starts for task_id in start.output or ()}
         return current | execution.history.discarded_children

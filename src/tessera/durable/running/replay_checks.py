@@ -1,7 +1,9 @@
 """Decide whether a replay may use a recorded call: keep the record, run the call again, or stop the task.
 
-A record is in doubt if the call has changed, if the step's changes to its inputs cannot be repeated, or if
-its outcome contains a secret from the environment that is now missing or different.
+A replay runs a task function again, and gives each call (a step or a wait) its recorded outcome. That may be
+wrong if the call has changed, if the step's changes to its inputs cannot be repeated, or if its outcome
+contains a secret from the environment that is now missing or different. The task then stops with
+`CodeChanged`, which lists *causes*. An operator's retry records a decision for them: "reuse" or "rerun".
 """
 
 from __future__ import annotations
@@ -42,21 +44,23 @@ def replace_record(execution: Execution, replay: Replay, call: Call, replaced: R
     if is_placed:
         replaced = placed[0]  # the latest, if the call has run again before
     is_keyed = replaced in replay.keyed(call)
-    key = f"key of {call.name}"
+    key_cause = f"key of {call.name}"
     if is_keyed:  # such as a payment, which only an operator may repeat
         decisions = execution.history.decisions
-        may_rerun = decisions.by_cause.get(key) == "rerun" and replaced.index < decisions.rerun_before
+        may_rerun = decisions.by_cause.get(key_cause) == "rerun" and replaced.index < decisions.rerun_before
     else:
         is_namesake = replaced.name == call.name
-        is_same = is_namesake and cause_of(call.name, ARGUMENTS) not in replay.differences(call, replaced)
-        may_rerun = execution.replay.may_rerun(replaced, has_same_arguments=is_same)
+        has_same_arguments = is_namesake and cause_of(call.name, ARGUMENTS) not in replay.differences(
+            call, replaced
+        )
+        may_rerun = execution.replay.may_rerun(replaced, has_same_arguments=has_same_arguments)
 
     if may_rerun:
         replay.diverge(replaced)
         execution.emit(replaced.identity.key, replaced.name, None)
     elif is_placed:
         closest = replaced if is_keyed else replay.closest(call, replaced)
-        causes = [*replay.differences(call, closest), *([key] if is_keyed else [])]
+        causes = [*replay.differences(call, closest), *([key_cause] if is_keyed else [])]
         execution.note_mismatch(closest, call.describe_inputs())
         execution.changed(replay.describe_change(call, closest), "reuse", "rerun", causes=causes)
     else:
@@ -86,7 +90,7 @@ def repeat_changes(execution: Execution, step: Call, changes: Changes, entry: En
         return True
     decisions = execution.history.decisions.by_cause
     causes = {label: cause_of(step.name, label) for label in event.lost or ()}
-    if any(decisions.get(f"change of {each}") == "rerun" for each in (step.name, *causes.values())):
+    if any(decisions.get(f"change of {cause}") == "rerun" for cause in (step.name, *causes.values())):
         return False
     is_alone = step.branch is execution.root and len(execution.labels) == 1
     apply = partial(changes.apply, entry, event, is_alone=is_alone)

@@ -1,7 +1,8 @@
 """Report a task function that hangs because of the exception that ended its run.
 
-A loop with a bare `except:` swallows that exception forever. No exception can leave such a loop, so its
-asyncio task is closed, or its thread is halted.
+Tessera suspends or stops a task function by raising an exception in each further step or wait: it *refuses*
+those calls. A loop with a bare `except:` swallows that exception forever. No exception can leave such a loop,
+so its asyncio task is closed, or its thread is halted.
 """
 
 from __future__ import annotations
@@ -80,6 +81,7 @@ class StallGuard:
             self._watch.cancel()
 
     async def _limit_exit(self) -> None:
+        """Warn about a function that has not ended, and abandon it after `EXIT_SECONDS_MAX`."""
         running = self._worker.activity
         await self._idle()
         self._warn(f"{running.position()}, {STALL_SECONDS:g} s after it was suspended or stopped. {_ADVICE}")

@@ -1,4 +1,8 @@
-"""Fail a step that leaves a write to the application's database uncommitted."""
+"""Fail a step that leaves a write to the application's database uncommitted.
+
+A replay skips a recorded step, so a write that is rolled back later would be lost. Version 0.8 only stored a
+warning about such a step, called a *doubt*. The functions at the end stop a replay that reaches one.
+"""
 
 from __future__ import annotations
 
@@ -29,14 +33,14 @@ class StepWrites:
         self._execution = execution
         self._step = step
         self._watches = watches
-        self._listener = Listener([each.observer for each in watches])
+        self._listener = Listener([watch.observer for watch in watches])
         self._writers: list[Call] = []
 
     @staticmethod
     def of(execution: Execution, step: Call, *, is_async: bool) -> StepWrites | None:
         """Return the watcher for a step that is about to run, or None if it has no connection to watch."""
         inputs = step.inputs.watched.values()
-        if not (any(each.objects for each in inputs) or django_db.is_in_use()):
+        if not (any(snapshot.objects for snapshot in inputs) or django_db.is_in_use()):
             return None
         watches = execution.transactions.watches(inputs, step.run_state.lifetimes, is_async=is_async)
         return StepWrites(execution, step, watches) if watches else None
@@ -74,7 +78,7 @@ async def open_doubts(journal: Journal) -> dict[str, bool]:
     return {
         row.name: "may have left" not in row.output
         for row in doubts
-        if not await journal.recorded_input(row.key)  # it was dismissed
+        if not await journal.recorded_input(row.key)  # dismissing a doubt fills its row's `input`
     }
 
 
@@ -86,6 +90,7 @@ def check_earlier_write(execution: Execution, step: Call) -> None:
         return
     event = record.end.event
     decisions = execution.history.decisions
+    # `False` in `doubts` means that the write was only suspected; see `open_doubts`.
     is_doubted = isinstance(event, Returned) and (event.transaction or doubts.get(step.name) is False)
     if is_doubted and not (_CAUSE in decisions.by_cause and record.end.index >= decisions.rerun_before):
         problem = f"step {step.name!r} left a database write uncommitted, which may have been rolled back"

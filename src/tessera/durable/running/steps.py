@@ -63,7 +63,7 @@ from tessera.worker.attempt import is_async
 # If the history lacks what cancelled a step, a replay waits this much longer for it to happen again.
 CANCEL_MARGIN_SECONDS: Final = 1.0
 POLL_SECONDS: Final = 0.1  # while a step waits to start
-_PREPARE: Final = 0.0  # in place of a delay
+_PREPARE: Final = 0.0  # yielded by `_delays_before_try` in place of a delay, to have `_prepare` called
 _NO_INPUTS_YET: Final = Inputs({}, {})
 _STREAM_ADVICE: Final = ". To show its chunks as they arrive, pass them to context.emit"
 
@@ -137,7 +137,9 @@ class StepCall(Call):
         surroundings = self.inputs.surroundings
         return display.describe(
             self._function,
-            {k: self.inputs.watched[k].value for k in surroundings.captured} if surroundings else {},
+            {label: self.inputs.watched[label].value for label in surroundings.captured}
+            if surroundings
+            else {},
         )
 
     # 2. Look for its outcome, and replay or run it
@@ -550,8 +552,8 @@ class StepCall(Call):
             return partial(loop.call_soon_threadsafe, scheduler.wake)
 
         def suspend() -> None:
-            others = (each for each in [*calls.schedulers] if each is not loop)
-            if not (execution.interruption or any(each.is_running() for each in others)):
+            others = (other_loop for other_loop in [*calls.schedulers] if other_loop is not loop)
+            if not (execution.interruption or any(other_loop.is_running() for other_loop in others)):
                 calls.waits.suspended = list(calls.waits.all)
                 execution.suspend_for_limit()
 
@@ -644,6 +646,7 @@ class StepCall(Call):
             stop.cancel()
 
     def _check_stop(self, stop: Future[None] | None) -> None:
+        """Raise `_Stop` if `Handle.stop` was called, which resolves the future `stop`."""
         if stop and stop.done():
             with self._execution.interrupting():
                 stop.result()
@@ -690,7 +693,7 @@ class StepCall(Call):
         with self._execution.history.lock:
             self._execution.emit(self.identity.key, self.name, None)
             for reply in self._replies:
-                reply.chunks = [each for each in reply.chunks if each[0] != self.identity.key]
+                reply.chunks = [(key, chunk) for key, chunk in reply.chunks if key != self.identity.key]
 
     # Idempotency keys
 

@@ -1,6 +1,7 @@
 """The kinds of wait, and what each records when it starts and when it ends.
 
 A *wait* is a sleep, question, message or child task for which a task function can give up its lease.
+The function is replayed later, and the same call then *adopts* the wait's record from the task's history.
 """
 
 from __future__ import annotations
@@ -106,13 +107,14 @@ class Question(Wait):
         """Take a recorded question, unless the caller has a result that it lacked when that was asked."""
         if record.start and isinstance(asked := record.start.event, entries.Started):
             results = self.seen & history.results
+            # Both are bit sets of history entries. The shift keeps those from the question onwards.
             if results >> record.index or results & history.bits(asked.unseen):
                 return False
         return super().adopt(record, history)
 
     def _describe(self, event: entries.Started, execution: Execution) -> dict[str, Any]:
         if execution.history.diverged_at >= 0:  # restoring the earlier code would bring these back
-            event.unseen = [each.end.key for each in execution.replay.unclaimed if each.end]
+            event.unseen = [record.end.key for record in execution.replay.unclaimed if record.end]
         return {"output": self.text + self.remark}
 
 
@@ -168,7 +170,7 @@ class Children(Wait):
             self.ids = record.start.output or self.ids
             self.is_created = True  # until the store says otherwise
         if record.end is not None and record.end.is_legacy:
-            record.end.output = [self.legacy_outcomes.get(each) for each in self.ids]
+            record.end.output = [self.legacy_outcomes.get(child_id) for child_id in self.ids]
             record.end = record.end if all(record.end.output) else None
         return super().adopt(record, history)
 
@@ -178,8 +180,8 @@ class Children(Wait):
 
     def conclude(self, outcomes: Mapping[str, Any]) -> None:
         """Set the wait's outcome from those of its children, by id."""
-        listed = [outcomes[each] for each in self.ids]
-        event = entries.Raised if any("error" in each for each in listed) else entries.Returned
+        listed = [outcomes[child_id] for child_id in self.ids]
+        event = entries.Raised if any("error" in outcome for outcome in listed) else entries.Returned
         self.outcome = event(self.identity, first_child=self.ids[0] if self.ids else ""), listed
 
     def _describe(self, event: entries.Started, execution: Execution) -> dict[str, Any]:

@@ -1,4 +1,10 @@
-"""Deliver outcomes to a task function one at a time: first the recorded ones, then the new ones."""
+"""Deliver outcomes to a task function one at a time: first the recorded ones, then the new ones.
+
+A replay must see the outcomes of concurrent calls (steps and waits) in their original order. `Turns` detects
+when the function is *at rest*, with no callback left on the event loop. Only then does `Playback` deliver the
+next recorded entry, or `Live` the next new one. A *branch* is one asyncio task of the function, and its
+`seen` is the set of entries that may have influenced it, with one bit for each.
+"""
 
 from __future__ import annotations
 
@@ -97,6 +103,7 @@ class Playback:
         return bool(held)
 
     def _deliver(self) -> None:
+        """Deliver the earliest recorded entry. An entry without a call is the task's cancellation."""
         _, entry, call = self._recorded[0]
         if entry.blobs:
             self._turns.request("load", partial(self._execution.journal.load_output, entry))
@@ -185,6 +192,7 @@ class Playback:
         return self._claim(calls, partial(self._replay.search, is_excused=is_excused))
 
     def _claim(self, calls: list[Call], find: Callable[[Call], bool]) -> bool:
+        """Queue the held calls for which `find` finds a record. Return True if there was one."""
         claimed = [call for call in calls if call.record is None and find(call)]
         for call in claimed:
             del self._held[call]
@@ -226,9 +234,11 @@ class Live:
         turns = self._turns
         seconds = (wait.until_us - self._execution.now_us()) / SECOND_US
         if seconds <= 0:
-            self._ring(wait)
+            self._on_deadline(wait)
         elif seconds < DELAY_SECONDS_MAX:
-            self._alarms[wait] = turns.loop.call_later(seconds, self._ring, wait, context=turns.context)
+            self._alarms[wait] = turns.loop.call_later(
+                seconds, self._on_deadline, wait, context=turns.context
+            )
 
     def disarm(self, wait: Wait) -> None:
         """Stop watching a wait."""
@@ -277,7 +287,8 @@ class Live:
             turns.request("update", self._update)
         turns.wake_in(self._poll_at - now)
 
-    def _ring(self, wait: Wait) -> None:
+    def _on_deadline(self, wait: Wait) -> None:
+        """Note that a wait's deadline has passed."""
         self._ended[wait] = None
         self._turns.wake()
 
@@ -433,6 +444,7 @@ class Turns:
             self._check(0)
 
     def _check(self, spins: int) -> None:
+        """Call `advance` if the function is at rest, or else check again in the loop's next iteration."""
         # Callbacks run in order, so all that were scheduled before this one have run.
         if self._is_moving and spins < SPINS_MAX:
             self._is_moving = False

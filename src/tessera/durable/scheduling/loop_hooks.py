@@ -1,9 +1,9 @@
 """Observe what a task function schedules on its event loop.
 
-A replay must know when the function has finished reacting to an entry, and must fire its timeouts. A private
-event loop would allow both, but clients, pools and locks that belong to the application's loop would fail on
-it. So the loop's scheduling methods are wrapped while task functions run on it. A context variable identifies
-the callbacks of a task function. All others, including those of steps, pass through unchanged.
+A replay must know when the function has finished reacting to a recorded result, and must fire its timeouts. A
+private event loop would allow both, but clients, pools and locks that belong to the application's loop would
+fail on it. So the loop's scheduling methods are wrapped while task functions run on it. A context variable
+identifies the callbacks of a task function. All others, including those of steps, pass through unchanged.
 """
 
 from __future__ import annotations
@@ -36,6 +36,8 @@ class Observer(Protocol):
 
 
 class _Hooks:
+    """Replacements for one loop's scheduling methods, which report to the observer of the calling run."""
+
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.observers: dict[object, Observer] = {}
         self.replaced: dict[str, Any] = {name: vars(loop)[name] for name in _METHODS if name in vars(loop)}

@@ -1,4 +1,9 @@
-"""`Scheduler`: decides what happens next on a task function's event loop, and when its run ends."""
+"""`Scheduler`: decides what happens next on a task function's event loop, and when its run ends.
+
+The function's *calls* (steps and waits) block here until their turn. Whenever it has nothing left to run,
+`_take_turn` delivers one outcome: from the task's history (`Playback`), or else a new one (`Live`). If every
+*branch* (asyncio task) only waits, the run ends, and the task is suspended.
+"""
 
 from __future__ import annotations
 
@@ -147,8 +152,10 @@ class Scheduler:
 
     def expire_timeout_of(self, call: Call) -> None:
         """Fire the first timeout around a call, if any. The history lacks what cancelled that call."""
-        around = list(call.branch.lineage())
-        timers = [each for each in self._turns.timers if each.branch in around and not each.is_sleep]
+        enclosing_branches = list(call.branch.lineage())
+        timers = [
+            other for other in self._turns.timers if other.branch in enclosing_branches and not other.is_sleep
+        ]
         if timer := min(timers, key=Timer.when, default=None):
             self._live.disarm(timer)
             self._turns.resume(timer, None)
@@ -208,6 +215,7 @@ class Scheduler:
 
     @property
     def _is_halted(self) -> bool:
+        """True if no call may start: the run was interrupted, has failed or has postponed a clean-up."""
         execution = self._execution
         return bool(execution.interruption or execution.postponed) or execution.error is not None
 
@@ -337,8 +345,10 @@ class Scheduler:
             for task, branch in self.branches.by_task.items()
             if task not in self._cancelled and not task.cancelling()
         }
-        lineages = ([*filter(None, map(tasks.get, self.branches.of(task).lineage()))] for _, task in unwanted)
-        outermost = dict.fromkeys(lineage[-1] for lineage in lineages if lineage)
+        ancestries = (
+            [*filter(None, map(tasks.get, self.branches.of(task).lineage()))] for _, task in unwanted
+        )
+        outermost = dict.fromkeys(ancestry[-1] for ancestry in ancestries if ancestry)
         self._cancelled.update(outermost)
         for each in outermost or [future for future, _ in unwanted]:
             each.cancel()
@@ -346,6 +356,7 @@ class Scheduler:
         return True
 
     def _is_unwinding(self) -> bool:
+        """Return True if an outcome is still to be delivered, or a running step is being cancelled."""
         running = list(self._execution.running.items())
         stopping = (task and task.cancelling() > call.cancellations for call, task in running)
         return bool(self._live.inbox) or any(stopping)

@@ -1,7 +1,8 @@
 """Track the asyncio tasks of a task function as branches, and tell which of them can still continue.
 
-A branch that waits for another branch cannot continue by itself. One that waits for a socket or a thread can,
-so its task must not be suspended yet. Unknown awaits count as external, which at worst keeps a lease longer.
+A *branch* is one sequential flow of control in the function. One that waits for another branch cannot
+continue by itself. One that waits for a socket or a thread can, so the durable task must not be suspended
+yet. Unknown awaits count as external, which at worst keeps a lease longer.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ _COORDINATION: Final = re.compile(
 # Code that waits for I/O through a synchronization primitive, or within one of those packages.
 _IO: Final = re.compile(r"anyio\..*:.*(Socket|thread|wait_(read|writ)able)|psycopg|httpcore")
 _STARTERS: Final = ("as_completed", "_AsCompletedIterator.__init__")  # the latter since Python 3.13
-_FRAMES_MAX: Final = 13  # between those and `StartOrder`
+_FRAMES_MAX: Final = 13  # on the stack between those functions and `StartOrder.place`
 
 
 class Branches:
@@ -180,7 +181,8 @@ def _is_agents_sdk(file: str) -> bool:
     from importlib.metadata import distributions  # imported lazily: it takes 20 ms
 
     return any(
-        file.startswith(str(each.locate_file("agents"))) for each in distributions(name="openai-agents")
+        file.startswith(str(distribution.locate_file("agents")))
+        for distribution in distributions(name="openai-agents")
     )
 
 
@@ -202,12 +204,12 @@ class StartOrder:
     def place(self, task: asyncio.Task[Any], start: Callable[[], None]) -> Callable[[], None] | None:
         """Return a callback to schedule instead of a new task's `start`, or None to keep that."""
         library = [frame for frame in islice(stack(), _FRAMES_MAX) if frame.f_globals is vars(asyncio.tasks)]
-        starter = next((each for each in library if each.f_code.co_qualname in _STARTERS), None)
+        starter = next((item for item in library if item.f_code.co_qualname in _STARTERS), None)
         if starter is None:
             return None
         if starter is not self._starter:
-            given = starter.f_locals.get("fs") or starter.f_locals.get("aws") or ()
-            self._ranks = {id(_frame_of(each)): rank for rank, each in enumerate(given)}
+            awaitables = starter.f_locals.get("fs") or starter.f_locals.get("aws") or ()
+            self._ranks = {id(_frame_of(item)): rank for rank, item in enumerate(awaitables)}
             self._starter = starter
             self._waiting = []
             self._alike = {}

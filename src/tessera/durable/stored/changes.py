@@ -1,4 +1,8 @@
-"""Fit a recorded value to classes and annotations that a deployment has changed."""
+"""Fit a recorded value to classes and annotations that a deployment has changed.
+
+A step's result may be replayed by newer code than recorded it. A *shape* is the validator for a type
+annotation. A class's *stamps* are checksums of its fields' types, which show what has changed since.
+"""
 
 from __future__ import annotations
 
@@ -56,6 +60,7 @@ def fits(value: Any, shape: shapes.Shape) -> bool:
 
 
 def _fields_fit(value: Any, shape: shapes.Record, kind: type | None) -> bool:
+    """Return True if each field of a value has its type, and no required field is missing."""
     if kind is None:
         value = {str(index): item for index, item in enumerate(value)}
     if kind not in (None, dict):
@@ -102,14 +107,14 @@ def check_names(data: Any, value: Any) -> None:
         pairs = zip(data, value, strict=False) if isinstance(value, list | tuple | deque) else ()
     elif fields := objects.declared(kind):
         names = {key: name for name, field in fields.items() for key in (name, field.key, *field.aliases)}
-        found = {names[key]: item for key, item in data.items() if key in names}
-        given = {*found, *getattr(value, "__pydantic_fields_set__", ())}
+        items_by_field = {names[key]: item for key, item in data.items() if key in names}
+        set_fields = {*items_by_field, *getattr(value, "__pydantic_fields_set__", ())}
         tag = getattr(getattr(kind, "__struct_config__", None), "tag_field", None)
-        gained = [name for name in fields if name not in given and fields[name].key]
+        gained = [name for name in fields if name not in set_fields and fields[name].key]
         if gained and (lost := data.keys() - {*names, tag}):
             serializers = getattr(getattr(kind, "__pydantic_decorators__", None), "model_serializers", None)
             _reject_rename(kind, () if serializers else lost, gained)  # a serializer chooses its own keys
-        pairs = [(item, getattr(value, name, None)) for name, item in found.items()]
+        pairs = [(item, getattr(value, name, None)) for name, item in items_by_field.items()]
     elif isinstance(value, Mapping):
         pairs = [(data.get(str(key)), item) for key, item in value.items()]
     for pair in pairs:

@@ -42,7 +42,7 @@ def name_of(hint: Any) -> Any:
     arguments = generic.get("args") or get_args(hint)
     if isinstance(hint, TypeVar):
         return "variable", hint.__module__, hint.__name__
-    if origin is Literal and all(type(each) in (str, int, bool) for each in arguments):
+    if origin is Literal and all(type(argument) in (str, int, bool) for argument in arguments):
         return "literal", *arguments
     if origin in (Union, UnionType):
         return "union", *map(name_of, arguments)
@@ -65,8 +65,8 @@ def find(name: Any, hint: Any = Any) -> Any:
         case ["..."]:
             return ...
         case ["variable", module, variable]:
-            found = getattr(sys.modules.get(module), variable, None)
-            return found if isinstance(found, TypeVar) else Any
+            type_variable = getattr(sys.modules.get(module), variable, None)
+            return type_variable if isinstance(type_variable, TypeVar) else Any
         case ["literal", *constants]:
             return Literal.__getitem__(tuple(constants))
         case ["union", *members]:
@@ -137,14 +137,14 @@ def _find_loaded(description: str) -> type:
     stored_module, _, qualified_name = description.partition(":")
     owner = current_module(stored_module, qualified_name)
     for module in _modules_called(owner) if owner else ():
-        found: Any = module
+        kind: Any = module
         for name in qualified_name.split("."):
-            found = getattr(found, name, None)
-        if not isinstance(found, type):
-            found = search_classes(module.__name__, qualified_name)
-        if found is not None:
-            _seen_classes[description] = found
-            return found
+            kind = getattr(kind, name, None)
+        if not isinstance(kind, type):
+            kind = search_classes(module.__name__, qualified_name)
+        if kind is not None:
+            _seen_classes[description] = kind
+            return kind
     raise InvalidValue(
         f"the class {qualified_name} was not found in {stored_module}. Import that module before the task "
         "runs"
@@ -194,7 +194,7 @@ def _contains(constant: object, name: str) -> bool:
     if isinstance(constant, CodeType):
         constant = constant.co_name, *constant.co_consts
     if isinstance(constant, tuple | frozenset):
-        return any(_contains(each, name) for each in constant)
+        return any(_contains(item, name) for item in constant)
     return constant == name
 
 

@@ -2,6 +2,10 @@
 
 SDKs build their responses without validation, and send back only the fields that were set. Validating
 recorded JSON would reject some responses and alter others, so objects are rebuilt from their attributes.
+
+Stored data has two parts: readable JSON, and a table whose *rows* describe the types that JSON cannot express
+(see `writer.py`). A class's row has its *stamps*, checksums of its fields' types, which reveal a later
+change.
 """
 
 from __future__ import annotations

@@ -1,10 +1,11 @@
 """Recognise credentials, to keep them out of a task's history.
 
-The application's own values must come back whole, whatever they are called. `is_from_library` tells the two
-apart by where a class is defined.
+Credentials are left out of a library's objects, such as clients. The application's own values must come back
+whole, whatever they are called. `is_from_library` tells the two apart by where a class is defined.
 
 A secret from the environment is represented by the name of its variable, so that it can rotate. This also
-keeps it out of a step's recorded result, exception and changes.
+keeps it out of a step's recorded result, exception and changes. An *outline* is the copy of a step's input
+that is hashed.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ _BASE_PACKAGES: Final = ("msgspec", "pydantic", "tessera")  # their base classes
 task_packages: set[str] = set()  # those that declare tasks are the application's, even if they are installed
 SECRET_CHARS_MIN: Final = 12  # a shorter value can occur by chance
 _Variables = tuple[tuple[str | bytes, str | bytes], ...]
-_REFERENCE: Final = "\ue000{}\ue001"
+_REFERENCE: Final = "\ue000{}\ue001"  # a variable's name between two private-use characters
 # The names that docs/reference/replay.md lists. Others, such as OBJECT_KEY, may hold data.
 _CREDENTIAL_NAME: Final = re.compile(
     r"(API_?KEY|ACCESS_KEY|SECRET_KEY|SECRET|TOKEN|PASSWORD)$", re.IGNORECASE
@@ -82,8 +83,12 @@ class Secrets:
         """Return those of the labelled outlines that contain a credential, with references in its place."""
         if not self._found_in(outlines):
             return {}
-        found = {label: self._found_in(outline) for label, outline in outlines.items()}
-        return {label: self._replace(outlines[label], secrets) for label, secrets in found.items() if secrets}
+        secrets_by_label = {label: self._found_in(outline) for label, outline in outlines.items()}
+        return {
+            label: self._replace(outlines[label], secrets)
+            for label, secrets in secrets_by_label.items()
+            if secrets
+        }
 
     def _replace(self, outline: Any, secrets: list[str]) -> Any:
         for secret in secrets:
@@ -107,24 +112,24 @@ def _environment() -> _Variables:
 def _secrets(variables: _Variables) -> dict[str, str]:
     """Return the variables that hold a secret. The longest comes first, because it may contain another."""
     decoded = {os.fsdecode(name): os.fsdecode(value).strip() for name, value in sorted(variables)}
-    found = [
-        (k, v)
-        for k, v in decoded.items()
-        if is_simple(k + v) and any(secret_names.secrets_in_variables({k: v}))
+    secrets = [
+        (variable, text)
+        for variable, text in decoded.items()
+        if is_simple(variable + text) and any(secret_names.secrets_in_variables({variable: text}))
     ]
-    return dict(sorted(found, key=lambda pair: -len(pair[1])))
+    return dict(sorted(secrets, key=lambda pair: -len(pair[1])))
 
 
 @lru_cache(maxsize=1)
 def _references(variables: _Variables) -> dict[str, str]:
     """Map the value of each variable that is certainly a credential to its replacement."""
-    found = {}
+    references = {}
     for name, value in _secrets(variables).items():
         reference = _REFERENCE.format(name)
         url = secret_names.with_url_password(value, reference)
         if url != value or _CREDENTIAL_NAME.search(name):
-            found[value] = reference if url == value else url
-    return found
+            references[value] = reference if url == value else url
+    return references
 
 
 def _pattern(secret: str) -> bytes:
@@ -134,7 +139,9 @@ def _pattern(secret: str) -> bytes:
 
 def conceal(output: Any) -> tuple[Any, list[str]]:
     """Replace the secrets in JSON with references. Return it, and the names of their variables."""
-    secrets = {k: v for k, v in _secrets(_environment()).items() if len(v) >= SECRET_CHARS_MIN}
+    secrets = {
+        name: value for name, value in _secrets(_environment()).items() if len(value) >= SECRET_CHARS_MIN
+    }
     text = msgspec.json.encode(output) if secrets else b""
     names = []
     for name, value in secrets.items():

@@ -1,4 +1,7 @@
-"""Codecs for classes without declared fields: the user's own, the standard library's, NumPy's and pandas'."""
+"""Codecs for classes without declared fields: the user's own, the standard library's, NumPy's and pandas'.
+
+A codec converts an instance to something that can be stored as a step's or task's result, and back.
+"""
 
 from __future__ import annotations
 
@@ -144,7 +147,9 @@ def _encode_frame(frame: Any) -> tuple[Any, ...]:
 
 
 def _decode_frame(shown: Any, dtypes: Any, rows: Any, names: Any, attrs: Any) -> Any:
-    columns = (_column("Series", each["values"], dtype) for each, dtype in zip(shown, dtypes, strict=True))
+    columns = (
+        _column("Series", column["values"], dtype) for column, dtype in zip(shown, dtypes, strict=True)
+    )
     frame = _pandas("DataFrame")(dict(enumerate(columns)), index=range(len(index := _index(*rows))))
     frame.index = index
     frame.columns = _index(*names)

@@ -179,14 +179,14 @@ def validation_members(details: Mapping[str, str] | None) -> dict[str, Any]:
     def problems(**options: bool) -> list[dict[str, Any]]:
         omitted = {part for option, part in _OPTIONAL_PARTS.items() if not options.get(option, True)}
         listed = json.loads(details["problems"])
-        return [{part: value for part, value in each.items() if part not in omitted} for each in listed]
+        return [{part: value for part, value in problem.items() if part not in omitted} for problem in listed]
 
     def errors(_: object, **options: bool) -> list[dict[str, Any]]:
         listed = problems(**options)
-        for each in listed:
-            each["loc"] = tuple(each["loc"])
-            if each["type"] in _CAUSES and "error" in each.get("ctx", ()):
-                each["ctx"]["error"] = _CAUSES[each["type"]](each["ctx"]["error"])
+        for problem in listed:
+            problem["loc"] = tuple(problem["loc"])
+            if problem["type"] in _CAUSES and "error" in problem.get("ctx", ()):
+                problem["ctx"]["error"] = _CAUSES[problem["type"]](problem["ctx"]["error"])
         return listed
 
     def as_json(_: object, *, indent: int | None = None, **options: bool) -> str:

@@ -1,4 +1,8 @@
-"""Record a step's exception as JSON, and rebuild it so that a replay handles it in the same way."""
+"""Record a step's exception as JSON, and rebuild it so that a replay handles it in the same way.
+
+A replay does not run the step again, but raises this copy. A part that cannot be recorded, such as a client
+or a credential, is described as None. Reading it from the copy raises `NotRecorded`.
+"""
 
 from __future__ import annotations
 
@@ -59,7 +63,10 @@ def describe_error(error: BaseException, outer: tuple[int, ...] = ()) -> dict[st
         if isinstance(error, BaseExceptionGroup):
             description["title"] = text_of(Exception(error.message))
         elif "args" not in description["state"]:
-            arguments = [without_url_credentials(each) if type(each) is str else each for each in error.args]
+            arguments = [
+                without_url_credentials(argument) if type(argument) is str else argument
+                for argument in error.args
+            ]
             BaseException.__init__(error, *arguments)
             description["arguments"] = [_describe(value, outer, is_own=is_own) for value in arguments]
         description["cause"] = None if error.__cause__ is None else _describe(error.__cause__, outer)
@@ -172,6 +179,7 @@ def _candidates(names: list[list[str]]) -> Iterator[type[Exception]]:
 def _create(
     kind: Any, description: Mapping[str, Any], arguments: Any, state: dict[str, Any]
 ) -> BaseException:
+    """Create an exception with the given arguments and attributes, without running its class's own code."""
     create = next(base.__new__ for base in kind.__mro__ if not isfunction(base.__new__))
     title = description.get("title", description["text"])
     error: BaseException

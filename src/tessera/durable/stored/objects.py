@@ -60,13 +60,15 @@ def declared(kind: Any) -> dict[str, Field] | None:
         return _pydantic_fields(kind.__pydantic_fields__)
     if dataclasses.is_dataclass(kind):
         return {
-            each.name: _field(kind, each.name, each.name, each.default, each.default_factory)
-            for each in dataclasses.fields(kind)
+            field.name: _field(kind, field.name, field.name, field.default, field.default_factory)
+            for field in dataclasses.fields(kind)
         }
     if issubclass(kind, msgspec.Struct):
         return _struct_fields(kind)
-    if issubclass(kind, tuple) and (given := getattr(kind, "_field_defaults", None)) is not None:
-        return {name: _field(kind, name, name, given.get(name, msgspec.NODEFAULT)) for name in kind._fields}
+    if issubclass(kind, tuple) and (defaults := getattr(kind, "_field_defaults", None)) is not None:
+        return {
+            name: _field(kind, name, name, defaults.get(name, msgspec.NODEFAULT)) for name in kind._fields
+        }
     return None
 
 

@@ -32,20 +32,21 @@ def pack(parameters: Parameters, value: Any) -> tuple[Any, Any]:
         InvalidValue: The result does not match the return annotation, or cannot be stored.
     """
     hint, shape = parameters.result_type
-    output = text = mismatch = None
+    output = text = type_error = None
     try:
         output, converted = values.round_trip(value, shape)
         annotated = _as_annotated(value, converted)
         text = _canonical(output)
         value = annotated
     except InvalidValue as error:
-        mismatch = error
+        type_error = error
+    # `text` is None if the result does not match its annotation, or the store would reject it.
     if text and _survives(value, converted):
         return output, None
     try:
         data, types, _ = codec.dump(value, hint)
-        if mismatch and not changes.fits(value, shape):
-            raise mismatch
+        if type_error and not changes.fits(value, shape):
+            raise type_error
     except InvalidValue as error:
         raise error.inside("result") from None
     content = msgspec.json.encode([data, types])

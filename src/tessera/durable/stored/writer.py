@@ -1,8 +1,8 @@
 """Split a value into readable JSON and a table of what that JSON cannot express.
 
-Each row of the table is a form followed by its details, and refers to other rows by number. Numbers start
-at 1, and 0 means plain JSON. Equal rows are shared, so a long list of similar objects needs only a few.
-The `Reader` in `codec.py` has one method for each form.
+Each row of the table is a *form*, such as "list" or "enum", followed by its details, and refers to other rows
+by number. Numbers start at 1, and 0 means plain JSON. Equal rows are shared, so a long list of similar
+objects needs only a few. The `Reader` in `codec.py` has one method for each form.
 """
 
 from __future__ import annotations
@@ -92,6 +92,7 @@ class Writer:
         return self.rows.setdefault(row, len(self.rows) + 1)
 
     def _class(self, kind: Any) -> int:
+        """Return the number of the row that names a class, with checksums of its fields' types."""
         if kind not in self._numbers:
             stamps = () if objects.declared(kind) is None else objects.stamps(kind)
             # The count keeps classes with the same name apart.

@@ -1,4 +1,7 @@
-"""Observe Django's connections, which a step uses without receiving them."""
+"""Observe Django's connections, which a step uses without receiving them.
+
+This is part of the check that a step leaves no database write uncommitted; see `tracker.py`.
+"""
 
 from __future__ import annotations
 
@@ -14,16 +17,21 @@ from tessera.durable.transactions.observers import Wrapper
 
 def depths() -> dict[Any, int]:
     """Return the number of open `atomic` blocks on each of this thread's connections."""
-    found = connections.all(initialized_only=interceptor.get() is None)  # a test may share its own
-    return {each: each.in_atomic_block + len(each.savepoint_ids) for each in found}
+    thread_connections = connections.all(
+        initialized_only=interceptor.get() is None
+    )  # a test may share its own
+    return {
+        connection: connection.in_atomic_block + len(connection.savepoint_ids)
+        for connection in thread_connections
+    }
 
 
 def in_transaction(outside: Mapping[Any, int]) -> list[Any]:
     """Return the connections that do not commit each statement. Blocks `outside` the task are a test's."""
     return [
-        each
-        for each, depth in depths().items()
-        if depth > outside.get(each, 0) or not (depth or _has_autocommit(each))
+        connection
+        for connection, depth in depths().items()
+        if depth > outside.get(connection, 0) or not (depth or _has_autocommit(connection))
     ]
 
 

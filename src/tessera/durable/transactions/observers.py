@@ -1,4 +1,8 @@
-"""Recognize connections and sessions, without importing a library that the application has not loaded."""
+"""Recognize connections and sessions, without importing a library that the application has not loaded.
+
+An `Observer` finds out whether a step has left a write uncommitted on one of them. A *driver* is the
+low-level connection, such as psycopg's, that a library such as SQLAlchemy wraps.
+"""
 
 from __future__ import annotations
 
@@ -76,12 +80,12 @@ def connections_in(inputs: Iterable[Snapshot], package: str) -> Iterator[object]
     for snapshot in inputs:
         for value in snapshot.objects:
             is_unread = id(value) not in snapshot.before and is_own_module(type(value).__module__, package)
-            for each in (value, *attributes_of(value).values()) if is_unread else (value,):
-                name = _known_name(each)
+            for candidate in (value, *attributes_of(value).values()) if is_unread else (value,):
+                name = _known_name(candidate)
                 if name in _HOLDERS:
-                    yield _HOLDERS[name](each)
+                    yield _HOLDERS[name](candidate)
                 elif name and not name.startswith("django."):
-                    yield each
+                    yield candidate
 
 
 def observer_of(connection: object) -> Observer:

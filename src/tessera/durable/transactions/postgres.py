@@ -25,7 +25,7 @@ from tessera.worker.stateless_sql import is_stateless
 _OPEN_STATUSES: Final = (1, 2, 3)  # of libpq: active, in a transaction, in a failed transaction
 _END: Final = re.compile(r"(commit|end|rollback|abort)\b")
 # A transaction also gets an id by locking rows, so the changed rows are counted. Lower oids are the system's.
-_PROGRESS: Final = """
+_CHANGED_ROWS: Final = """
 select coalesce(sum(pg_stat_get_xact_tuples_inserted(oid) + pg_stat_get_xact_tuples_updated(oid)
     + pg_stat_get_xact_tuples_deleted(oid)), 0)::bigint
 from pg_class where oid >= 16384 and relkind = 'r' and relpersistence <> 't'
@@ -198,24 +198,24 @@ class Listener:
     def listens_to(self, driver: object) -> bool:
         """Return True if the step has this connection. Any thread may ask."""
         with suppress(Exception):  # the step's thread may be closing one
-            return any(driver in each.drivers() for each in self._observers)
+            return any(driver in observer.drivers() for observer in self._observers)
         return False
 
     def writes_on(self, driver: object) -> list[Write]:
         """Return the step's pending writes on a connection."""
-        return [each for each in self._writes.get(id(driver), ()) if each.is_open()]
+        return [write for write in self._writes.get(id(driver), ()) if write.is_open()]
 
     def add(self, driver: object, *, is_certain: bool) -> None:
         """Note a write, unless an earlier one proves as much."""
         known = self.writes_on(driver)
-        if all(each.is_certain < is_certain for each in known):
+        if all(is_certain and not write.is_certain for write in known):
             self._writes[id(driver)] = [*known, Write(Ledger.of(driver).add(), is_certain)]
 
 
 def listeners(driver: object, *, of_any_step: bool = False) -> list[Listener]:
     """Return the listeners to a connection, by default those of the steps that the caller is in."""
-    found = _running.copy() if of_any_step else _current.get()
-    return [each for each in found if each.listens_to(driver)]
+    candidates = _running.copy() if of_any_step else _current.get()
+    return [listener for listener in candidates if listener.listens_to(driver)]
 
 
 def is_followed(driver: object) -> bool:
@@ -232,10 +232,10 @@ def _note_status(driver: object) -> None:
 def _note_statement(driver: object, sql: str) -> None:
     """Judge statements that have succeeded by their text."""
     is_anonymous = activity.current.get() is None  # perhaps a thread that a step has started
-    found = listeners(driver, of_any_step=is_anonymous)
-    for statement in _split_sql(sql) if found or id(driver) in _ledgers else ():
+    interested = listeners(driver, of_any_step=is_anonymous)
+    for statement in _split_sql(sql) if interested or id(driver) in _ledgers else ():
         Ledger.of(driver).follow(statement)
-        for listener in found if _may_write(statement) else ():
+        for listener in interested if _may_write(statement) else ():
             listener.add(driver, is_certain=_is_write(statement) and not is_anonymous)
     _note_status(driver)
 
@@ -258,11 +258,11 @@ def before_statement(dbapi: Any, driver: object, sql: str) -> Callable[[], None]
         return partial(_note_statement, driver, sql)
     ledger = Ledger.of(driver)
     pending = ledger.pending
-    (rows_before,) = _row(dbapi, _PROGRESS)
+    (rows_before,) = _row(dbapi, _CHANGED_ROWS)
     ledger.pending = pending
 
     def measure() -> None:
-        (rows,) = _row(dbapi, _PROGRESS)
+        (rows,) = _row(dbapi, _CHANGED_ROWS)
         ledger.pending = pending  # the count replaces what the driver's hook has guessed
         for listener in unproven if rows > rows_before else ():
             listener.add(driver, is_certain=True)
@@ -278,8 +278,8 @@ def may_have_written(driver: Any) -> bool:
         parameters = getattr(info, "dsn_parameters", None) or info.get_parameters()
         with closing(
             module.connect(**parameters | {"password": info.password, "connect_timeout": 10})
-        ) as own:
-            (has_id,) = _row(own, _HAS_ID.format(info.backend_pid))
+        ) as second_connection:
+            (has_id,) = _row(second_connection, _HAS_ID.format(info.backend_pid))
         return bool(has_id)
     return True
 
@@ -307,7 +307,7 @@ def _row(dbapi: Any, query: str) -> Any:
 def _split_sql(sql: str) -> list[str]:
     """Return the statements in lower case, without comments and strings. The functions below take these."""
     parts = _COMMENT_OR_STRING.sub(" ", sql).lower().split(";")
-    return [each.strip() for each in parts if each.strip()]
+    return [part.strip() for part in parts if part.strip()]
 
 
 def _is_write(statement: str) -> bool:

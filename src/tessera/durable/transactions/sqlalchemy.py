@@ -1,5 +1,7 @@
 """Observe SQLAlchemy's sessions: their connections, and the changes that they have not flushed.
 
+This is part of the check that a step leaves no database write uncommitted; see `tracker.py`.
+
 Asking a session for its connection would acquire one. So importing this module adds listeners, which follow
 the transactions that handlers begin, and their statements.
 """
@@ -46,7 +48,7 @@ class OrmSession(Observer):
 
     def drivers(self) -> list[object]:
         """Return the drivers' connections in the session's transaction."""
-        return [driver for each in self._connections() for driver in each.drivers()]
+        return [driver for connection in self._connections() for driver in connection.drivers()]
 
     def is_joined(self) -> bool:
         """Return True if the session is bound to a connection, whose owner decides what is committed."""
@@ -68,17 +70,22 @@ class OrmSession(Observer):
         if not self.in_transaction():
             return False
         is_unflushed = self._added_and_deleted() - self._objects or self._edited() - self._edits
-        return bool(is_unflushed) or any([await each.finish() for each in self._connections()])
+        return bool(is_unflushed) or any([await connection.finish() for connection in self._connections()])
 
     def _connections(self) -> list[Observer]:
         return list(_connections.get(self._session, {}).values())
 
     def _added_and_deleted(self) -> set[object]:
-        return {inspect(each) for each in (*self._session.new, *self._session.deleted)}
+        return {inspect(row) for row in (*self._session.new, *self._session.deleted)}
 
     def _edited(self) -> set[object]:
         states = map(inspect, self._session.dirty)
-        return {(state, each.key) for state in states for each in state.attrs if each.history.has_changes()}
+        return {
+            (state, attribute.key)
+            for state in states
+            for attribute in state.attrs
+            if attribute.history.has_changes()
+        }
 
 
 def _driver_of(connection: Any) -> object:
@@ -89,7 +96,7 @@ def _driver_of(connection: Any) -> object:
 
 
 def _before_statement(cursor: object, sql: str, *arguments: Any) -> None:
-    context = arguments[-1]
+    context = arguments[-1]  # the three `do_execute` events differ, but each passes the context last
     if context is None or context.dialect.name != "postgresql":
         return
     driver = _driver_of(context.root_connection)

@@ -1,4 +1,4 @@
-"""Observe a connection of `sqlite3` or aiosqlite."""
+"""Find out whether a step has left a write uncommitted on a connection of `sqlite3` or aiosqlite."""
 
 from __future__ import annotations
 
@@ -35,6 +35,7 @@ class Sqlite(Observer):
         return _has_writer(path) if path else not is_always_open
 
     def _only_file(self) -> str | None:
+        """Return the path of the connection's database, or None if that is unknown or others are attached."""
         with suppress(sqlite3.Error, TypeError):  # it belongs to another thread, or the file is locked
             paths = [path for _, _, path in sqlite3.Cursor(self._connection).execute("pragma database_list")]
             return None if any(paths[1:]) else paths[0]

@@ -1,4 +1,8 @@
-"""Find the connections on which a step may leave a write uncommitted, and watch them."""
+"""Find the connections on which a step may leave a write uncommitted, and watch them.
+
+Such a write would be lost: a crash rolls it back, and a replay does not repeat a recorded step. A `Watch`
+follows one connection through the steps that use it, with the `Observer` for its library.
+"""
 
 from __future__ import annotations
 
@@ -33,14 +37,14 @@ class Transactions:
 
     def watches(self, inputs: Iterable[Snapshot], lifetimes: Lifetimes, *, is_async: bool) -> list[Watch]:
         """Return the watches of the connections that a step with these inputs may write to."""
-        found = _module("django").in_transaction(self._outside) if django_db.is_in_use() else []
-        watches = dict.fromkeys(map(Watch.of, found))
+        django_connections = _module("django").in_transaction(self._outside) if django_db.is_in_use() else []
+        watches = dict.fromkeys(map(Watch.of, django_connections))
         with suppress(Exception):  # looking at an arbitrary object can raise anything
             for connection in connections_in(inputs, lifetimes.package):
                 watch = Watch.of(connection)
                 if not (interceptor.get() and self._is_wrapped(connection, watch, lifetimes)):
                     watches[watch] = None
-        return [each for each in watches if is_async or not each.observer.is_async]
+        return [watch for watch in watches if is_async or not watch.observer.is_async]
 
     def _is_wrapped(self, connection: object, watch: Watch, lifetimes: Lifetimes) -> bool:
         """Return True if a test seems to run the task inside its transaction on a connection."""
@@ -113,7 +117,9 @@ class Watch:
             is_pending = self._run and await self.observer.finish()  # asyncpg logs meanwhile
             for driver in self.observer.drivers():
                 writes = listener.writes_on(driver)
-                if any(each.is_certain for each in writes) or (writes and postgres.may_have_written(driver)):
+                if any(write.is_certain for write in writes) or (
+                    writes and postgres.may_have_written(driver)
+                ):
                     return [step]
             if is_pending:
                 self._suspects.append(step)

@@ -58,10 +58,13 @@ def evaluate(annotation: Any, owner: Any, namespace: Mapping[str, Any]) -> Any:
             return typing.get_type_hints(holder, global_names, names, include_extras=True)["hint"]
         except NameError as error:
             name = error.name or ""
-            found = search_classes(owner.__module__, scope + local + name) if local else None
-            if name in names or (found := found or namespace.get(name)) is None:
+            resolved = search_classes(owner.__module__, scope + local + name) if local else None
+            if name in names:
                 raise
-            names[name] = found
+            resolved = resolved or namespace.get(name)
+            if resolved is None:
+                raise
+            names[name] = resolved
 
 
 def cells_of(function: FunctionType) -> dict[str, CellType]:
@@ -110,7 +113,7 @@ def search_classes(module: str, qualified_name: str) -> type | None:
 
     This also finds classes defined inside functions. If several match, the latest definition wins.
     """
-    found = None
+    latest = None
     pending = [object]
     visited = set()
     while pending:
@@ -119,5 +122,5 @@ def search_classes(module: str, qualified_name: str) -> type | None:
                 visited.add(id(kind))
                 pending.append(kind)
                 if kind.__qualname__ == qualified_name and kind.__module__ == module:
-                    found = kind
-    return found
+                    latest = kind
+    return latest

@@ -90,12 +90,15 @@ class _Encoded(Shape):
 
 
 class _Builder:
+    """Builds the shapes of one annotation. With `codecs`, it accepts classes that only a codec can store."""
+
     def __init__(self, namespace: Mapping[str, Any], *, codecs: bool = False) -> None:
         self._namespace = namespace
         self._codecs = codecs
         self._started: list[tuple[Any, Shape]] = []  # types that may refer to themselves
 
     def shape(self, hint: Any, variables: Variables) -> Shape:
+        """Return the shape of a type. `variables` maps its type variables to types, and is often empty."""
         hint = _substituted(hint, variables)
         origin = get_origin(hint) or hint
         arguments = get_args(hint)
@@ -107,7 +110,9 @@ class _Builder:
             return self.shape(hint.__bound__ or Any, {})
         if isinstance(hint, Keyed):
             keyed = Record(dict, unknown="keep")
-            keyed.fields = [Field(key, key, self.shape(part, {}), True) for key, part in hint.hints.items()]
+            keyed.fields = [
+                Field(key, key, self.shape(part, {}), required=True) for key, part in hint.hints.items()
+            ]
             return keyed
         if origin is Annotated:
             return self._annotated(hint)
@@ -135,7 +140,8 @@ class _Builder:
             return Array(tuple, self.shape(arguments[0] if arguments else Any, {}))
         record = Record(lambda items: tuple(items.values()), as_array=True)
         record.fields = [
-            Field(str(n), str(n), self.shape(part, {}), True) for n, part in enumerate(arguments)
+            Field(str(index), str(index), self.shape(part, {}), required=True)
+            for index, part in enumerate(arguments)
         ]
         return record
 
@@ -296,11 +302,11 @@ def _constant(constant: Any) -> Shape:
     return Converted(Scalar(type(constant)), check, {"const": msgspec.to_builtins(constant)})
 
 
-def _build_dataclass(kind: Any, later: set[str], fields: dict[str, Any]) -> Any:
-    if not later:
+def _build_dataclass(kind: Any, non_init_names: set[str], fields: dict[str, Any]) -> Any:
+    if not non_init_names:
         return kind(**fields)
-    value = kind(**{name: item for name, item in fields.items() if name not in later})
-    for name in later & fields.keys():
+    value = kind(**{name: item for name, item in fields.items() if name not in non_init_names})
+    for name in non_init_names & fields.keys():
         object.__setattr__(value, name, fields[name])
     return value
 
@@ -312,11 +318,11 @@ def _variables_by_class(hint: Any) -> dict[Any, Variables]:
     """
     kind = get_origin(hint) or hint
     variables = dict(zip(getattr(kind, "__parameters__", ()), get_args(hint), strict=False))
-    found: dict[Any, Variables] = {kind: variables}
+    by_class: dict[Any, Variables] = {kind: variables}
     for base in vars(kind).get("__orig_bases__", getattr(kind, "__bases__", ())):
         if isinstance(get_origin(base) or base, type) and get_origin(base) is not typing.Generic:
-            found = _variables_by_class(_substituted(base, variables)) | found
-    return found
+            by_class = _variables_by_class(_substituted(base, variables)) | by_class
+    return by_class
 
 
 def _substituted(hint: Any, variables: Variables) -> Any:

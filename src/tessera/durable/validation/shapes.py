@@ -188,11 +188,11 @@ class Record(Shape):
             raise InvalidValue(f"unknown name; expected: {expected}").inside(min(extra))
         values = dict(data) if self.unknown == "keep" else {}
         for index, field in enumerate(self.fields):
-            step = index if self.as_array else field.key
+            name_or_index = index if self.as_array else field.key
             if field.key in data:
-                values[field.name] = _member(field.shape, data[field.key], step)
+                values[field.name] = _member(field.shape, data[field.key], name_or_index)
             elif field.required:
-                raise InvalidValue("is required").inside(step)
+                raise InvalidValue("is required").inside(name_or_index)
         return _built(self.build, values)
 
     def schema(self, outer: tuple[Shape, ...]) -> Schema:
@@ -277,11 +277,12 @@ def _expect(data: object, kind: type) -> None:
         raise InvalidValue(f"expected {names[kind]}, got {names.get(type(data), type(data).__name__)}")
 
 
-def _member(shape: Shape, data: Any, step: object) -> Any:
+def _member(shape: Shape, data: Any, name_or_index: object) -> Any:
+    """Decode one item of a container, adding its name or index to the path in an error."""
     try:
         return shape.decode(data)
     except InvalidValue as error:
-        raise error.inside(step) from None
+        raise error.inside(name_or_index) from None
 
 
 def _built(build: Callable[[Any], Any], parts: Any) -> Any:

@@ -170,16 +170,16 @@ def _compare(value: Any, copy: Any) -> None:
             )
         return
     copied = _members(copy) or {}
-    for step in (*members, *copied.keys() - members.keys()):
+    for key in (*members, *copied.keys() - members.keys()):
         try:
-            if step not in copied or step not in members:
+            if key not in copied or key not in members:
                 raise InvalidValue(
                     "this attribute or dict key would be lost or renamed when stored as JSON. Declare "
                     "attributes in their class, and annotate key types, as in dict[int, str]"
                 )
-            _compare(members[step], copied[step])
+            _compare(members[key], copied[key])
         except InvalidValue as error:
-            raise error.inside(step) from None
+            raise error.inside(key) from None
 
 
 def _equals(value: Any, copy: Any) -> bool:
