@@ -8,31 +8,31 @@ from typing import Any
 
 from tessera.worker import django_db
 
-_requests: list[None] = []
+_enabled_blocks: list[None] = []  # one item for each open `with enabled()` block
 
 
 @contextmanager
 def enabled() -> Iterator[None]:
     """Share connections in this block. Other tests may rely on their tasks' commits and `on_commit` hooks."""
-    _requests.append(None)
+    _enabled_blocks.append(None)
     try:
         yield
     finally:
-        _requests.pop()
+        _enabled_blocks.pop()
 
 
 def in_transaction() -> list[Any]:
     """Return this thread's connections that are inside `atomic`."""
-    if not (_requests and django_db.is_in_use()):
+    if not (_enabled_blocks and django_db.is_in_use()):
         return []
     from django.db import connections
 
-    return [each for each in connections.all(initialized_only=True) if each.in_atomic_block]
+    return [connection for connection in connections.all(initialized_only=True) if connection.in_atomic_block]
 
 
 async def in_transaction_async() -> list[Any]:
     """Return the connections inside `atomic` of the thread in which an async test's queries run."""
-    if not (_requests and django_db.is_in_use()):
+    if not (_enabled_blocks and django_db.is_in_use()):
         return []
     from asgiref.sync import sync_to_async
 

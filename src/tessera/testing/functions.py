@@ -1,4 +1,9 @@
-"""Intercept task and step functions in a test, to apply fakes, capture exceptions and check replays."""
+"""Intercept task and step functions in a test, to apply fakes, capture exceptions and check replays.
+
+A *replay* runs a task function again from the top, while its recorded steps return their results. It must run
+no step and give the same result. `Restart` forces replays between steps, and `FakeAgents` stands in for
+coding agents.
+"""
 
 from __future__ import annotations
 
@@ -74,7 +79,8 @@ class Functions:
 
     def call_task(self, task: Declaration, arguments: Mapping[str, Any], context: Any) -> Any:
         """Call a task's function or its fake. For an async function, return an awaitable."""
-        self._task_names[task.name] = self.error = None
+        self._task_names[task.name] = None
+        self.error = None
         if self._checks_replay == "every_step":
             self._runs[context.lease.task_id] += 1
             restart = Restart(context._execution, self._runs[context.lease.task_id])
@@ -212,6 +218,7 @@ class Functions:
             self._differs(lease.kind, f"it returned {output!r}, but a replay returned {replayed!r}")
 
     def _differs(self, kind: str, difference: str, cause: BaseException | None = None) -> AssertionError:
+        """Record that a task is not deterministic, and return the first recorded violation."""
         if self.violation is None:
             self.violation = AssertionError(f"task {kind} is not deterministic: {difference}. {_ADVICE}")
             self.violation.__cause__ = cause
@@ -264,7 +271,7 @@ class Restart:
 class FakeAgents:
     """Handles a workflow's calls of coding agents, in place of a team.
 
-    Each prompt gets the fake's output and a made-up commit, and all work lands.
+    Each prompt gets the fake's output and a made-up commit, and all work *lands*: it counts as merged.
 
     Attributes:
         prompts: The prompts that the agents got, in order.
@@ -296,9 +303,11 @@ class FakeAgents:
         if self._agent is None:
             self._fail(AssertionError("the task runs a coding agent, so pass `fake_agent` to run_task"))
         self.prompts.append(self._prompt_of.setdefault(commit, prompt))
-        asked = [each for each in (*call_in(lease.brief).prompts, prompt) if not each.startswith(CORRECTION)]
+        requests = [
+            text for text in (*call_in(lease.brief).prompts, prompt) if not text.startswith(CORRECTION)
+        ]
         try:
-            output = _fake_call(self._agent, (asked[-1],), {})()
+            output = _fake_call(self._agent, (requests[-1],), {})()
         except Exception as error:
             raise Failed(f"the agent gave up: {error}", retry=False) from error
         is_text = isinstance(output, str) and (

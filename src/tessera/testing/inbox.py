@@ -1,5 +1,9 @@
 """Let a temporary store accept `connection=`, with any database.
 
+With that option, an application enqueues in its own transaction, normally through the *inbox* table of a
+PostgreSQL store. Here the rows stay in memory until that transaction commits. An `Exchange` is a generator
+that yields requests for `run`; `yield from ()` makes one that has none.
+
 A test's outermost transaction usually never commits. So a task that has not been rolled back also enters the
 store when the test asks for it.
 """
@@ -58,10 +62,10 @@ class TemporaryInbox:
     def facts(self, wanted: Any) -> Exchange[str]:
         """Return the JSON of a `StoreSnapshot`."""
         yield from ()
-        entries = (entry for each in self._pending() for entry in each.entries)
+        entries = (entry for insertion in self._pending() for entry in insertion.entries)
         payloads = (entry.payload for entry in entries if entry.task_id == wanted.task_id)
-        found = replace(self._engine.read(read_snapshot, wanted), undelivered=next(payloads, None))
-        return msgspec.json.encode(found).decode()
+        snapshot = replace(self._engine.read(read_snapshot, wanted), undelivered=next(payloads, None))
+        return msgspec.json.encode(snapshot).decode()
 
     def insert(self, entries: Sequence[Entry], queue: str) -> Exchange[None]:
         """Keep rows until their transaction commits, or the test asks for them."""
@@ -71,7 +75,7 @@ class TemporaryInbox:
         """Deliver the pending tasks if a request's JSON names one."""
         if not self._insertions:
             return
-        entries = (entry for each in self._pending() for entry in each.entries)
+        entries = (entry for insertion in self._pending() for entry in insertion.entries)
         if any(f'"{entry.task_id}"'.encode() in request for entry in entries):
             self.deliver_pending()
 
@@ -87,7 +91,7 @@ class TemporaryInbox:
 
     def _pending(self) -> list[_Insertion]:
         with self._lock:
-            return [each for each in self._insertions if each.is_pending()]
+            return [insertion for insertion in self._insertions if insertion.is_pending()]
 
     def _deliver(self, insertion: _Insertion) -> None:
         with self._lock:
@@ -105,7 +109,7 @@ def deliver_pending(store: Tessera) -> None:
 
 
 def _insert(tx: Transaction, runtime: Runtime, entries: Sequence[Entry]) -> None:
-    tx.save_all("add_inbox_row", [replace(each, created_at=each.created_at or tx.now) for each in entries])
+    tx.save_all("add_inbox_row", [replace(entry, created_at=entry.created_at or tx.now) for entry in entries])
 
 
 def _deliver_all(tx: Transaction, runtime: Runtime) -> None:

@@ -1,4 +1,8 @@
-"""Run tasks or a worker's handler to completion in a unit test."""
+"""Run tasks or a worker's handler to completion in a unit test.
+
+Each runner creates a real worker on a temporary store, and lets a `Simulation` drive it. A `World` is the
+fake clock.
+"""
 
 from __future__ import annotations
 
@@ -134,9 +138,9 @@ async def run_task_async(
         AssertionError: A question has no valid answer, or a task is not deterministic or never ends.
         RuntimeError: Another task of the same app is being tested concurrently.
     """
-    for given in (task, *(fake_tasks or ())):
-        if not isinstance(given, Task) or given.app is not task.app:
-            raise TypeError(f"{given!r} is not a task of the app under test; decorate it with @app.task")
+    for declared in (task, *(fake_tasks or ())):
+        if not isinstance(declared, Task) or declared.app is not task.app:
+            raise TypeError(f"{declared!r} is not a task of the app under test; decorate it with @app.task")
     fakes = {child.name: fake for child, fake in (fake_tasks or {}).items()}
     if task._connection is not None:
         task = task.options(connection=None)

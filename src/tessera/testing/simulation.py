@@ -1,4 +1,8 @@
-"""Drive a real worker on a fake clock until one task has ended, and answer the task's questions."""
+"""Drive a real worker on a fake clock until one task has ended, and answer the task's questions.
+
+A task that asks a question *parks*: it gives up its lease until the answer arrives. A question's `park`
+numbers that wait.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +35,7 @@ from tessera.worker import Report, Worker, reports
 R = TypeVar("R", covariant=True)
 RUNS_PER_TASK_MAX: Final = 500
 PAUSES_IN_A_ROW_MAX: Final = 20
-FOLLOW_UP_ROUNDS: Final = 10  # a task may enqueue itself forever
+FOLLOW_UP_ROUNDS: Final = 10  # generations of enqueued tasks to run, because one may enqueue itself forever
 WORKER_SETTINGS: Final[dict[str, Any]] = {"name": "test", "parallel": 1, "poll_seconds": 0}
 Approvals = Sequence[Any] | Mapping[str, Any] | Callable[[str], Any]
 
@@ -196,8 +200,8 @@ class Simulation:
         if error is not None and report.word == reports.FAILED:
             self._errors.append(error)
         entries = list(self._new_entries(lease.task_id))
-        self._steps += [self._with_output(lease.task_id, each) for each in entries if each.kind == "step"]
-        if any(each.kind == "step" and each.error is None for each in entries):
+        self._steps += [self._with_output(lease.task_id, entry) for entry in entries if entry.kind == "step"]
+        if any(entry.kind == "step" and entry.error is None for entry in entries):
             self._pauses[lease.task_id] = 0
         if error is not None and report.word == reports.RELEASED:
             self._count_pause(lease, error)
@@ -282,26 +286,26 @@ class Answers:
         self._script = script
         self._remaining = deque(script if isinstance(script, Sequence) else ())
         self._handled: set[str] = set()  # the ids of questions
-        self._given: dict[tuple[str, str], Any] = {}  # by task and question
+        self._answered: dict[tuple[str, str], Any] = {}  # by task and question
 
     async def answer(self, task: models.TaskView) -> None:
         """Answer the first question that `task` waits for and that the test does not let time out."""
-        for asked in self._store.questions(task.task_id, open=True, limit=PAGE_MAX).questions:
-            if asked.park is not None and asked.question_id not in self._handled:
-                self._handled.add(asked.question_id)
-                if await self._answer(task, asked.question, asked.park):
+        for question in self._store.questions(task.task_id, open=True, limit=PAGE_MAX).questions:
+            if question.park is not None and question.question_id not in self._handled:
+                self._handled.add(question.question_id)
+                if await self._answer(task, question.question, question.park):
                     return
 
     async def _answer(self, task: models.TaskView, question: str, park: int) -> bool:
         text, is_repeated, _ = question.partition(REJECTED)
         if is_repeated:
             raise AssertionError(
-                f"task {task.kind} rejected the test's answer {self._given[task.task_id, text]!r} and asked "
-                f"again; correct the answer in `approvals`. The question: {question}"
+                f"task {task.kind} rejected the test's answer {self._answered[task.task_id, text]!r} and "
+                f"asked again; correct the answer in `approvals`. The question: {question}"
             )
         self.questions.append(question)
         answer = self._next(task.kind, question)
-        answer = self._given[task.task_id, text] = await answer if inspect.isawaitable(answer) else answer
+        answer = self._answered[task.task_id, text] = await answer if inspect.isawaitable(answer) else answer
         if answer is TIMEOUT:
             if task.resume_at is None and not task.pending_children:
                 raise AssertionError(

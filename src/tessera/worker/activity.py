@@ -89,7 +89,9 @@ current: ContextVar[Activity | None] = ContextVar("tessera_activity", default=No
 def user_frames(frames: Iterable[FrameType]) -> list[FrameType]:
     """Return the frames that belong to neither Tessera nor the standard library."""
     return [
-        each for each in frames if each.f_globals.get("__name__", "").partition(".")[0] not in _NOT_USER_CODE
+        frame
+        for frame in frames
+        if frame.f_globals.get("__name__", "").partition(".")[0] not in _NOT_USER_CODE
     ]
 
 
@@ -97,14 +99,14 @@ def line_of(frames: list[FrameType]) -> str:
     """Return the file and line of the application's innermost frame. `frames` starts with the innermost."""
     lines = [f"{frame.f_code.co_filename}:{frame.f_lineno}" for frame in frames]
     # If the application is an installed package too, its frame is the outermost.
-    own = [line for line in lines if f"-packages{os.sep}" not in line] or lines[-1:]
-    return own[0] if own else "an unknown line"
+    application_lines = [line for line in lines if f"-packages{os.sep}" not in line] or lines[-1:]
+    return application_lines[0] if application_lines else "an unknown line"
 
 
 def has_too_many_threads() -> bool:
     """Return True if so many abandoned threads are still running that no task should be claimed."""
     if _abandoned:
-        _abandoned.difference_update([each for each in _abandoned.copy() if not each.is_alive()])
+        _abandoned.difference_update([thread for thread in _abandoned.copy() if not thread.is_alive()])
     return len(_abandoned) >= ABANDONED_THREADS_MAX
 
 
@@ -131,7 +133,7 @@ def frames_of(awaitable: object) -> Iterator[FrameType]:
         names = _ATTRIBUTES.get(type(awaitable))
         if names is None:  # a wrapper, as in `async for`
             awaitable = next(
-                (each for each in gc.get_referents(awaitable) if type(each) in _ATTRIBUTES), None
+                (referent for referent in gc.get_referents(awaitable) if type(referent) in _ATTRIBUTES), None
             )
             continue
         frame, awaitable = (getattr(awaitable, name) for name in names)
@@ -189,6 +191,8 @@ class Guarded(Coroutine[Any, Any, Any]):
 
 
 class _Factory:
+    """A task factory that wraps handlers' coroutines in `Guarded`. `workers` counts those that use it."""
+
     def __init__(self, previous: Any) -> None:
         self.previous = previous
         self.workers = 0
@@ -207,8 +211,8 @@ class _Factory:
 @contextmanager
 def guarding(loop: asyncio.AbstractEventLoop) -> Iterator[None]:
     """Context manager during which the tasks that handlers create on `loop` are guarded."""
-    found = loop.get_task_factory()
-    factory = found if isinstance(found, _Factory) else _Factory(found)
+    installed = loop.get_task_factory()
+    factory = installed if isinstance(installed, _Factory) else _Factory(installed)
     factory.workers += 1
     loop.set_task_factory(factory)
     try:

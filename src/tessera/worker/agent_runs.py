@@ -2,6 +2,8 @@
 
 Supports Claude Code (`claude -p --output-format json` or `stream-json`) and Codex (`codex exec --json`). Both
 print JSON objects with a `type` field. Any other output is ignored.
+
+The usage and cost are stored as a *job*: the store's record of a model call that was made under a lease.
 """
 
 from __future__ import annotations
@@ -103,8 +105,8 @@ def _events(lines: Iterable[bytes]) -> Iterator[dict[str, Any]]:
     """Yield the JSON events in the lines. With `--verbose`, Claude Code prints all events as one list."""
     for line in lines:
         if line.strip():
-            found = json.loads(line)
-            for event in found if isinstance(found, list) else [found]:
+            parsed = json.loads(line)
+            for event in parsed if isinstance(parsed, list) else [parsed]:
                 if not isinstance(event, dict) or "type" not in event:
                     raise ValueError("this line is not a JSON event from Claude Code or Codex")
                 yield event

@@ -1,4 +1,9 @@
-"""One attempt at a task: run the handler, send heartbeats meanwhile, and submit the outcome."""
+"""One attempt at a task: run the handler, send heartbeats meanwhile, and submit the outcome.
+
+The worker holds the task under a *lease*, which heartbeats extend. Instead of an output, a handler can return
+`Split` (wait for child tasks), `Park` (wait for an answer), `Release` (put the task back) or, for a durable
+task, `Suspend`. A handler that ends the lease with its own call to the store has *handed it back*.
+"""
 
 from __future__ import annotations
 
@@ -67,9 +72,9 @@ class Attempt:
         self._timer = held.link.timer
         self._runtime = held.link.runtime
         self._loop = asyncio.get_running_loop()
-        # The handler's task or the result of its thread. Before that starts, any preparation that may end it.
+        # Resolves with the handler's outcome. Before it starts, this is any preparation that may fail first.
         self._ended: asyncio.Future[Any] = self._loop.create_future()
-        self._variables = contextvars.copy_context()  # includes the trace context
+        self._context_variables = contextvars.copy_context()  # includes the trace context
         self._heartbeat: asyncio.Task[None] | None = None  # the one that is under way
         self._handed_back = False
         self._is_abandoned = False  # the handler may still be running
@@ -115,11 +120,11 @@ class Attempt:
                 await self._check_interruption()
             if held.lease.children and children.may_lack_outputs(held.lease) and not self._ended.done():
                 await self._load_child_outputs()
-            if not self._state.slot.enter():  # its lender took it back during the claim
+            if not self._state.slot.enter():  # the task that lent this slot took it back during the claim
                 await self._state.enter_slot(self._is_unwanted)
             await self._call(handler, on_loop)
-            split = self._outcome()
-            if isinstance(split, Split) and split.children in ([], ()):
+            outcome = self._outcome()
+            if isinstance(outcome, Split) and outcome.children in ([], ()):
                 # There are no children to wait for.
                 held.amend(children=held.lease.children or children.NoChildren())
                 self._ended = self._loop.create_future()
@@ -223,7 +228,7 @@ class Attempt:
                 raise
 
     def _beat(self) -> None:
-        self._heartbeat = asyncio.create_task(self._send_heartbeat(), context=self._variables)
+        self._heartbeat = asyncio.create_task(self._send_heartbeat(), context=self._context_variables)
 
     def _hasten_heartbeat(self) -> None:
         seconds = lease_state.seconds_until_progress(self.held.state, self._runtime.elapsed_us())
@@ -275,7 +280,7 @@ class Attempt:
         if not (self._ended.done() or self._state.is_lost):
             reports.log.warning("%s (%s): %s", self.held.lease.task_id, self.held.lease.kind, why)
             failing = self._submit_failure(why, retry=self.held.has_retries)
-            self._timeout = self._variables.copy().run(asyncio.create_task, failing)
+            self._timeout = self._context_variables.copy().run(asyncio.create_task, failing)
             self._activity.abandon_threads()
             self._lose()
             self._timer.cancel(self._beat)

@@ -176,7 +176,7 @@ class HeartbeatBatcher(Batcher):
         if len(entries) == 1:
             await self._send_each(entries)
             return
-        response = await self._request("heartbeat_batch", heartbeats=[each.request for each in entries])
+        response = await self._request("heartbeat_batch", heartbeats=[entry.request for entry in entries])
         self._deliver(entries, response.results)
 
 
@@ -184,7 +184,7 @@ class Refill(msgspec.Struct, frozen=True):
     """A request for the worker's next tasks, sent along with the results of its previous tasks."""
 
     fields: Mapping[str, Any]
-    answered: Callable[[list[Lease]], None]
+    answered: Callable[[list[Lease]], None]  # starts the claimed tasks
     unanswered: Callable[[], None]  # sends the claim alone, if no request has served it
 
 

@@ -1,4 +1,8 @@
-"""Helpers for tasks with children: fetch the children's outputs, and detect failed children."""
+"""Helpers for tasks with children: fetch the children's outputs, and detect failed children.
+
+A handler creates children by returning `Split`, and runs again with their outcomes in `lease.children`. A
+*dead* task has failed for good, and a *requeue* is its retry by hand.
+"""
 
 from __future__ import annotations
 
@@ -50,14 +54,16 @@ def caused(error: BaseException, lease: Lease) -> bool:
     """Return True if a handler's `error` is due to a child task that is dead or cancelled."""
     if isinstance(error, Failed) and not error.retry and error.__cause__ is None:
         return any(child.state in ("dead", "cancelled") for child in lease.children)
-    return any(isinstance(each, TaskFailed) for each in causes(error))  # it may have ended during this lease
+    return any(
+        isinstance(cause, TaskFailed) for cause in causes(error)
+    )  # it may have ended during this lease
 
 
 def blame(output: Mapping[str, object], handled: Sequence[str]) -> Mapping[str, object]:
     """Extend the output of a failure so that a requeue runs the failed children, except `handled`."""
-    short = {**FAILED_CHILDREN, **output}
-    full = {**short, "handled": list(handled)}
-    return full if handled and len(msgspec.json.encode(full)) <= OUTPUT_BYTES_MAX else short
+    without_ids = {**FAILED_CHILDREN, **output}
+    with_ids = {**without_ids, "handled": list(handled)}
+    return with_ids if handled and len(msgspec.json.encode(with_ids)) <= OUTPUT_BYTES_MAX else without_ids
 
 
 def causes(error: BaseException) -> Iterator[BaseException]:
@@ -65,9 +71,9 @@ def causes(error: BaseException) -> Iterator[BaseException]:
     todo = [error]
     seen = set()
     while todo:
-        each = todo.pop()
-        if id(each) not in seen:
-            seen.add(id(each))
-            yield each
-            todo += filter(None, (each.__cause__, each.__context__))
-            todo += each.exceptions if isinstance(each, BaseExceptionGroup) else ()
+        current = todo.pop()
+        if id(current) not in seen:
+            seen.add(id(current))
+            yield current
+            todo += filter(None, (current.__cause__, current.__context__))
+            todo += current.exceptions if isinstance(current, BaseExceptionGroup) else ()

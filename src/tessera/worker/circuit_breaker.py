@@ -1,4 +1,9 @@
-"""Keep a problem with a worker's command, or with its account, from failing every task in the queue."""
+"""Keep a problem with a worker's command, or with its account, from failing every task in the queue.
+
+`CircuitBreaker` stops a worker whose command cannot run. `AgentAccount` pauses or stops one whose agent
+program has hit a usage limit, an outage or a missing login. To *spare* or *excuse* a task is to put it back
+in its queue without counting a failure.
+"""
 
 from __future__ import annotations
 
@@ -158,7 +163,11 @@ class AgentAccount:
         reset_us = error.reset_us(self._runtime.now_us())
         delay = 0
         if reset_us is None:
-            delay = self._outages.next_seconds(task_id) if error.kind == "outage" else self._grace(task_id)
+            delay = (
+                self._outages.next_seconds(task_id)
+                if error.kind == "outage"
+                else self._delay_after_limit(task_id)
+            )
             if not delay:
                 return None
         await self._pause(error, reset_us, context)
@@ -173,8 +182,11 @@ class AgentAccount:
         self._stop(f"the command cannot use its account. {_SPARED}\n{error.advice(str(self._program))}")
         return Release(reason=f"no {error.kind}")
 
-    def _grace(self, task_id: str) -> int:
-        """Return a task's delay after a limit without a reset, or 0 if it may be too large for any limit."""
+    def _delay_after_limit(self, task_id: str) -> int:
+        """Return a task's delay after a usage limit that names no reset time, or 0 to let the task fail.
+
+        If other tasks have succeeded since this one first hit the limit, it is probably too large itself.
+        """
         is_excused = self._limited_at.setdefault(task_id, self._successes) == self._successes
         return OTHERS_FIRST_SECONDS if is_excused and self._may_stop else 0
 
@@ -210,8 +222,8 @@ class AgentAccount:
         """End the worker's pause when the user ends the listed one."""
 
         def is_listed() -> bool:
-            used = (each for page in all_pages(store.limits, queue) for each in page.used)
-            return any(each.resource == resource and each.paused_until for each in used)
+            used = (usage for page in all_pages(store.limits, queue) for usage in page.used)
+            return any(usage.resource == resource and usage.paused_until for usage in used)
 
         while self._runtime.now_us() < listed_until_us:
             with suppress(TesseraError):

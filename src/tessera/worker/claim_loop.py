@@ -1,5 +1,8 @@
 """The worker's main loop: claim tasks while there is spare concurrency, and run a handler for each.
 
+A claim returns a *lease*, the right to work on a task until a deadline. A *slot* is the capacity to run one
+task. A *pause* is a time in which the machine slept or the process was stopped.
+
 To follow one task:
 
 1. `_dispatch` waits for a free slot (`slots.py`), and `_next` claims tasks for it.
@@ -81,11 +84,11 @@ class Settings(Struct, frozen=True):
     drain: bool = False  # exit when the queues are empty
     claim_once: bool = False  # claim once without waiting, process the task if there is one, and exit
     on_stuck: Callable[[str], None] | None = None  # gets the reason, in the watchdog's thread
-    survives_pauses: bool = False  # see `pauses`
+    survives_pauses: bool = False  # leases are reclaimed after the machine has slept; see `watchdog.py`
     # For commands: seconds to wait before a claim. Their leases are also reclaimed after a pause.
     pause_seconds: Callable[[], float] | None = None
     runner: str | None = None  # what it reports in its claims, if it runs programs
-    handover: bool = False  # each lease includes its task's handover
+    handover: bool = False  # each lease includes its task's instructions, notes, questions and checkpoint
     on_arrival: Callable[[], object] | None = None  # if set, a new task ends a pause despite `may_claim`
 
 
@@ -139,7 +142,7 @@ class WorkerRun:
         self._unanswered_since_us: dict[str, int] = {}  # by the claim's idempotency key
         self._stopping = asyncio.Event()  # set when no more tasks may be claimed
         self._attempts: dict[Attempt, None] = {}  # ordered, so that a simulation repeats exactly
-        self._last: Report | None = None
+        self._last_report: Report | None = None
         self._dispatched: list[Slots] = []  # each dispatcher's slots
         self._vacated: list[Slot] = []  # waiting for `_claim_beside_poll`
         self._tasks: set[asyncio.Task[None]] = set()
@@ -200,7 +203,7 @@ class WorkerRun:
                 await self._link.background.finish(self._settings.grace_seconds)
         if self._error is not None:
             raise self._error
-        return self._last
+        return self._last_report
 
     @property
     def running(self) -> int:
@@ -494,7 +497,7 @@ class WorkerRun:
 
         An exception from this method stops the whole worker.
         """
-        if lease.attempts > 1 and any(each.held.adopt(lease) for each in self._attempts):
+        if lease.attempts > 1 and any(running.held.adopt(lease) for running in self._attempts):
             slot.free()
             return
         held = HeldLease(self._link, lease, is_patient=True)
@@ -512,7 +515,7 @@ class WorkerRun:
             if self._stopping.is_set():
                 attempt.stop()
             try:
-                self._last = report = await attempt.run(self._handlers[kind], self._is_async(kind))
+                self._last_report = report = await attempt.run(self._handlers[kind], self._is_async(kind))
             finally:
                 del self._attempts[attempt]
             if span is not None:
@@ -569,7 +572,7 @@ class WorkerRun:
         request's idempotency `key`, so that any tasks it had already leased are recovered.
         """
         while not self._stopping.is_set():
-            claim = self._claim(self._settings.queues, key, 0, limit)
+            claim = self._claim(self._settings.queues, key, wait_seconds=0, limit=limit)
             try:
                 response = await self._unless_stopped(claim, LAST_CLAIM_SECONDS)
             except TRANSIENT_ERRORS as error:
@@ -592,7 +595,7 @@ class WorkerRun:
         self._vacated = self._vacated[CLAIMS_PER_BATCH_MAX:]
         refill = self._refill(vacated)
         if refill is not None:
-            refill.unanswered()
+            refill.unanswered()  # sends the claim on its own
 
     # Waiting while there is no task
 
@@ -654,9 +657,9 @@ class WorkerRun:
             async with asyncio.timeout(ORPHAN_SECONDS):
                 # Repeating the key returns the earlier claim's leases. `kinds=[]` leases nothing new,
                 # and tells a service to stop the earlier claim if it is still waiting.
-                response = await self._claim(self._settings.queues, key, 0, 1, kinds=[])
+                response = await self._claim(self._settings.queues, key, wait_seconds=0, limit=1, kinds=[])
                 leases = response.leases if isinstance(response, Leases) else []
-                releases = (self._async_store.release(each.task_id, each.fencing_token) for each in leases)
+                releases = (self._async_store.release(lease.task_id, lease.fencing_token) for lease in leases)
                 await asyncio.gather(*releases, return_exceptions=True)
 
     async def _find_unreceived(self, store: AsyncTessera) -> list[Lease]:

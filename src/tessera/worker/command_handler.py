@@ -1,6 +1,8 @@
 """Run an external command for each task. This is the handler behind `tessera work`.
 
 `Briefing` adds a task's context, such as instructions, notes and answers, to the command's standard input.
+The claim supplies the latest of these as the lease's *handover*. A task's input is its *brief*, and a
+`Verdict` is the result that the command's exit code and output amount to.
 """
 
 from __future__ import annotations
@@ -124,7 +126,8 @@ class CommandHandler:
     async def __call__(self, lease: Lease, context: Context) -> Any:
         """Run the command with the task's input (`brief`) on stdin, and return the command's output.
 
-        A task in words is text in and text out. Raise `Failed` if the command fails.
+        A task that was enqueued as text gets that text, and its output is text too.
+        Raise `Failed` if the command fails.
         """
         words = text_tasks.words_of(lease.brief, lease.labels)
         stdin = msgspec.json.encode(lease.brief) if words is None else words.encode()
@@ -226,7 +229,7 @@ class CommandHandler:
         """Record an agent run's usage and cost. A failure to record them does not fail the task."""
         try:
             record_job(store, lease, run, ok=ok)
-        except StaleLease:  # the agent ended the lease itself, so no job can be registered
+        except StaleLease:  # the agent ended the lease itself, and recording a cost needs a live one
             pass
         except TesseraError as error:
             self._warn(f"{lease.task_id}: could not record the cost of the run: {error.code}: {error}")
@@ -403,62 +406,77 @@ class Briefing:
                 return _in_last_message(stdin, text)
         return stdin + text.encode()
 
-    def _text_of(self, given: Instructions, context: Context) -> str:
+    def _text_of(self, instructions: Instructions, context: Context) -> str:
         """Return the text of instructions. A claim has it only the first time for each worker's name."""
-        key = given.queue, given.kind, given.version
-        if given.text is not None:
-            self._instructions[key] = given.text
+        key = instructions.queue, instructions.kind, instructions.version
+        if instructions.text is not None:
+            self._instructions[key] = instructions.text
         elif key not in self._instructions:  # an earlier process had this name
             current = context.handover.instructions
-            self._instructions[key] = "".join(each.text or "" for each in current if each.kind == given.kind)
+            self._instructions[key] = "".join(
+                each.text or "" for each in current if each.kind == instructions.kind
+            )
         return self._instructions[key]
 
     def _notes_on_queue(self, store: Tessera, newest: list[Note]) -> list[Note]:
+        """Return all notes on the queue. `newest` came with the lease, and may be only the last ones."""
         if len(newest) < NOTES_WITH_LEASE_MAX:
             return newest
         queue = newest[0].queue
         if self._queue_notes.get(queue, [])[-len(newest) :] != newest:
             notes = all_items(store.notes, queue=queue, limit=PAGE_MAX)
-            self._queue_notes[queue] = [each for each in notes if not each.task_id]
+            self._queue_notes[queue] = [note for note in notes if not note.task_id]
         return self._queue_notes[queue]
 
 
 def _notes_on_task(store: Tessera, lease: Lease, newest: list[Note]) -> list[Note]:
     if len(newest) < NOTES_WITH_LEASE_MAX:
         return newest
-    return [note for each in _tries(store, lease) for note in all_items(store.notes, each, limit=PAGE_MAX)]
+    return [
+        note
+        for task_id in _retry_chain(store, lease)
+        for note in all_items(store.notes, task_id, limit=PAGE_MAX)
+    ]
 
 
 def _questions(store: Tessera, lease: Lease, newest: list[Question]) -> Iterator[Question]:
     """Yield the task's own closed questions. Tessera's, such as about a budget, do not concern a model."""
     questions = newest
-    is_cut = any(each.answered_at and each.answer is None for each in newest)
+    is_cut = any(question.answered_at and question.answer is None for question in newest)
     if is_cut or len(newest) >= QUESTIONS_WITH_LEASE_MAX:
-        questions = [asked for each in _tries(store, lease) for asked in all_items(store.questions, each)]
-    return (each for each in questions if each.purpose == "general" and (each.answered_at or each.timed_out))
+        questions = [
+            question
+            for task_id in _retry_chain(store, lease)
+            for question in all_items(store.questions, task_id)
+        ]
+    return (
+        question
+        for question in questions
+        if question.purpose == "general" and (question.answered_at or question.timed_out)
+    )
 
 
-def _tries(store: Tessera, lease: Lease) -> list[str]:
+def _retry_chain(store: Tessera, lease: Lease) -> list[str]:
     """Return the ids of a task and of those that it retries, oldest first."""
-    found: list[str] = []
+    task_ids: list[str] = []
     task_id: str | None = lease.task_id
     with suppress(NotFound):  # retention has removed the older ones
         while task_id:
             task = store.task(task_id)
-            found.insert(0, task_id)
+            task_ids.insert(0, task_id)
             task_id = task.requeued_from
-    return found
+    return task_ids
 
 
-def _exchange(asked: Question) -> str:
-    answer = _as_text(asked.answer) if asked.answered_at else "(none came in time)"
-    return f"{asked.question}\nAnswer: {answer}"
+def _exchange(question: Question) -> str:
+    answer = _as_text(question.answer) if question.answered_at else "(none came in time)"
+    return f"{question.question}\nAnswer: {answer}"
 
 
 def _result(store: Tessera, task: Outcome) -> str:
     output = task.output
     if output is None and task.output_sha256:  # it may have been too large for the lease
-        output = next((each.output for each in store.results(task.task_id) if each.ok), None)
+        output = next((result.output for result in store.results(task.task_id) if result.ok), None)
     return f"{task.task_id} ({task.state}): {'(no result)' if output is None else _as_text(output)}"
 
 

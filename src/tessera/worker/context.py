@@ -1,4 +1,8 @@
-"""The context that a handler uses to report progress and to learn when it should stop."""
+"""The context that a handler uses to report progress and to learn when it should stop.
+
+`Context` is the public side. `AttemptState`, at the end, is what it shares with the worker. A *lease* is the
+worker's right to the task, and its *fencing token* is the number that every write must present.
+"""
 
 from __future__ import annotations
 
@@ -97,9 +101,9 @@ class Context:
             fraction: The completed share of the work, from 0 to 1.
         """
         fields = {"progress": line, "fraction": fraction}
-        given = {name: value for name, value in fields.items() if value is not None}
-        self._held.checkpoint_saved()  # counts even if the event loop is blocked
-        self._loop.call_soon_threadsafe(self._held.report_progress, given)
+        reported = {name: value for name, value in fields.items() if value is not None}
+        self._held.checkpoint_saved()  # marks progress now, even if the event loop is blocked
+        self._loop.call_soon_threadsafe(self._held.report_progress, reported)
 
     def checkpoint(self, value: Any) -> None:
         """Save state from which the next attempt can resume if this one fails.
@@ -176,9 +180,9 @@ class Context:
             Stopped: The worker was asked to stop while waiting.
         """
         for _ in range(int(wait_seconds / ANSWER_POLL_SECONDS) + 1):
-            found = self._store.question(question.question_id)
-            if found.answered_at is not None:
-                return found
+            current = self._store.question(question.question_id)
+            if current.answered_at is not None:
+                return current
             if wait_seconds:
                 self.wait(min(wait_seconds, ANSWER_POLL_SECONDS))
         return None

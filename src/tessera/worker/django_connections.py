@@ -57,8 +57,9 @@ def _release_own() -> None:
     _apply(_release, connections.all(initialized_only=True))
 
 
-def _apply(action: Callable[[Any], None], found: Iterable[Any]) -> None:
-    for connection in found:
+def _apply(action: Callable[[Any], None], candidates: Iterable[Any]) -> None:
+    """Call `action` on each open connection that is neither in a transaction nor shared between threads."""
+    for connection in candidates:
         if connection.connection is None or connection.in_atomic_block or connection.allow_thread_sharing:
             continue
         try:
@@ -68,6 +69,7 @@ def _apply(action: Callable[[Any], None], found: Iterable[Any]) -> None:
 
 
 def _release(connection: Any) -> None:
+    """Close or recycle a connection as Django would after a request, unless its session is still needed."""
     session = Session.of(connection)
     if session and session.has_running_owner:  # even if it is broken: the owner must notice its loss
         return
@@ -142,7 +144,9 @@ class Session:
     @staticmethod
     def of(connection: Any) -> Session | None:
         """Return a connection's observer, or None if it was opened before the first attempt."""
-        return next((each for each in connection.execute_wrappers if isinstance(each, Session)), None)
+        return next(
+            (wrapper for wrapper in connection.execute_wrappers if isinstance(wrapper, Session)), None
+        )
 
     def begin(self) -> None:
         """Note that the connection has a new session."""
@@ -176,7 +180,7 @@ class Session:
         """True if the application holds a cursor or a SQLite transaction, or has set the session up."""
         if self._is_used_outside or getattr(self._connection.connection, "in_transaction", False):
             return True
-        return not all(getattr(each, "closed", False) for each in self._cursors)
+        return not all(getattr(cursor, "closed", False) for cursor in self._cursors)
 
     def __call__(self, execute: Callable[..., Any], sql: object, *arguments: Any) -> Any:
         """Execute a statement, and note whether its effect may last for the session."""

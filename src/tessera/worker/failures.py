@@ -1,4 +1,9 @@
-"""Describe a failure for the store and the log: its text, its traceback and its cause."""
+"""Describe a failure for the store and the log: its text, its traceback and its cause.
+
+A *cause* is an id that similar failures share, so that they can be grouped. It derives from each exception's
+type and *place*, a hash of the application's code that raised it. `brief` is the task's input, whose secrets
+are redacted.
+"""
 
 from __future__ import annotations
 
@@ -109,21 +114,27 @@ async def identify_cause(
 
     The id comes from each exception's type and place, because its message often quotes the task's data.
     """
-    origins = {id(each): place for each, place in replayed}
-    packages = (frame.package for each in causes(error) for frame in _frames(each))
-    application = next((each for each in packages if each not in _RUNTIME), None)  # it may be installed too
+    origins = {id(exception): place for exception, place in replayed}
+    packages = (frame.package for exception in causes(error) for frame in _frames(exception))
+    application = next(
+        (exception for exception in packages if exception not in _RUNTIME), None
+    )  # it may be installed too
     places = set[str]()
     texts = set[str]()
-    for each in causes(error):
-        frames = list(_frames(each))
-        if isinstance(each, BaseExceptionGroup) or not frames:
+    for exception in causes(error):
+        frames = list(_frames(exception))
+        if isinstance(exception, BaseExceptionGroup) or not frames:
             continue
-        if isinstance(each, TaskFailed) and (inherited := await _cause_of_child(each, store)):
+        if isinstance(exception, TaskFailed) and (inherited := await _cause_of_child(exception, store)):
             places.add(inherited)
-        elif isinstance(each, Failed) or (frames[-1].package == "tessera" and id(each) not in origins):
-            texts.add(cause_of(_text(each)))
-        elif place := origins.get(id(each)) or _place(frames, application):
-            places.add(ascii([type(each).__qualname__, place, codes(_text(each).partition("\n")[0])]))
+        elif isinstance(exception, Failed) or (
+            frames[-1].package == "tessera" and id(exception) not in origins
+        ):
+            texts.add(cause_of(_text(exception)))
+        elif place := origins.get(id(exception)) or _place(frames, application):
+            places.add(
+                ascii([type(exception).__qualname__, place, codes(_text(exception).partition("\n")[0])])
+            )
     return _digest(sorted(places | texts)) if places else None
 
 
@@ -151,8 +162,8 @@ def _place(frames: list[_Frame], application: str | None) -> str:
 
     innermost = takewhile(is_own, dropwhile(lambda frame: not is_own(frame), reversed(frames)))
     calls = (
-        (os.path.basename(each.filename), each.name, _statement(each), each.colno, each.end_colno)
-        for _, each in innermost
+        (os.path.basename(source.filename), source.name, _statement(source), source.colno, source.end_colno)
+        for _, source in innermost
     )
     distinct = [*dict.fromkeys(calls)]  # the depth of a recursion depends on the data
     return _digest(distinct) if distinct else ""

@@ -1,6 +1,10 @@
 """Keep a worker's lease alive with heartbeats, and send requests under it.
 
-Requests are retried while the store is unavailable, and a lease that lapsed meanwhile is reclaimed.
+A *lease* is the right to work on a task until a deadline. Heartbeats extend it up to a maximum duration.
+After that it must be *renewed*, which changes its *fencing token*, the number that every write presents.
+
+Requests are retried while the store is unavailable, and a lease that has expired (*lapsed*) meanwhile is
+reclaimed. So is one that expired in a *pause*, while the machine slept or the process was stopped.
 `lease_state` decides, and this module acts.
 """
 
@@ -30,7 +34,7 @@ HEARTBEAT_TIMEOUT_SECONDS_MIN: Final = 0.5
 RETRY_SECONDS: Final = 1.0  # between retries while the store is unavailable
 LATE_HEARTBEAT_SECONDS_MAX: Final = 5.0  # timeout for a heartbeat after the lease may have expired
 QUERY_SECONDS: Final = 2.0  # timeout for queries about the state of a lease
-PAUSE_US_MIN: Final = SECOND_US  # by which the wall clock has gained on the worker's own
+PAUSE_US_MIN: Final = SECOND_US  # the wall clock must gain this much on the worker's own to count as a pause
 SLOW_REQUEST_US: Final = SECOND_US
 _REJECTIONS: Final = (errors.StaleLease, errors.ScopeDenied)  # the second follows a change of the API key
 _NOT_REPLACED: Final = (*_REJECTIONS, errors.NotFound, errors.InvalidRequest, errors.Forbidden)
@@ -84,7 +88,7 @@ class HeldLease:
     )
 
     def __init__(self, link: Link, lease: models.Lease, is_patient: bool = False) -> None:
-        """Track a newly claimed lease. Set `is_patient` if an attempt will run under it."""
+        """Track a newly claimed lease. With `is_patient`, its requests outlast an outage of any length."""
         self.link: Final = link
         self.received_us: Final = link.runtime.elapsed_us()
         self._now_us = link.runtime.elapsed_us
@@ -226,6 +230,7 @@ class HeldLease:
                     await self.resume_after_pause(link)
             except (errors.TesseraError, TimeoutError):
                 return self._estimated_status()
+        # `apply` returns the state before the transition, which still has the unsent progress.
         progress = self.apply(lease_state.heartbeat_sent, self._now_us()).unsent_progress
         token = self.lease.fencing_token
         renew = await self._needs_renewal(link)
@@ -311,7 +316,7 @@ class HeldLease:
         if renewal is Renewal.IF_ACTIVE:
             return await self._is_active(link, self.seconds_left)
         if self._shows_life is not None:
-            self._shows_life()  # which resets it
+            self._shows_life()  # so that its next call reports only activity after this renewal
         return True
 
     async def _is_active(self, link: Link, seconds_left: float) -> bool:
@@ -375,7 +380,7 @@ class HeldLease:
             return self.lease.fencing_token != token or isinstance(rejection, errors.StaleLease)
         if self._may_adopt and self._may_have_expired and link.find_unreceived is not None:
             unreceived = await link.find_unreceived(link.store)
-            if self._may_adopt and any(lease_state.is_successor(self._state, each) for each in unreceived):
+            if self._may_adopt and any(lease_state.is_successor(self._state, lease) for lease in unreceived):
                 raise errors.Unavailable("the task's new lease has not arrived yet", definite=True)
         if self.lease.fencing_token != token:
             return True

@@ -1,4 +1,7 @@
-"""What a worker does without a task: wait its turn, explain a spent budget, or finish draining."""
+"""What a worker does without a task: wait its turn, explain a spent budget, or finish draining.
+
+To *drain* is to exit once the queues have nothing left for this worker.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ from tessera.queue.models import Counts, Lease, QueueCounts
 from tessera.storage.port import CommitSummary, IdleWorker, NotifyingLoopWrites
 from tessera.worker.reports import log
 
-PATIENCE_SECONDS: Final = 0.15  # with the called workers, before twice as many are called
+PATIENCE_SECONDS: Final = 0.15  # how long the called workers get, before twice as many are called
 ALONE_SECONDS: Final = 60.0  # a worker that hears no other announces itself only this often
 
 
@@ -103,6 +106,7 @@ class IdleLine:
         self._call(len(self._waiting))
 
     def _hear(self, news: CommitSummary) -> None:
+        """Handle a notification that a worker has joined or left the line, or that tasks may be ready."""
         if news.idle is not None and news.idle.group == self._group:
             self._move(news.idle)
         elif news.foreign or not news.ready.isdisjoint(self._queues):
@@ -111,6 +115,7 @@ class IdleLine:
             self._call(news.tasks or len(self._waiting))
 
     def _move(self, worker: IdleWorker) -> None:
+        """Put a worker at the end of the line, or remove it, as it has announced."""
         if worker.name != self._name:
             self._heard_at = self._loop.time()
         elif not (worker.is_waiting and self._may_be_listed):  # `leave` has removed it already
@@ -125,6 +130,7 @@ class IdleLine:
             self._waiting.remove(name)
 
     def _call(self, count: int) -> None:
+        """Call the first `count` workers out of the line to claim, and twice as many shortly after."""
         if self._name in self._waiting[:count]:
             self._may_be_listed = False
             self._called.set()
@@ -161,11 +167,13 @@ class BudgetNotices:
         self._is_due = False
         with suppress(TesseraError):  # claims report such errors
             for queue in queues:
-                for asked in (await self._store.questions(queue=queue, open=True)).questions:
-                    if asked.purpose == "budget" and asked.question_id not in self._logged:
-                        self._logged.add(asked.question_id)
+                for question in (await self._store.questions(queue=queue, open=True)).questions:
+                    if question.purpose == "budget" and question.question_id not in self._logged:
+                        self._logged.add(question.question_id)
                         log.warning(
-                            "%s\nTo allow it: tessera answer %s allow", asked.question, asked.question_id
+                            "%s\nTo allow it: tessera answer %s allow",
+                            question.question,
+                            question.question_id,
                         )
 
 
@@ -183,30 +191,30 @@ class Draining:
 
     def has_leases(self, counts: Counts) -> bool:
         """Return True if a task in the worker's queues is running."""
-        return any(each.leased for each in self._own(counts).values())
+        return any(queue.leased for queue in self._own(counts).values())
 
     def is_empty(self, counts: Counts) -> bool:
         """Return True if no task is ready or waiting. Log once that the worker stays for waiting tasks."""
-        own = self._own(counts).values()
-        waiting = sum(each.waiting for each in own)
+        queues = self._own(counts).values()
+        waiting = sum(queue.waiting for queue in queues)
         if waiting and not self._has_reported_waits:
             self._has_reported_waits = True
             log.info("draining: %d waiting for an answer or another task (see `tessera status`)", waiting)
-        return not (waiting or any(each.ready for each in own))
+        return not (waiting or any(queue.ready for queue in queues))
 
     async def is_all_stuck(self, before: Counts) -> bool:
         """Return True if tasks remain, but each needs a failed task or a Python app, and report that."""
         counts = self._own(before)
         reasons = []
-        for name, each in counts.items():
-            if each.ready or each.waiting:
+        for name, count in counts.items():
+            if count.ready or count.waiting:
                 backlog = await self._store.backlog(name, obstacles=True)
                 for_app = (backlog.python_tasks or 0) if self._runs_programs else 0
-                if each.ready > for_app or each.waiting > (backlog.blocked or 0):
+                if count.ready > for_app or count.waiting > (backlog.blocked or 0):
                     return False
-                if each.waiting:
+                if count.waiting:
                     reasons.append(
-                        f"{each.waiting} in {name} blocked by a failed task (see `tessera status`)"
+                        f"{count.waiting} in {name} blocked by a failed task (see `tessera status`)"
                     )
                 if for_app:
                     reasons.append(
@@ -220,7 +228,7 @@ class Draining:
     async def is_all_addressed(self, before: Counts) -> bool:
         """Return True if tasks remain in the worker's queues, but each of them is addressed to others."""
         counts = self._own(before)
-        remaining = [name for name, each in counts.items() if each.ready or each.waiting]
+        remaining = [name for name, count in counts.items() if count.ready or count.waiting]
         if not remaining:
             return False
         for name in remaining:
@@ -239,4 +247,5 @@ class Draining:
         return False
 
     def _own(self, counts: Counts) -> dict[str, QueueCounts]:
+        """Return the counts of this worker's queues, by name."""
         return {name: counts.queues[name] for name in self._queues if name in counts.queues}

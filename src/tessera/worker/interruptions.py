@@ -1,4 +1,9 @@
-"""Hold back a claimed task if the user has interrupted its agent, and has not decided since."""
+"""Hold back a claimed task if the user has interrupted its agent, and has not decided since.
+
+An interruption leaves a question on the task, marked with `INTERRUPTED_AT`. While that is unanswered, the
+task *parks*: it gives up its lease and waits for the answer. The *handover* lists the task's recent
+questions.
+"""
 
 from __future__ import annotations
 
@@ -23,10 +28,12 @@ def check(store: Tessera, lease: Lease) -> Park | Release | None:
         return None
     except (Unavailable, RateLimited):
         return Release(POSTPONE_SECONDS, reason="its questions could not be read")
-    asked = [each for each in handover.questions if INTERRUPTED_AT in each.subject]
-    if not asked or asked[-1].answered_at:
+    interruptions = [question for question in handover.questions if INTERRUPTED_AT in question.subject]
+    if not interruptions or interruptions[-1].answered_at:
         return None
-    return Park(asked[-1].question, None, {}, "session", asked[-1].subject)
+    return Park(
+        interruptions[-1].question, input_schema={}, purpose="session", subject=interruptions[-1].subject
+    )
 
 
 def hold_back(store: Tessera, lease: Lease) -> bool:

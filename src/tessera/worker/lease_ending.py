@@ -1,4 +1,9 @@
-"""End a worker's lease with the task's outcome, or find out how it has ended."""
+"""End a worker's lease with the task's outcome, or find out how it has ended.
+
+A lease ends with a result (`submit`), with a wait for child tasks (`split`), for an answer (`park`) or for a
+durable task's waits (`suspend`), or by returning the task to its queue (`release`). It *lapses* if it expires
+first. Each request presents the lease's fencing token, a number that the store checks.
+"""
 
 from __future__ import annotations
 
@@ -138,8 +143,10 @@ class LeaseEnding:
         # and the task has neither failed nor been cancelled.
         is_live = task.state == "leased" and task.fencing_token == lease.fencing_token
         self._was_cancelled = task.state == "cancelled"
-        uncounted = not (self._was_cancelled or self._has_lapsed(task)) and task.failures == lease.failures
-        return lease.fencing_token in tokens or (uncounted and not is_live)
+        has_not_failed = (
+            not (self._was_cancelled or self._has_lapsed(task)) and task.failures == lease.failures
+        )
+        return lease.fencing_token in tokens or (has_not_failed and not is_live)
 
     async def confirm_stop(self) -> None:
         """Report that a cancelled task has stopped, which frees its locks. Call `was_handed_back` first."""
@@ -209,6 +216,7 @@ class LeaseEnding:
         try:
             return await held.request(action, is_verdict)
         except (asyncio.CancelledError, TimeoutError) as error:
+            # `_check_delay` clears `_sender` when it cancels this task for taking too long.
             if self._sender is None:
                 task.uncancel()
             elif not isinstance(error, TimeoutError):

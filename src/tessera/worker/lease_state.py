@@ -2,6 +2,10 @@
 
 A transition maps a state to the next one, and a decision only reads it. `held_lease` supplies the times,
 which are on the worker's monotonic clock, and sends the requests.
+
+A lease is the right to work on a task. Heartbeats extend it up to `hard_expires_at`. A *renewal* then
+replaces it with a lease that has the next *fencing token*, the number that every write presents. A lease that
+has expired has *lapsed*, and can sometimes be reclaimed.
 """
 
 from __future__ import annotations
@@ -177,7 +181,7 @@ def renewal_sent(state: State, token: int) -> State:
 
 
 def renewal_refused(state: State) -> State:
-    """The task belongs to a workspace, whose leases cannot be renewed."""
+    """The store does not renew this task's leases, as for a task in a tenant's workspace."""
     return replace(state, is_renewable=False)
 
 
@@ -188,7 +192,7 @@ def confirmed(state: State, lease: Lease, deadline_us: int, now_us: int) -> Stat
     extended = replace(state, expires_at=lease.expires_at, deadline_us=deadline_us)
     if lease.fencing_token == state.lease.fencing_token:
         return extended
-    successor = replace(
+    renewed = replace(
         state.lease,
         fencing_token=lease.fencing_token,
         attempts=lease.attempts if state.survives_pauses else state.lease.attempts,
@@ -196,7 +200,7 @@ def confirmed(state: State, lease: Lease, deadline_us: int, now_us: int) -> Stat
         expires_at=lease.expires_at,
         hard_expires_at=lease.hard_expires_at,
     )
-    return replace(extended, lease=successor, granted_us=now_us, made_progress=False)
+    return replace(extended, lease=renewed, granted_us=now_us, made_progress=False)
 
 
 def rejected(state: State) -> State:
@@ -308,13 +312,13 @@ def is_successor(state: State, lease: Lease) -> bool:
 
     Both times are the store's, because the worker's clock misses a sleep.
     """
-    own = state.lease
-    is_next = (lease.task_id, lease.fencing_token) == (own.task_id, own.fencing_token + 1)
-    return is_next and lease.claimed_at >= state.expires_at and _work_of(lease) == _work_of(own)
+    held = state.lease
+    is_next = (lease.task_id, lease.fencing_token) == (held.task_id, held.fencing_token + 1)
+    return is_next and lease.claimed_at >= state.expires_at and _work_of(lease) == _work_of(held)
 
 
 def _work_of(lease: Lease) -> object:
-    return lease.queue, lease.kind, lease.brief, lease.parks, [each.task_id for each in lease.children]
+    return lease.queue, lease.kind, lease.brief, lease.parks, [child.task_id for child in lease.children]
 
 
 def _is_last_extension(state: State) -> bool:

@@ -65,13 +65,21 @@ class StoreClock:
         `sent_us` is the local time at which the request was sent. `received_us` is the local time at which
         the response arrived.
         """
-        bound = sent_us - instant_us(stamp)
-        self._offset_min_us = bound if self._offset_min_us is None else max(self._offset_min_us, bound)
+        lower_bound = sent_us - instant_us(stamp)
+        self._offset_min_us = (
+            lower_bound if self._offset_min_us is None else max(self._offset_min_us, lower_bound)
+        )
         if received_us is not None:
-            other = received_us - instant_us(stamp)
-            if other < self._offset_min_us:  # the local clock has fallen behind, as when a laptop sleeps
-                self._offset_min_us = max(bound, other - int(self.uncertainty_seconds * SECOND_US))
-            self._offset_max_us = other if self._offset_max_us is None else min(self._offset_max_us, other)
+            upper_bound = received_us - instant_us(stamp)
+            if (
+                upper_bound < self._offset_min_us
+            ):  # the local clock has fallen behind, as when a laptop sleeps
+                self._offset_min_us = max(
+                    lower_bound, upper_bound - int(self.uncertainty_seconds * SECOND_US)
+                )
+            self._offset_max_us = (
+                upper_bound if self._offset_max_us is None else min(self._offset_max_us, upper_bound)
+            )
 
     def local_us(self, stamp: str) -> int:
         """Convert a timestamp from the store's clock to this process's monotonic clock.
@@ -178,7 +186,8 @@ class Background:
 
     def start(self, work: Coroutine[Any, Any, None]) -> None:
         """Run a coroutine. Call this on the worker's loop."""
-        self._tasks[task := asyncio.Task(work)] = None
+        task = asyncio.Task(work)
+        self._tasks[task] = None
         task.add_done_callback(self._tasks.pop)
 
     def hurry(self) -> None:
@@ -189,8 +198,10 @@ class Background:
         """Wait for the coroutines, ask them to end, and cancel those that do not."""
         await self._wait(SETTLE_SECONDS)
         self.exiting.set_result(None)
-        while self._tasks and not self._is_hurried and (grace_seconds := grace_seconds - SETTLE_SECONDS) > 0:
+        seconds_left = grace_seconds - SETTLE_SECONDS
+        while self._tasks and not self._is_hurried and seconds_left > 0:
             await self._wait(SETTLE_SECONDS)
+            seconds_left -= SETTLE_SECONDS
         self.expired.set_result(None)
         await self._wait(REPORT_SECONDS)
         self.is_closed = True
@@ -215,6 +226,9 @@ class Link(Struct, frozen=True):
 
     `upload_turn` is held while a slow request is repeated under a new fencing token. Side by side on a slow
     link, all such requests might outlast that token too.
+
+    A *pause* is a time in which the machine slept or the process was stopped. `survives_pauses` is set for a
+    team's workers, and `excuses_pauses` for those that run a command. Both reclaim their leases afterwards.
     """
 
     store: AsyncTessera

@@ -37,12 +37,12 @@ def log_to_stderr(*, is_watched: bool = False) -> ExitStack:
     as_json = settings.for_worker(os.environ).log == "json"
     is_short = is_watched and not os.environ.get("TESSERA_LOG")
     handler.setFormatter(LogFormatter(runtime.real_runtime(), as_json, is_short=is_short))
-    package = logging.getLogger("tessera")
-    worker = logging.getLogger("tessera.worker")
-    undo.callback(package.removeHandler, handler)
-    undo.callback(worker.setLevel, worker.level)
+    package_logger = logging.getLogger("tessera")
+    worker_logger = logging.getLogger("tessera.worker")
+    undo.callback(package_logger.removeHandler, handler)
+    undo.callback(worker_logger.setLevel, worker_logger.level)
     undo.callback(setattr, logging, "lastResort", logging.lastResort)
-    package.addHandler(handler)
-    worker.setLevel(worker.level or package.level or logging.INFO)
+    package_logger.addHandler(handler)
+    worker_logger.setLevel(worker_logger.level or package_logger.level or logging.INFO)
     logging.lastResort = handler
     return undo

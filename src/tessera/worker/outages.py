@@ -1,4 +1,8 @@
-"""Wait for a store that is down."""
+"""Wait for a store that is down.
+
+`Outage` and `when_available` are for retry loops, as when a worker starts. `wait_out_outages` wraps a
+handler's transport (a `Door`), whose `call` takes an operation's name (`verb`) and its JSON request (`ask`).
+"""
 
 from __future__ import annotations
 
@@ -58,6 +62,8 @@ def wait_out_outages(context: Context) -> None:
 
 
 class _PatientTransport:
+    """A transport that repeats a request during an outage, if that is safe and the lease is live."""
+
     def __init__(self, transport: Door, context: Context) -> None:
         self._transport = transport
         self._context = context

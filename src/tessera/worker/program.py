@@ -1,4 +1,9 @@
-"""Run an external command once for a lease, within its limits, and interpret its exit code and output."""
+"""Run an external command once for a lease, within its limits, and interpret its exit code and output.
+
+A *lease* is the worker's right to the task until a deadline. `Program` runs the command, `judge` turns its
+exit code and output into a `Verdict`, and `CommandLimits` renews the lease and stops a command that runs too
+long or stays silent.
+"""
 
 from __future__ import annotations
 
@@ -244,7 +249,8 @@ class Program:
         try:
             (self._directory / "probe").write_bytes(b"\n")
         except OSError as error:
-            Program._full_disks += error.errno in (errno.ENOSPC, errno.EDQUOT)
+            if error.errno in (errno.ENOSPC, errno.EDQUOT):
+                Program._full_disks += 1
         return Program._full_disks != self._full_disks_at_start
 
     def has_printed(self) -> bool:
@@ -327,30 +333,38 @@ class CommandLimits:
 
     async def _keep_lease(self, held: HeldLease, stop: Stop) -> None:
         """Renew each lease at its end, even while the command stops, so that no retry starts beside it."""
-        term = (instant_us(held.lease.hard_expires_at) - instant_us(held.lease.claimed_at)) / SECOND_US
-        allowed = AGENT_SILENCE_SECONDS if self._is_agent and term == DEFAULT_LEASE_SECONDS else term
+        lease_seconds = (
+            instant_us(held.lease.hard_expires_at) - instant_us(held.lease.claimed_at)
+        ) / SECOND_US
+        silence_seconds_max = (
+            AGENT_SILENCE_SECONDS
+            if self._is_agent and lease_seconds == DEFAULT_LEASE_SECONDS
+            else lease_seconds
+        )
         silent_seconds = 0.0
         silent_token = None  # of the last renewal without a sign of life
-        tried = None  # the last deadline that this has tried to move
+        tried_deadline = None  # the last deadline that this has tried to move
         while True:
             lease = held.lease
             # An earlier renewal outlasts a short outage, but shortens the life of the first token.
             is_early = self._timeout is not None or lease.fencing_token == silent_token
-            margin = min(lease.heartbeat_seconds if is_early else RENEWAL_SECONDS_MAX, term / 3)
+            margin = min(lease.heartbeat_seconds if is_early else RENEWAL_SECONDS_MAX, lease_seconds / 3)
             seconds_left = held.hard_seconds_left
-            if seconds_left > margin or tried == lease.hard_expires_at:
+            if seconds_left > margin or tried_deadline == lease.hard_expires_at:
                 await asyncio.sleep(min(CHECK_SECONDS, abs(seconds_left - margin)))
                 continue
-            tried = lease.hard_expires_at
+            tried_deadline = lease.hard_expires_at
             awake_seconds = (held.link.runtime.elapsed_us() - held.state.granted_us) / SECOND_US
             silent_seconds = awake_seconds + (silent_seconds if lease.fencing_token == silent_token else 0)
             is_active = await held.request_renewal()
             await asyncio.sleep(margin)
-            if is_active or tried == held.lease.hard_expires_at:  # the command may have ended the lease
+            if (
+                is_active or tried_deadline == held.lease.hard_expires_at
+            ):  # the command may have ended the lease
                 continue
             silent_token = held.lease.fencing_token
-            if self._timeout is None and silent_seconds + 2 * margin >= allowed:
-                reason = _stopped("printed nothing", allowed)
+            if self._timeout is None and silent_seconds + 2 * margin >= silence_seconds_max:
+                reason = _stopped("printed nothing", silence_seconds_max)
                 _resolve(stop, Failed(f"{reason}. To allow more, use --timeout"))
 
     async def _watch(self, program: Program, held: HeldLease, stop: Stop) -> None:
@@ -369,7 +383,7 @@ class CommandLimits:
                     await held.resume_after_pause(held.link)
                     if is_leased and seconds >= POLL_SECONDS and not await self._is_running(held):
                         state = (await held.link.store.task(held.lease.task_id)).state
-                        is_leased = state == "leased"  # otherwise it may have parked, and be cleaning up
+                        is_leased = state == "leased"  # otherwise it may await an answer, and be cleaning up
                         if state == "cancelled":
                             _resolve(stop, Release())
 
@@ -380,7 +394,7 @@ class CommandLimits:
             if link.runtime.elapsed_us() - self._read_us >= POLL_SECONDS * SECOND_US:
                 self._read_us = link.runtime.elapsed_us()
                 page = await link.store.find_tasks(state="leased", worker=held.lease.worker, limit=PAGE_MAX)
-                self._running = {each.task_id for each in page.tasks}
+                self._running = {task.task_id for task in page.tasks}
         return held.lease.task_id in self._running
 
 

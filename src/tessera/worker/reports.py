@@ -103,15 +103,15 @@ class Log:
         Failures and lost leases are logged as warnings, with any traceback. Other outcomes are logged at INFO
         level.
         """
-        good = report.word not in (FAILED, LOST)
-        if good and not log.isEnabledFor(logging.INFO):
+        is_routine = report.word not in (FAILED, LOST)
+        if is_routine and not log.isEnabledFor(logging.INFO):
             return
         lease = report.lease
         why = f": {report.why}" if report.why else ""
         if report.traceback:
             why += f"\n{report.traceback.rstrip()}"
         log.log(
-            logging.INFO if good else logging.WARNING,
+            logging.INFO if is_routine else logging.WARNING,
             "%s: %s (%s, attempt %d, %.1f s)%s",
             report.word,
             lease.task_id,

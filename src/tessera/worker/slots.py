@@ -1,6 +1,7 @@
 """Count a worker's free slots. A slot is the capacity to run one handler.
 
-A handler that only waits can lend its slot, and must take one again before it continues.
+A handler that only waits for a limit can *lend* its slot, so that the worker claims another task. It must
+take a slot again before it continues, and waits in `line` if none is free.
 
 Why: docs/decisions/applications.md#waiting-in-place
 """
@@ -45,17 +46,17 @@ class Slots:
         self.holders: set[Slot] = set()
         self.line: dict[Slot, asyncio.Event] = {}
         self.changed = asyncio.Event()  # wakes the dispatcher
-        self._appetite = 1
+        self._claim_size = 1
         self._loans: Counter[str] = Counter()  # by kind
-        self._extra = 0
+        self._extra_slots = 0
         self._clock = asyncio.get_running_loop().time
-        self._moved_at = self._worked_at = self._lends_from = 0.0
+        self._moved_at = self._worked_at = self._no_loans_until = 0.0
 
     @property
     def free(self) -> int:
         """The number of tasks that may be claimed. It can be negative after a loan has ended."""
         free = self.size - self.claimed
-        if self._loans and self._clock() >= self._lends_from:
+        if self._loans and self._clock() >= self._no_loans_until:
             free += min(self._loans.total(), LOANS_PER_SLOT_MAX * self.size)
         return free
 
@@ -71,7 +72,7 @@ class Slots:
         The number starts at one, and doubles each time a claim gets as many tasks as it asked for. Starting
         small keeps one worker from taking a whole burst of tasks while others are idle.
         """
-        return max(1, min(self.free, self._appetite))
+        return max(1, min(self.free, self._claim_size))
 
     def take(self, count: int, asked: int) -> None:
         """Occupy one slot for each of `count` newly claimed tasks.
@@ -80,7 +81,7 @@ class Slots:
         may ask for twice as many.
         """
         self.claimed += count
-        self._appetite = min(2 * self._appetite, CLAIMS_PER_BATCH_MAX) if count >= asked else 1
+        self._claim_size = min(2 * self._claim_size, CLAIMS_PER_BATCH_MAX) if count >= asked else 1
 
     def give_back(self, count: int, *, found_nothing: bool = False) -> None:
         """Free up capacity for the worker to run `count` more tasks.
@@ -90,7 +91,7 @@ class Slots:
         """
         if count:
             self.claimed -= count
-            self._appetite = 1 if found_nothing else self._appetite
+            self._claim_size = 1 if found_nothing else self._claim_size
             self.changed.set()
 
     def count_loan(self, kind: str, change: int) -> None:
@@ -100,7 +101,7 @@ class Slots:
 
     def enter(self, slot: Slot) -> bool:
         """Return True if a handler may run. Otherwise, put it in line."""
-        if slot in self.holders or len(self.holders) < self.size + self._extra:
+        if slot in self.holders or len(self.holders) < self.size + self._extra_slots:
             self.holders.add(slot)
             return True
         if not self.line:
@@ -112,7 +113,7 @@ class Slots:
         """Let the next handler run in place of this one."""
         self.holders.discard(slot)
         if not self._loans:
-            self._extra = 0
+            self._extra_slots = 0
         if self.line:
             self.line.pop(slot, None)
             self._advance()
@@ -120,7 +121,7 @@ class Slots:
     def break_stall(self) -> None:
         """Add a slot if the line has not moved for so long that the handlers may be deadlocked."""
         now = self._clock()
-        if any(each.activity.is_working for each in self.holders):
+        if any(holder.activity.is_working for holder in self.holders):
             self._worked_at = now
         if now - self._worked_at < STALL_SECONDS and now - self._moved_at < WORKING_STALL_SECONDS:
             return
@@ -129,15 +130,16 @@ class Slots:
             "it holds a lock that the running tasks need. Release locks before a step with `uses`",
             now - self._moved_at,
         )
-        self._extra += 1
-        self._lends_from = now + NO_LOANS_SECONDS
+        self._extra_slots += 1
+        self._no_loans_until = now + NO_LOANS_SECONDS
         asyncio.get_running_loop().call_later(NO_LOANS_SECONDS + CHECK_SECONDS, self.changed.set)
         self._advance()
 
     def _advance(self) -> None:
-        while self.line and len(self.holders) < self.size + self._extra:
+        """Give the free slots to the handlers that are in line."""
+        while self.line and len(self.holders) < self.size + self._extra_slots:
             # An extra slot is for a lender: a new task could block too.
-            lenders = (each for each in self.line if each.is_lent) if self._extra else iter(())
+            lenders = (waiting for waiting in self.line if waiting.is_lent) if self._extra_slots else iter(())
             slot = next(lenders, None) or next(iter(self.line))
             self.holders.add(slot)
             self.line.pop(slot).set()

@@ -1,4 +1,8 @@
-"""Recognize SQL that leaves nothing in its session. A gap in these lists only delays a release."""
+"""Recognize SQL that leaves no state, such as a lock or a setting, in its database session.
+
+After such statements, a worker may release the application's connection. Anything unrecognized counts as
+leaving state, so a gap in these lists only delays a release.
+"""
 
 from __future__ import annotations
 

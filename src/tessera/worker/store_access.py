@@ -3,6 +3,8 @@
 A remote service is accessed through the async client. For a store opened in this process, writes use the
 storage engine's asyncio interface and reads run in a thread pool. Any other transport runs entirely in the
 thread pool. The operations are the same in all cases, except that claims can long-poll only on a service.
+
+A store's transport is its `door`. Its `call` takes an operation's name (`verb`) and the JSON request (`ask`).
 """
 
 from __future__ import annotations
@@ -81,8 +83,8 @@ class LoopTransport(ThreadedTransport):
 
     async def call(self, verb: str, ask: bytes, body: bytes | BinaryIO = b"") -> Any:
         """Run an operation and return its response once the changes are durable."""
-        row = OPERATIONS[verb]
-        if row.reads or row.body == "bytes" or row.is_multi_transaction:
+        operation = OPERATIONS[verb]
+        if operation.reads or operation.body == "bytes" or operation.is_multi_transaction:
             return await super().call(verb, ask, body)
         if self._caller is None:
             self._caller = await asyncio.get_running_loop().run_in_executor(self._threads, self._local.caller)
@@ -220,14 +222,14 @@ async def watch_arrivals(
     This is only a hint, which a service never gives. The worker must also poll.
     """
     transport = store.door
-    seen = None
+    last_counts = None
     while isinstance(transport, LoopTransport):
         await asyncio.sleep(ARRIVAL_CHECK_SECONDS)
         if not await transport.has_changed(queues):
             continue
         with suppress(TesseraError):  # the next claim reports it
             backlogs = [await store.backlog(queue) for queue in queues]
-            counts = [(each.ready, each.leased) for each in backlogs]
-            if counts != seen and any(each.ready for each in backlogs):
+            counts = [(backlog.ready, backlog.leased) for backlog in backlogs]
+            if counts != last_counts and any(backlog.ready for backlog in backlogs):
                 on_arrival()
-            seen = counts
+            last_counts = counts

@@ -1,7 +1,8 @@
 """Keep a worker's leases when its event loop stalls.
 
 `Watchdog` is a thread that sends heartbeats while user code blocks the loop. `ClaimDelay` and
-`ReclaimingTransport` let tasks continue after the machine has slept or the process was stopped.
+`ReclaimingTransport` let tasks continue after a *pause*: the machine has slept, or the process was stopped.
+The *culprit* is the task whose code blocks the loop.
 
 Why: docs/decisions/clients-and-workers.md#a-watchdog-stands-in-for-a-blocked-loop
 Why: docs/decisions/leases-and-claims.md#a-pause-is-not-a-failure
@@ -120,22 +121,24 @@ class Watchdog:
             link = replace(self._link, store=store, heartbeats=HeartbeatBatcher(store))
             unreceived: dict[str, HeldLease] = {}
             search = asyncio.create_task(self._find_unreceived(link, unreceived))
-            blocked: dict[activity.Activity | None, float] = {}  # for how long each has blocked the loop
+            blocked_seconds: dict[
+                activity.Activity | None, float
+            ] = {}  # for how long each has blocked the loop
             now = self._now() - TICK_SECONDS
             while self._is_blocked():
                 attempts = self._attempts.copy()
-                culprit, code = self._culprit()
+                culprit, blocker = self._culprit()
                 runs_programs = link.survives_pauses  # a team's worker, which has none of the user's Python
                 advice = _OVERLOADED if runs_programs else _ADVICE
                 transport = self._link.store.door
                 if isinstance(transport, OwnLoopTransport) and transport.is_blocking:
-                    code = _WRITE
+                    blocker = _WRITE
                     advice = "Check the store's disk"
-                passed = self._now() - now
+                passed_seconds = self._now() - now
                 now = self._now()
-                before = blocked.get(code, 0.0)
-                seconds = blocked[code] = before + passed
-                where = _WRITE.name if code is _WRITE else (code or _OUTSIDE).position(self._thread)
+                before = blocked_seconds.get(blocker, 0.0)
+                seconds = blocked_seconds[blocker] = before + passed_seconds
+                where = _WRITE.name if blocker is _WRITE else (blocker or _OUTSIDE).position(self._thread)
                 task = f"{culprit.lease.task_id} ({culprit.lease.kind}): " if culprit else ""
                 what = f"{where}, and has blocked the event loop for {seconds:.0f} s"
                 if runs_programs:
@@ -144,18 +147,18 @@ class Watchdog:
                 if before < WARN_SECONDS <= seconds and attempts:
                     _log(log.warning, f"{task}{what}, which delays all other tasks. {advice}")
                 for step in (step for each in attempts for step in each.context.activity.steps.copy()):
-                    step.delayed_seconds += 0 if step is code else passed
+                    step.delayed_seconds += 0 if step is blocker else passed_seconds
                 leases = [*(unreceived | {each.held.lease.task_id: each.held for each in attempts}).values()]
                 statuses = await asyncio.gather(
                     *(each.stand_in(link, is_excused=each is not culprit) for each in leases),
                     return_exceptions=True,
                 )
-                limits = {
+                is_exceeded = {
                     TIMED_OUT: culprit in leases and statuses[leases.index(culprit)] is LeaseStatus.TIMED_OUT,
-                    "timed out": seconds > ((code and code.timeout) or inf) + activity.CLEANUP_SECONDS,
+                    "timed out": seconds > ((blocker and blocker.timeout) or inf) + activity.CLEANUP_SECONDS,
                     "the grace period has ended": now > self._stop_at and seconds > WARN_SECONDS,
                 }
-                limit = next(filter(limits.get, limits), None)
+                limit = next(filter(is_exceeded.get, is_exceeded), None)
                 if limit and self._is_blocked():
                     await self._give_up(link, leases, culprit, f"{limit}: {what}. {advice}")
                     self._report(f"{task}{limit}: {what}")
@@ -170,18 +173,21 @@ class Watchdog:
             return None, None
         handler = work.activity.handler or work.activity
         return (
-            next((each.held for each in self._attempts.copy() if each.context.activity is handler), None),
+            next(
+                (attempt.held for attempt in self._attempts.copy() if attempt.context.activity is handler),
+                None,
+            ),
             next((step for step in handler.steps[::-1] if step.runner is task), work.activity),
         )
 
-    async def _find_unreceived(self, link: Link, found: dict[str, HeldLease]) -> None:
+    async def _find_unreceived(self, link: Link, unreceived: dict[str, HeldLease]) -> None:
         """Collect the leases in responses that the loop has not read, and end the claims that still wait."""
         while True:
             for key in () if link.clock.is_unknown else sorted(self.open_claims):
                 with suppress(TesseraError, TimeoutError):
                     async with asyncio.timeout(QUERY_SECONDS):
                         leases = await self._leases_under(link.store, key)
-                    found |= {each.task_id: HeldLease(link, each) for each in leases} | found
+                    unreceived |= {lease.task_id: HeldLease(link, lease) for lease in leases} | unreceived
             await asyncio.sleep(CLAIMS_SECONDS)
 
     async def _give_up(
@@ -237,7 +243,7 @@ class ClaimDelay:
 
 
 class ReclaimingTransport:
-    """Repeats a handler's request under a new lease, if it finds the lapse before a heartbeat does."""
+    """Repeats a handler's request under a new lease, if it finds the old one expired before a heartbeat."""
 
     def __init__(self, transport: Door, held: HeldLease) -> None:
         self._transport = transport

@@ -1,4 +1,8 @@
-"""The public `Worker` class: handler registration, settings, starting and stopping."""
+"""The public `Worker` class: handler registration, settings, starting and stopping.
+
+`claim_loop.py` does the work of a running worker. The functions after the class turn on settings that only
+Tessera's own workers use, and `Shutdown` handles signals.
+"""
 
 from __future__ import annotations
 
@@ -33,9 +37,9 @@ AnyHandler = TypeVar("AnyHandler", bound=Callable[..., Any])
 SIGNALS: Final = (signal.SIGINT, signal.SIGTERM)
 APP_GRACE_SECONDS: Final = 60.0  # enough for an ordinary model call
 # Counted from the end of the grace period:
-SUBMIT_SECONDS: Final = 15.0  # an app's worker discards the results that the store has not accepted
-EXIT_SECONDS: Final = 20.0  # it is abandoned
-KILL_SECONDS: Final = 25.0  # a supervised process is killed
+SUBMIT_SECONDS: Final = 15.0  # then an app's worker discards the results that the store has not accepted
+EXIT_SECONDS: Final = 20.0  # then the worker is abandoned
+KILL_SECONDS: Final = 25.0  # then a supervised process is killed
 
 
 def default_name() -> str:
@@ -293,9 +297,11 @@ class Worker:
             raise RuntimeError("the worker is already running")
         if isinstance(self._listener, Log):
             monitoring.start()
-        given = self._store
+        configured = self._store
         store = (
-            given if isinstance(given, Tessera) else await self._open_store(given, not mode.get("claim_once"))
+            configured
+            if isinstance(configured, Tessera)
+            else await self._open_store(configured, may_wait=not mode.get("claim_once"))
         )
         if store is None:
             return None
@@ -321,7 +327,7 @@ class Worker:
             active_runs.discard(run)
             self._current_run = None
             await async_store.close()
-            if store is not given:
+            if store is not configured:
                 store.close()
 
     def _description(self) -> str:
@@ -385,7 +391,7 @@ def _check_no_loop(method: str, alternative: str) -> None:
 
 
 def claim_with_handover(worker: Worker) -> None:
-    """Make each of a worker's leases include the task's handover. Call this before it runs."""
+    """Make each lease include its task's instructions, notes and questions. Call this before running."""
     worker._settings = replace(worker._settings, handover=True)
 
 
@@ -398,7 +404,7 @@ def survive_pauses(worker: Worker) -> None:
     """Make a worker's running programs continue after a pause of the machine. Call this before it runs.
 
     A pause counts no failure if the queues have `max_crashes`. This is for a team's workers, so it also
-    leaves the wait for a dependency's landing to their own gate.
+    tells the store that they wait for a dependency's branch to be merged themselves.
     """
     worker._settings = replace(worker._settings, survives_pauses=True, runner="swarm")
 
