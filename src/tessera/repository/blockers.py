@@ -54,9 +54,9 @@ def report(context: Context, blocked: Blocked, summary: str, say: Callable[[str]
     message = message.encode(errors="replace").decode()  # file names need not be UTF-8
     if len(message) > QUESTION_CHARS_MAX:
         message = f"{message[: QUESTION_CHARS_MAX // 2]}\n…\n{message[-QUESTION_CHARS_MAX // 2 :]}"
-    for asked in context.handover.questions:
-        if kind_of(asked) is blocked.kind and _reports(context.store, asked, message):
-            blocked_us = instant_us(context.lease.claimed_at) - instant_us(asked.asked_at)
+    for question in context.handover.questions:
+        if kind_of(question) is blocked.kind and _reports(context.store, question, message):
+            blocked_us = instant_us(context.lease.claimed_at) - instant_us(question.asked_at)
             backoff = 0 if blocked.kind is Kind.CHECKOUT else BACKOFF_SHARE * blocked_us / SECOND_US
             return Release(max(blocked.retry_seconds, min(backoff, BACKOFF_SECONDS_MAX)))
     text = f"{summary}\n{message}{ENDING}"
@@ -67,12 +67,12 @@ def report(context: Context, blocked: Blocked, summary: str, say: Callable[[str]
     return Release(blocked.retry_seconds)
 
 
-def _reports(store: Tessera, asked: Question, message: str) -> bool:
+def _reports(store: Tessera, question: Question, message: str) -> bool:
     """Return True if a question is still open, and about the problem that `message` describes."""
-    if asked.answered_at is not None or _gist(description(asked)[1]) != _gist(message):
+    if question.answered_at is not None or _gist(description(question)[1]) != _gist(message):
         return False
     with suppress(TesseraError):  # this attempt may have withdrawn it
-        return store.question(asked.question_id).answered_at is None
+        return store.question(question.question_id).answered_at is None
     return True
 
 
@@ -86,9 +86,9 @@ def resolve(context: Context, *, keep: Kind | None = None) -> None:
 
     A question stays open if it is about a failed dependency, or if its kind of problem equals `keep`.
     """
-    for asked in context.handover.questions:
-        if asked.answered_at is None and kind_of(asked) not in (None, Kind.DEPENDENCY, keep):
-            withdraw(context.store, asked)
+    for question in context.handover.questions:
+        if question.answered_at is None and kind_of(question) not in (None, Kind.DEPENDENCY, keep):
+            withdraw(context.store, question)
 
 
 def withdraw(store: Tessera, question: Question) -> None:

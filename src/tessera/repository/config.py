@@ -1,6 +1,9 @@
 """The schema of `swarm.toml`: which agents work on a repository, and how their work is merged.
 
 A setting that is absent has its safe value.
+
+Each class is one section of the file. Work *lands* when it is merged into the target branch, a *forge* is a
+hosting service such as GitHub, and a *lead* is the agent that the user talks to.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Find the checkout in which agents have worked. Where none has, this runs no git and imports little."""
+"""Find the checkout in which agents have worked. Where none has, this runs no git and imports little.
+
+The *checkout* is the user's own working tree. A directory in one of Tessera's worktrees leads to the checkout
+that owns it.
+"""
 
 from __future__ import annotations
 

@@ -280,7 +280,7 @@ class Outbox:
         self._head: deque[NewTranscriptEntry] = deque()
         self._tail: deque[NewTranscriptEntry] = deque()
         self._total_bytes = self._tail_bytes = 0
-        self._batch: list[NewTranscriptEntry] = []  # is repeated unchanged, since it may have been stored
+        self._batch: list[NewTranscriptEntry] = []  # resent unchanged, because it may have been stored
         self._first = 1
         self._is_rejected = False
 
@@ -435,6 +435,8 @@ class TextBuffer:
         if self._head is not None:
             head = _plain(self._head)
             text = text[start:]
+            # Omit the third of each side that borders on the gap, where a secret may have been cut in two.
+            # Prefer to cut at a line break.
             end = head.rfind("\n", len(head) // 2, len(head) * 2 // 3) + 1 or len(head) * 2 // 3
             pieces.append(Piece(self._redacted(self._taken + head, start, start + end)))
             start = text.find("\n", len(text) // 3, len(text) // 2) + 1 or len(text) // 3
@@ -451,7 +453,8 @@ class TextBuffer:
 
     def _redacted(self, text: str, start: int, end: int) -> str:
         spans = self._redactor.spans(text) if start < end else []
-        start = next((last for first, last in spans if first < start < last), start)  # is marked or omitted
+        # Skip the rest of a secret that began before `start`. It has already been marked or omitted.
+        start = next((last for first, last in spans if first < start < last), start)
         return excerpt(text, spans, start, end) if start < end else ""
 
 

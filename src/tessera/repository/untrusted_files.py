@@ -76,11 +76,11 @@ def _open(root: Path, relative: str | PurePath) -> tuple[int, int]:
     else:
         with parent_of(root, relative) as (directory, name):
             descriptor = os.open(name, flags, dir_fd=directory)
-    found = os.fstat(descriptor)
-    if not stat.S_ISREG(found.st_mode):
+    file_status = os.fstat(descriptor)
+    if not stat.S_ISREG(file_status.st_mode):
         os.close(descriptor)
         raise OSError(errno.EINVAL, "not a regular file", str(root / relative))
-    return descriptor, found.st_size
+    return descriptor, file_status.st_size
 
 
 def read(root: Path, relative: str | PurePath, limit: int) -> bytes | None:
@@ -143,7 +143,7 @@ def status(root: Path, relative: str | PurePath) -> os.stat_result | None:
 def names(root: Path, relative: str | PurePath) -> list[str]:
     """Return the names in the directory `root/relative`, or an empty list if it is not a directory."""
     try:
-        with parent_of(root, PurePath(relative, "any")) as (directory, _):
+        with parent_of(root, PurePath(relative, "any")) as (directory, _):  # opens `relative` itself
             return os.listdir(directory)
     except OSError:
         return []
@@ -154,8 +154,8 @@ def files(root: Path, relative: str) -> Iterator[str]:
     pending = [relative]
     while pending:
         path = pending.pop()
-        found = status(root, path)
-        if found and stat.S_ISREG(found.st_mode):
+        file_status = status(root, path)
+        if file_status and stat.S_ISREG(file_status.st_mode):
             yield path
         else:
             pending += (f"{path}/{name}" for name in names(root, path))
@@ -163,9 +163,9 @@ def files(root: Path, relative: str) -> Iterator[str]:
 
 def remove(root: Path, relative: str | PurePath) -> None:
     """Delete a file, a link or a directory tree, if it exists. Raise `OSError` on failure."""
-    if found := status(root, relative):
+    if file_status := status(root, relative):
         with suppress(FileNotFoundError), parent_of(root, relative) as (directory, name):
-            (shutil.rmtree if stat.S_ISDIR(found.st_mode) else os.unlink)(name, dir_fd=directory)
+            (shutil.rmtree if stat.S_ISDIR(file_status.st_mode) else os.unlink)(name, dir_fd=directory)
 
 
 def move_into(root: Path, relative: str | PurePath, source: Path) -> None:

@@ -1,4 +1,8 @@
-"""The complete description of one worker process, built from `swarm.toml` or from command-line flags."""
+"""The complete description of one worker process, built from `swarm.toml` or from command-line flags.
+
+An agent worker runs agents on tasks. A merge worker *lands* their branches, which means that it checks them
+and merges them into the target branch. The task that does so for one branch is a *landing*.
+"""
 
 from __future__ import annotations
 

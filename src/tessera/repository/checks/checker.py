@@ -1,6 +1,8 @@
 """Run the user's check command on a commit, in a freshly prepared worktree.
 
-The latest results are kept in the state directory, so that the same files are not checked again.
+The *check* is the command, usually the tests, that a branch must pass before it is merged. It has a `Part`
+for each project in the repository. A test is *excused* if it already fails on the target branch. The latest
+results are kept in the state directory, so that the same files are not checked again.
 
 `Observation` learns the results of single tests without changing the command, however it starts its runner.
 Variables make every Python and Node process load a file from `observers/`. In a test runner, that records
@@ -134,7 +136,9 @@ class Checker:
                 return earlier
             # A second run verifies the first, so it reuses nothing from it.
             is_cold = is_cold or earlier is not None
-            reuse = Reuse("check", lambda: commit == repository.local_target(), is_cold)
+            reuse = Reuse(
+                owner="check", is_landed=lambda: commit == repository.local_target(), is_cold=is_cold
+            )
             with self.worktree(commit) as worktree:
                 on_start()
                 result = self._run_in(worktree, commit, excused, should_stop, label, examine, reuse)
@@ -160,7 +164,7 @@ class Checker:
             with self.worktree(self._repository.local_target()) as worktree:
                 try:
                     if not pool.has(key, "check"):  # a running check had it
-                        reuse = Reuse("check", lambda: True)
+                        reuse = Reuse(owner="check", is_landed=lambda: True)
                         self._workspaces.prepare(worktree, should_stop=should_stop, again=True, reuse=reuse)
                 finally:
                     self._workspaces.release(worktree)
@@ -266,7 +270,9 @@ def _without_retries(result: CheckResult) -> CheckResult:
         failed = (test for test in part.tests or () if test.status is Status.FAILED and not test.is_excused)
         retried = [test for test in failed if last.get(test.name) is Status.PASSED]
         flaky += (test.name for test in retried)
-        parts.append(replace(part, tests=part.tests and tuple(t for t in part.tests if t not in retried)))
+        parts.append(
+            replace(part, tests=part.tests and tuple(kept for kept in part.tests if kept not in retried))
+        )
     return replace(result, parts=tuple(parts), flaky=abridged(flaky, FLAKY_TESTS_MAX))
 
 
@@ -357,12 +363,12 @@ class Observation:
         reports = [path for path, mark in self._reports().items() if self._old_reports.get(path) != mark]
         if not (names or reports):
             return None
-        found = [test for name in names for test in self._recorded(name)]
-        observed = set(map(_outcome, found))  # a runner may be observed and write a file too
-        observed |= {(_outcome(test)[0], Status.SKIPPED) for test in found if test.is_excused}
-        found += (test for path in reports for test in self._reported(path) if _outcome(test) not in observed)
+        tests = [test for name in names for test in self._recorded(name)]
+        observed = set(map(_outcome, tests))  # a runner may be observed and write a file too
+        observed |= {(_outcome(test)[0], Status.SKIPPED) for test in tests if test.is_excused}
+        tests += (test for path in reports for test in self._reported(path) if _outcome(test) not in observed)
         redact = transcript.current().redact
-        return tuple(msgspec.structs.replace(test, name=redact(test.name)) for test in found)
+        return tuple(msgspec.structs.replace(test, name=redact(test.name)) for test in tests)
 
     def _recorded(self, name: str) -> Iterator[Test]:
         content = untrusted_files.read(self._scratch, f"{self._name}/{_RESULTS}/{name}", RESULTS_BYTES_MAX)
@@ -377,7 +383,7 @@ class Observation:
             path.relative_to(self._root) for pattern in self._junit for path in start.glob(pattern)
         )
         return {
-            path: found.st_ctime_ns for path in paths if (found := untrusted_files.status(self._root, path))
+            path: status.st_ctime_ns for path in paths if (status := untrusted_files.status(self._root, path))
         }
 
     def _reported(self, path: Path) -> Iterator[Test]:

@@ -1,4 +1,9 @@
-"""What runs of the check have shown: exit codes, the result of each test, and the tests that already fail."""
+"""What runs of the check have shown: exit codes, the result of each test, and the tests that already fail.
+
+The *check* is the command that a branch must pass before it is merged. It has a `Part` for each project in
+the repository. The *baseline* is its result on the target branch. Tests that fail there are *excused*:
+runners continue past them, and they are not held against a branch.
+"""
 
 from __future__ import annotations
 
@@ -179,7 +184,14 @@ class CheckResult(Struct, frozen=True):
     def failure_beyond(self, baseline: CheckResult) -> CheckFailure | None:
         """Return what fails apart from the tests that also fail in `baseline`, the target branch's result."""
         if self.setup_error is not None:
-            return CheckFailure("setup fails", self.setup_error, None, True, self.in_sandbox, self.blocked)
+            return CheckFailure(
+                "setup fails",
+                self.setup_error,
+                code=None,
+                in_setup=True,
+                in_sandbox=self.in_sandbox,
+                blocked=self.blocked,
+            )
         failed = Counter(self.named(Status.FAILED))
         known = Counter(baseline.named(Status.FAILED) if self.named(Status.PASSED) else ())
         new = failed - known
@@ -196,12 +208,12 @@ class CheckResult(Struct, frozen=True):
         return CheckFailure(
             ", and ".join(each.headline for each in parts),
             "\n\n".join(outputs),
-            parts[0].code,
-            False,
-            self.in_sandbox,
-            self.blocked,
-            tuple(new),
-            (failed - new).total(),
+            code=parts[0].code,
+            in_setup=False,
+            in_sandbox=self.in_sandbox,
+            blocked=self.blocked,
+            tests=tuple(new),
+            known_count=(failed - new).total(),
         )
 
     def stops_early(self, baseline: CheckResult) -> bool:

@@ -1,4 +1,7 @@
-"""Derive a forge's host, API and repository from the URL of the repository's web page."""
+"""Derive a forge's host, API and repository from the URL of the repository's web page.
+
+A forge is the service that hosts the repository: GitHub, Gitea or Forgejo.
+"""
 
 from __future__ import annotations
 
@@ -37,7 +40,7 @@ class Address:
                 "`url` must not contain a login: remove it, and set `token_env` to the name of the"
                 " environment variable that holds the token"
             )
-        path = _PATH.fullmatch(parts.path.rstrip("/").removesuffix(".git"))
+        path = _PATH.fullmatch(parts.path.rstrip("/").removesuffix(".git"))  # the prefix, then OWNER/NAME
         is_host = re.fullmatch(r"[\w.:-]+", name)
         if parts.scheme not in _DEFAULT_PORTS or not is_host or not path or parts.query or parts.fragment:
             raise invalid
@@ -46,7 +49,9 @@ class Address:
         host = GITHUB if name == f"www.{GITHUB}" else f"[{name}]" if ":" in name else name
         if port not in (None, _DEFAULT_PORTS[parts.scheme]):
             host += f":{port}"
-        return cls(kind == "github", parts.scheme, host, path[1], path[2])
+        return cls(
+            is_github=kind == "github", scheme=parts.scheme, host=host, prefix=path[1], repository=path[2]
+        )
 
     @property
     def is_github_cloud(self) -> bool:

@@ -1,4 +1,4 @@
-"""An HTTP client for a forge's REST API: pagination, caching, redirects, rate limits and errors.
+"""An HTTP client for the REST API of a forge (GitHub or Gitea): pages, caching, rate limits and errors.
 
 The host in a pagination link is ignored, so that a link cannot send the API token to another server.
 """
@@ -125,7 +125,7 @@ class Client:
             if page.next_query is not None:  # only the query is used, so a link cannot lead to another host
                 current = {**first, **dict(parse_qsl(page.next_query))}
             elif self._address.is_github or len(seen) in (count_before, page.total):
-                return
+                return  # there is no next link on GitHub, or the page added nothing, or the list is complete
             else:  # some of Gitea's lists have pages, but no links
                 current = {**first, "page": number + 1}
         raise ForgeError(
@@ -210,7 +210,7 @@ class Client:
         """
         api = self._url("")
         request = f"{method} {url.path}"
-        is_write = method != "GET" and not url.path.endswith("/graphql")  # which gets only queries
+        is_write = method != "GET" and not url.path.endswith("/graphql")  # GraphQL counts as reading
         self._limits.admit(method if is_write else "GET")
         may_renew = True
         for redirects in itertools.count():
@@ -470,7 +470,9 @@ class Transport:
 
     def _pool(self, url: httpx.URL) -> httpx.HTTPTransport:
         try:
-            key = is_tls, proxy = url.scheme == "https", proxy_for(str(url))
+            is_tls = url.scheme == "https"
+            proxy = proxy_for(str(url))
+            key = is_tls, proxy
             with self._lock:
                 if key not in self._pools:
                     self._pools[key] = httpx.HTTPTransport(verify=is_tls, proxy=proxy)

@@ -3,6 +3,8 @@
 The check runs before any agent is started. No request reveals a token's write permissions, so each is probed
 with an invalid write, which changes nothing: the forge refuses it with 403 if the permission is missing, and
 with another code otherwise. Only a definite refusal is an error.
+
+A *forge* is the service that hosts the repository: GitHub, Gitea or Forgejo.
 """
 
 from __future__ import annotations
@@ -275,8 +277,10 @@ def _violation(
             return f"forbids creating or updating the branches of pull requests: {exclude}", True
         case "branch_name_pattern" if branch == PROBE_BRANCH and not rule.accepts(branch):
             # Only the prefix is known, because the rest of a name comes from the task.
-            given = rule.parameters
-            is_certain = given.operator == "starts_with" and not given.pattern.startswith(BRANCH_PREFIX)
+            parameters = rule.parameters
+            is_certain = parameters.operator == "starts_with" and not parameters.pattern.startswith(
+                BRANCH_PREFIX
+            )
             return f"says that a branch's name {rule.demand}: {exclude}", is_certain
         case "required_signatures" if not landing.sign:
             return "requires signed commits: set user.signingKey, and `sign = true` under [landing]", True

@@ -1,4 +1,8 @@
-"""The adapter for Gitea and Forgejo."""
+"""The client for Gitea and Forgejo: what differs from the operations that `rest` shares with GitHub.
+
+The CI jobs are called *checks*. `PushAccess` finds out who may push, which decides whose comments reach
+agents.
+"""
 
 from __future__ import annotations
 
@@ -105,13 +109,15 @@ class Gitea(RestForge):
         return False
 
     def _read_rules(self, branch: str) -> Rules:
-        found = _Branch()
+        protection = _Branch()
         with suppress(Missing, Rejected):
-            found = self._client.get(f"{self._path}/branches/{quote(branch)}", _Branch)
+            protection = self._client.get(f"{self._path}/branches/{quote(branch)}", _Branch)
         return Rules(
-            required_checks=tuple(found.status_check_contexts or ()) if found.enable_status_check else (),
+            required_checks=tuple(protection.status_check_contexts or ())
+            if protection.enable_status_check
+            else (),
             has_globs=True,
-            approvals=found.required_approvals,
+            approvals=protection.required_approvals,
             methods=self._repository().merge_methods,
         )
 
@@ -147,11 +153,11 @@ class Gitea(RestForge):
         return super()._open_log(check)
 
     def _line_comments(self, review_path: str) -> list[Comment]:
-        found = self._client.get(f"{review_path}/comments", list[documents.Comment])
+        comments = self._client.get(f"{review_path}/comments", list[documents.Comment])
         # A reply is filed under the review that it answers, so the review's author may not be the comment's.
         return [
             each.converted(each.position or each.original_position, is_on_old_side=not each.position)
-            for each in found
+            for each in comments
         ]
 
     def _with_job(self, check: Check, commit: str) -> Check:

@@ -1,4 +1,9 @@
-"""The adapter for GitHub and GitHub Enterprise. It uses GraphQL only for what the REST API lacks."""
+"""The adapter for GitHub and GitHub Enterprise. It uses GraphQL only for what the REST API lacks.
+
+`GitHub` adds to the operations that `rest` shares with Gitea. It leaves merging to `Merges`, and reading CI
+jobs to `Checks`. GitHub protects a branch in two ways, and both are read: *rulesets* and *classic* branch
+protection.
+"""
 
 from __future__ import annotations
 
@@ -104,8 +109,8 @@ class GitHub(RestForge):
         owner = self._repository().full_name.partition("/")[0]  # the filter does not follow a transfer
         query = {"state": "all", "head": f"{owner}:{branch}", "base": into}
         pulls = self._client.items(f"{self._path}/pulls", documents.PullRequest, query)
-        found = first_match(sorted(pulls, key=lambda pull: -pull.number), branch, into)
-        return found and self._with_merge_commit(found)
+        newest = first_match(sorted(pulls, key=lambda pull: -pull.number), branch, into)
+        return newest and self._with_merge_commit(newest)
 
     def checks(self, commit: str) -> list[Check]:
         """Return the CI jobs of a commit."""
@@ -291,12 +296,12 @@ class Merges:
         """Return a pull request's merge state, after waiting briefly for GitHub to compute it."""
         for seconds in (0, *MERGE_WAITS_SECONDS):
             self._runtime.sleep(seconds)
-            found = self._client.get(f"{self._path}/pulls/{pull.number}", _Mergeability)
-            if found.state != "open":
-                return found.state
-            if found.mergeable_state != "unknown":
+            mergeability = self._client.get(f"{self._path}/pulls/{pull.number}", _Mergeability)
+            if mergeability.state != "open":
+                return mergeability.state
+            if mergeability.mergeable_state != "unknown":
                 break
-        return "draft" if pull.is_draft else found.mergeable_state
+        return "draft" if pull.is_draft else mergeability.mergeable_state
 
 
 def _require_mergeable(state: str) -> None:
@@ -540,7 +545,7 @@ def _current_runs(runs: list[_WorkflowRun]) -> list[_WorkflowRun]:
     A run supersedes those of its workflow that have the same event or were cancelled. A skipped run, as
     after a label was added, supersedes none that did any work.
     """
-    ranked = sorted(runs, key=lambda run: run.state != "skipped")
+    ranked = sorted(runs, key=lambda run: run.state != "skipped")  # skipped ones first, so that others win
     last = {run.workflow_id: run for run in ranked}
     latest = {(run.workflow_id, run.event): run for run in ranked}
     return [run for run in latest.values() if run.state != "cancelled" or run is last[run.workflow_id]]

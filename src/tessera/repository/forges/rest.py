@@ -1,4 +1,8 @@
-"""The operations that are the same on GitHub and Gitea."""
+"""The operations that are the same on GitHub and Gitea, the services (*forges*) that host repositories.
+
+`github` and `gitea` subclass `RestForge`. Responses are decoded as `documents`, and returned as the types of
+`model`.
+"""
 
 from __future__ import annotations
 
@@ -50,6 +54,7 @@ _LOG_GROUP: Final = re.compile(r"^(?:##\[(?:end)?group\]|::(?:end)?group::)")
 class RestForge(ABC):
     """The base class of the GitHub and Gitea clients, which implement the `Forge` protocol."""
 
+    # Set by each subclass: the query for open issues, and the ends of two API paths below an issue
     _ISSUE_FILTER: Query
     _DEPENDENCIES: str
     _EVENTS: str
@@ -114,8 +119,8 @@ class RestForge(ABC):
     def open_issues(self, label: str) -> list[Issue]:
         """Return the open issues labelled `label`."""
         query = {**self._ISSUE_FILTER, **({} if "," in label else {"labels": label})}
-        found = self._client.items(f"{self._path}/issues", documents.Issue, query)
-        issues = [issue.converted() for issue in found if issue.pull_request is None]
+        listed = self._client.items(f"{self._path}/issues", documents.Issue, query)
+        issues = [issue.converted() for issue in listed if issue.pull_request is None]
         # Gitea ignores the filter if the label does not exist.
         labelled = (issue for issue in issues if label.lower() in map(str.lower, issue.labels))
         return sorted(labelled, key=lambda issue: issue.number)
@@ -150,8 +155,8 @@ class RestForge(ABC):
 
     def comments(self, number: int) -> list[Comment]:
         """Return the conversation of an issue or a pull request. A hidden instruction counts as deleted."""
-        found = self._client.items(f"{self._path}/issues/{number}/comments", documents.Comment)
-        return [comment.converted() for comment in found if not self._is_withdrawn(comment)]
+        listed = self._client.items(f"{self._path}/issues/{number}/comments", documents.Comment)
+        return [comment.converted() for comment in listed if not self._is_withdrawn(comment)]
 
     def _is_withdrawn(self, comment: documents.Comment) -> bool:
         # Tessera's own comments are its records, and untrusted ones reveal what a reply quotes.
@@ -173,8 +178,8 @@ class RestForge(ABC):
 
     def open_pull_requests(self) -> list[PullRequest]:
         """Return the open pull requests, without those from forks."""
-        found = self._client.items(f"{self._path}/pulls", documents.PullRequest, {"state": "open"})
-        return [pull.converted() for pull in found if not pull.is_from_fork]
+        listed = self._client.items(f"{self._path}/pulls", documents.PullRequest, {"state": "open"})
+        return [pull.converted() for pull in listed if not pull.is_from_fork]
 
     def pull_request(self, number: int) -> PullRequest:
         """Return a pull request."""

@@ -158,16 +158,16 @@ def _candidates(settings: config.Forge, env: Mapping[str, str]) -> Iterator[tupl
     if settings.token_env:
         yield settings.token_env, env.get(settings.token_env, "")
     saved = [] if address.is_github else tea_logins(env)
-    own = [login.token for login in saved if _is_root(login.url, address)]
-    foreign = {login.token for login in saved}.difference(own)
+    for_this_host = [login.token for login in saved if _is_root(login.url, address)]
+    for_other_hosts = {login.token for login in saved}.difference(for_this_host)
     for name in _variables_for_host(settings.kind, address, env):
-        if env.get(name, "").strip() not in foreign:
+        if env.get(name, "").strip() not in for_other_hosts:
             yield name, env.get(name, "")
     # gh, which can also be a credential helper, would return a variable's value for any host.
     helper_env = {name: value for name, value in env.items() if name not in USUAL_VARIABLES} | _NO_PROMPTS
     if address.is_github:
         yield "gh's login", _output(["gh", "auth", "token", "--hostname", address.host], "", helper_env)
-    yield from (("tea's login", token) for token in own)
+    yield from (("tea's login", token) for token in for_this_host)
     request = f"url={address.root}/{address.repository}.git\n\n"
     answer = _output(["git", "-c", "credential.interactive=false", "credential", "fill"], request, helper_env)
     yield from (("git's credential helper", value) for value in re.findall(r"(?m)^password=(.*)", answer))
@@ -205,7 +205,8 @@ def _variables_for_host(kind: str, address: Address, env: Mapping[str, str]) -> 
     gh_host = _host(env, "GH_HOST")
     is_cloud = gh_host == GITHUB or gh_host.endswith(".ghe.com")
     cloud_host = _host(env, "GITHUB_SERVER_URL") or (gh_host if is_cloud else GITHUB)
-    owners: dict[tuple[str, ...], str | None]  # "" stands for any host, and None for none
+    # The host that each group of variables is for. "" stands for any host, and None for none.
+    owners: dict[tuple[str, ...], str | None]
     if kind == "github":
         server_host = None if address.is_github_cloud else gh_host if not is_cloud else ""
         owners = {_GITHUB_SERVER: server_host, _GITHUB_CLOUD: cloud_host}

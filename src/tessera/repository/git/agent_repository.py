@@ -79,7 +79,7 @@ class AgentRepository:
         borrowed = (self._clone.git_dir / "objects", self.provided / "objects")
         self.write("objects/info/alternates", b"".join(bytes(path) + b"\n" for path in borrowed))
         with untrusted_files.parent_of(self.path, "refs/heads/any", create=True):
-            pass
+            pass  # this only creates `refs/heads`
         if keys := self._clone.git_crypt_keys():
             with suppress(FileExistsError):
                 (self.path / "git-crypt").symlink_to(keys)
@@ -95,12 +95,12 @@ class AgentRepository:
         refs = clone.git.refs()
         kept = {ref for ref in (*keep, ref_files.head_ref(self.path)) if ref}
         current = {ref: value for ref in kept if (value := ref_files.resolve(self.path, ref))}
-        own = {
+        agents_refs = {
             ref: value
             for ref, value in ref_files.packed(self.path).items()
             if not ref.startswith(TASK_BRANCHES)
         }
-        self._write_packed_refs(own | refs | current)
+        self._write_packed_refs(agents_refs | refs | current)
         for ref in untrusted_files.files(self.path, "refs"):
             if ref not in kept and (ref in refs or ref.startswith(TASK_BRANCHES)):
                 untrusted_files.remove(self.path, ref)
@@ -168,8 +168,8 @@ class AgentRepository:
             untrusted_files.write(self.path, name, content)
         except OSError:
             for path in (*reversed(Path(name).parents[:-1]), Path(name)):
-                found = untrusted_files.status(self.path, path)
-                if found and (path == Path(name) or not stat.S_ISDIR(found.st_mode)):
+                status = untrusted_files.status(self.path, path)
+                if status and (path == Path(name) or not stat.S_ISDIR(status.st_mode)):
                     untrusted_files.remove(self.path, path)
             untrusted_files.write(self.path, name, content)
 
@@ -192,8 +192,8 @@ class AgentRepository:
     def remove_stale_locks(self) -> None:
         """Remove the lock files that killed git processes have left."""
         for name in (*untrusted_files.names(self.path, "."), *untrusted_files.files(self.path, "refs")):
-            found = untrusted_files.status(self.path, name) if name.endswith(".lock") else None
-            if found and not stale_locks.may_be_held(self.path / name, found.st_mtime, self._clone.areas):
+            status = untrusted_files.status(self.path, name) if name.endswith(".lock") else None
+            if status and not stale_locks.may_be_held(self.path / name, status.st_mtime, self._clone.areas):
                 untrusted_files.remove(self.path, name)
 
     def _write_packed_refs(self, refs: dict[str, str]) -> None:
@@ -210,7 +210,7 @@ class AgentRepository:
             entries = [("include.path", str(self.provided / "config")), *self._clone.format_settings]
             last = settings.formatted([("core.excludesFile", str(self.ignore_file))])
             inherited = b"".join(map(content_of, earlier))
-            self.write("config", settings.formatted(entries) + (inherited and inherited + last))
+            self.write("config", settings.formatted(entries) + (inherited + last if inherited else b""))
         for file in earlier:
             file.unlink(missing_ok=True)
         for name in {*_OPERATIONS, "info"}.intersection(os.listdir(self._trusted)):

@@ -109,6 +109,7 @@ class Branches:
         """
         log = ("log", "--walk-reflogs", "--format=:%gs", "--ignore-missing", HEADS + branch, "--")
         git = self._checkout.git
+        # Each line is ":" followed by the message of one reflog entry.
         if git.resolve(HEADS + branch) is None or set(git.text(*log).splitlines()) == {":"}:
             self.delete(branch, if_part_of=tip)
 

@@ -34,6 +34,7 @@ def is_changelog(path: str) -> bool:
 def resolve(git: Git, root: Path, name: str) -> bool:
     """Try to resolve and stage a conflicting file of the worktree `root`. Return True if that worked."""
     path = f":(literal){name}"
+    # The index has three versions of a conflicting file: 1 is the base, 2 is ours and 3 is theirs.
     if not (
         is_changelog(name)
         and git.fields("check-attr", "-z", "merge", "--", name)[-1] == "unspecified"
@@ -61,7 +62,7 @@ def _merged(text: bytes, base: Counter[bytes], ours: Counter[bytes], theirs: Cou
     """Replace the conflicts in `text` with both sides. Return None if that would lose or repeat a line."""
     # Old entries conflict too, if the two sides have merged them in a different order.
     old = {line for line in base if theirs[line] == base[line] <= ours[line]}
-    merged, *parts = _CONFLICT.split(text)
+    merged, *parts = _CONFLICT.split(text)  # for each conflict: our side, their side, and the text after it
     for first, second, rest in zip(parts[::3], parts[1::3], parts[2::3], strict=True):
         both = _combined(first, second, old)
         if both is None:
@@ -77,6 +78,7 @@ def _merged(text: bytes, base: Counter[bytes], ours: Counter[bytes], theirs: Cou
 
 def _combined(ours: bytes, theirs: bytes, old: set[bytes]) -> bytes | None:
     """Join two additions, with each entry under its own heading. Return None if that is ambiguous."""
+    # Headings alternate with their entries. The entries before the first heading get an empty one.
     sides = [[b"", *_HEADING.split(side)] for side in (ours, theirs)]
     first, second = (dict(zip(side[::2], side[1::2], strict=True)) for side in sides)
     has_repeats = 2 * (len(first) + len(second)) < sum(map(len, sides))

@@ -1,4 +1,8 @@
-"""The user's checkout, where Tessera adds finished branches and fast-forwards the target branch."""
+"""The user's checkout, where Tessera adds finished branches and fast-forwards the target branch.
+
+The *checkout* is the user's own working tree and repository, as opposed to Tessera's private clone. The
+*target* is the branch into which agents' work is merged.
+"""
 
 from __future__ import annotations
 
@@ -107,17 +111,17 @@ class Checkout:
 
     def linked_worktrees(self) -> dict[Path, Path]:
         """Map the git directory of each linked worktree to the worktree's recorded location."""
-        found = {}
+        locations = {}
         for file in stale_locks.find(self.common_dir, "worktrees/*/gitdir"):
             with suppress(FileNotFoundError):
-                found[file.parent] = Path(file.parent, file.read_text().strip()).resolve().parent
-        return found
+                locations[file.parent] = Path(file.parent, file.read_text().strip()).resolve().parent
+        return locations
 
     def worktrees(self) -> dict[Path, Path]:
         """Map the git directory of each worktree that exists, including the main one, to its root."""
         main = self.root if self.git_dir == self.common_dir else git_layout.home_of(self.common_dir)
-        found = {self.common_dir: main, **self.linked_worktrees(), self.git_dir: self.root}
-        return {git_dir: root for git_dir, root in found.items() if root != git_dir and root.is_dir()}
+        roots = {self.common_dir: main, **self.linked_worktrees(), self.git_dir: self.root}
+        return {git_dir: root for git_dir, root in roots.items() if root != git_dir and root.is_dir()}
 
     def directories(self) -> list[Path]:
         """Return the directories in which a git process could be working on this repository."""

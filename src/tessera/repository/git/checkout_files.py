@@ -3,6 +3,10 @@
 Git writes the new files into a staging directory, from which they are renamed into place. A full disk, a
 failing filter or a kill therefore never leaves a partly written file in the checkout.
 
+`target_branch` calls this module to bring merged work into the checkout. A *stamp* is a file's inode, mode,
+size and time, which reveals an edit during the update. The `require_…` functions raise `Blocked`, a problem
+for the user to fix, if their work is in the way.
+
 Why: docs/decisions/coding-agents.md#one-routine-updates-the-checkout
 """
 
@@ -116,20 +120,20 @@ class CheckoutFiles:
 
     def indexed(self, names: Collection[str]) -> dict[str, Indexed]:
         """Return the state of each of `names` in the user's index."""
-        found = dict.fromkeys(names, Indexed())
+        states = dict.fromkeys(names, Indexed())
         pathspecs = names if len(names) <= PATHSPECS_MAX else ()
         listing = ("--literal-pathspecs", "ls-files", "-z", "--stage", "-v", "--modified", "--", *pathspecs)
         for line in self.git.fields(*listing) if names else ():
             description, _, name = line.partition("\t")
-            if name in found:
+            if name in states:
                 tag, mode, object_id, _ = description.split()
-                found[name] = Indexed(
+                states[name] = Indexed(
                     f"{mode} {object_id}",
                     is_edited=tag.upper() in "CM" and mode != _SUBMODULE,
                     is_skipped=tag.upper() == "S",
                     is_hidden=tag == "S" or tag.islower(),
                 )
-        return found
+        return states
 
     def matching(self, entries: Mapping[str, str]) -> set[str]:
         """Return the paths whose files are exactly what their entries describe, in git's judgement."""
@@ -226,8 +230,9 @@ class CheckoutFiles:
                 path.unlink(missing_ok=True)
             return
         path.parent.mkdir(parents=True, exist_ok=True)
-        for directory, *_ in () if expected else os.walk(path, topdown=False):
-            os.rmdir(directory)
+        if not expected:  # empty directories may be in the file's place
+            for directory, *_ in os.walk(path, topdown=False):
+                os.rmdir(directory)
         staged = staging.directory / change.name
         os.utime(staged, follow_symlinks=False)  # or a build since it was staged would seem up to date
         if (parent := path.parent.stat()).st_mode & stat.S_ISGID:
@@ -288,6 +293,7 @@ def _with_index(git: Git, index: Path, *settings: str) -> Git:
 
 
 def _set_entries(git: Git, changes: Iterable[PathChange]) -> None:
+    # The mode 0 removes a path from the index.
     lines = (f"{change.new or '0 ' + change.old.split()[1]}\t{change.name}" for change in changes)
     git.run("update-index", "-z", "--index-info", stdin=joined(lines))
 
@@ -344,9 +350,9 @@ def require_no_edits(
 
     # By stamp, because a disk that ignores case finds a renamed file under both names.
     replaced = {None, *(files.stamp(change.name) for change in written if _is_file(change.old))}
-    found = {change.name for change in written if change.new and not _is_file(change.old)}
-    found.update(name for change in written for name in files.in_the_way(change))
-    untracked = [name for name in found if files.stamp(name) not in replaced]
+    new_paths = {change.name for change in written if change.new and not _is_file(change.old)}
+    new_paths.update(name for change in written for name in files.in_the_way(change))
+    untracked = [name for name in new_paths if files.stamp(name) not in replaced]
     _refuse(untracked, "{}, which git does not track: move or delete that")
     return Clearance(kept, index)
 

@@ -158,7 +158,10 @@ def _require_no_writer(worktrees: Worktrees, pids: Iterable[int]) -> None:
 
 
 def _writers(worktrees: Worktrees, pids: Iterable[int]) -> Iterator[tuple[int, str]]:
-    """Git changes to a worktree's root before it reads anything, and runs an alias as a further process."""
+    """Yield the process id and name of each git command that may be writing in one of `worktrees`.
+
+    Git changes to a worktree's root before it reads anything, and runs an alias as a further process.
+    """
     for pid in pids:
         words = []
         with suppress(*PROCESS_ERRORS):  # the process has exited or belongs to another user
@@ -272,6 +275,7 @@ def _undo(files: CheckoutFiles, update: Update) -> set[str]:
         return set()
     # The user has decided about these since.
     committed = set() if update.is_uncommitted else set(git.changed_files(update.before, head))
+    # These changes lead backwards: `old` is what the update wrote, and `new` is the original.
     all_changes = changes_between(git, update.after, update.before)
     changes = [change for change in all_changes if change.name not in committed]
     untouched = set(map(os.fsdecode, update.untouched))
@@ -279,15 +283,15 @@ def _undo(files: CheckoutFiles, update: Update) -> set[str]:
     original = files.matching({change.name: change.new for change in written})
     written = [change for change in written if change.name not in original]
     stamps = {change.name: files.stamp(change.name) for change in written}
-    landed = files.matching({change.name: change.old for change in written})
+    updated = files.matching({change.name: change.old for change in written})
     index = files.indexed([change.name for change in changes])
     entries = [each for each in changes if index[each.name].entry == each.old and not update.is_uncommitted]
-    edited = stamps.keys() - landed
+    edited = stamps.keys() - updated
     skipped = {name for name, each in index.items() if each.is_skipped}
-    if landed or entries:
+    if updated or entries:
         staging = files.stage(update.after, update.before, all_changes)
         skipped.update(staging.sparse)
-        for change in (change for change in written if change.name in landed):
+        for change in (change for change in written if change.name in updated):
             if any(files.in_the_way(change)):
                 edited.add(change.name)
             else:
@@ -308,6 +312,7 @@ def _incomplete(checkout: Checkout, update: Update, problem: str) -> Blocked:
 
 
 def _migrate(checkout: Checkout) -> None:
+    """Convert the journal of an earlier release, if there is one, to the current format."""
     file = checkout.root / CONTROL_DIRECTORY / "landing.move"
     if move := lenient.read(file, _Move):
         git_dirs = [git_dir for git_dir, root in checkout.worktrees().items() if str(root) == move.folder]

@@ -227,31 +227,31 @@ class Clone:
         present = self.git.config()
         local = [entry for _, origin, entry in present if origin == f"file:{self.git_dir / 'config'}"]
         self.format_settings = [entry for entry in local if FORMAT.fullmatch(entry[0])]
-        users = [
+        users_entries = [
             (origin, (key, self._absolute(value) if _REMOTE_URL.fullmatch(key) else value))
             for scope, origin, (key, value) in config
             if scope != "command" and not _NOT_INHERITED.fullmatch(key)
         ]
-        self.user_settings = [entry for _, entry in users]
+        self.user_settings = [entry for _, entry in users_entries]
         self.lfs_store = checkout.common_dir / dict(self.user_settings).get("lfs.storage", "lfs")
         # What remains are the repository's own settings, and those from conditional includes such as
         # `includeIf "gitdir:~/company/"`.
         shared = {origin for scope, origin, _ in present if scope in ("system", "global")}
-        inherited = [entry for origin, entry in users if origin not in shared]
+        inherited = [entry for origin, entry in users_entries if origin not in shared]
         replace_file(self.git_dir / _INHERITED_CONFIG, settings.formatted(inherited))
         replace_file(
             self.git_dir / _PUBLIC_CONFIG, settings.formatted(settings.without_credentials(inherited))
         )
         lfs_directory = self.git_dir / "lfs-settings"
         replace_file(lfs_directory / ".lfsconfig", content_of(checkout.root / ".lfsconfig"))
-        own = [
+        overrides = [
             *settings.for_tessera(self.user_settings, checkout.root, lfs_directory),
             ("core.splitIndex", "false"),
             # A pack appears atomically. An interrupted fetch of loose objects leaves a commit without files.
             ("fetch.unpackLimit", "1"),
             ("lfs.storage", str(self.lfs_store)),
         ]
-        replace_file(self.git_dir / _OWN_CONFIG, settings.formatted(own))
+        replace_file(self.git_dir / _OWN_CONFIG, settings.formatted(overrides))
         if ("include.path", _OWN_CONFIG) not in local:
             self._write_config(local)
         for name, extra in (("exclude", _ALWAYS_IGNORED), ("attributes", b"")):
@@ -267,7 +267,9 @@ class Clone:
         includes = [("include.path", name) for name in (_INHERITED_CONFIG, _OWN_CONFIG)]
         kept = [*includes, *self.format_settings, ("extensions.worktreeconfig", "true")]
         for directory in self.git_dir.glob("worktrees/*"):
-            replace_file(directory / EARLIER_CONFIG, settings.formatted(e for e in local if e not in kept))
+            replace_file(
+                directory / EARLIER_CONFIG, settings.formatted(entry for entry in local if entry not in kept)
+            )
         for name in ("hooks", "worktrees/landing/modules"):
             state_directory.remove_tree(self.git_dir / name)
         write_atomically(self.git_dir / "config", settings.formatted(kept))

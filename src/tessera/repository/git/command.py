@@ -147,6 +147,7 @@ class Git:
         """
         settings = (*_OVERRIDES, *self.settings, *(() if hooks else _NO_HOOKS))
         options = [word for setting in settings for word in ("-c", setting)]
+        # The subcommand's name follows options such as `-c key=value`.
         name = next(word for word in args if not word.startswith("-") and "=" not in word)
         for attempt in range(1, LOCK_TRIES + 1):
             self.synchronize()
@@ -261,17 +262,17 @@ class Git:
 
     def blobs(self, ids: Iterable[str]) -> dict[str, bytes]:
         """Return the contents of objects, by their ids. Raise `GitError` if one is missing."""
-        known = {each: (self.query_cache or {}).get(("blob", each)) for each in ids}
-        found = {each: content for each, content in known.items() if content is not None}
-        if missing := known.keys() - found.keys():
+        known = {object_id: (self.query_cache or {}).get(("blob", object_id)) for object_id in ids}
+        contents = {object_id: content for object_id, content in known.items() if content is not None}
+        if missing := known.keys() - contents.keys():
             output = io.BytesIO(self.run("cat-file", "--batch", stdin="\n".join(missing).encode()))
-            for each in missing:
+            for object_id in missing:
                 size = output.readline().split()[-1]
                 if not size.isdigit():
-                    raise GitError(f"git cannot read the object {each}")
-                found[each] = output.read(int(size) + 1)[:-1]
-                self._remember(("blob", each), found[each])
-        return found
+                    raise GitError(f"git cannot read the object {object_id}")
+                contents[object_id] = output.read(int(size) + 1)[:-1]
+                self._remember(("blob", object_id), contents[object_id])
+        return contents
 
     def is_enabled(self, setting: str) -> bool:
         """Return True if a boolean git setting is true."""

@@ -118,6 +118,10 @@ class Exchange:
             self._receive_objects([f"{commit}^{{commit}}"], list(filter(None, [self._git.resolve("HEAD")])))
 
     def _exchange_refs(self, record: _Record) -> InvalidObjects | None:
+        """Sync HEAD, the branch and a merge in progress. Return the error if the agent's commits are invalid.
+
+        `theirs` is the state of the agent's git directory, and `ours` that of Tessera's.
+        """
         ref = self.branch_ref()
         agent = self._agent.path
         problem = None
@@ -197,6 +201,7 @@ class Exchange:
             theirs = self._entries(copy)
             names = [name for name in ours | theirs if ours.get(name) != theirs.get(name)]
             added = [(*entry.split(" ", 1), name) for name in names for entry in theirs.get(name, ())]
+            # `info` is "MODE ID STAGE". The mode 160000 is a submodule, which has no blob.
             if blobs := [f"{info.split()[1]}^{{blob}}" for _, info, _ in added if not info.startswith("16")]:
                 self._receive_objects(blobs, [])
         except GitError as error:
@@ -205,6 +210,7 @@ class Exchange:
             return False
         removed = [f"0 {ours[name][0].split()[2]}\t{name}" for name in names if name in ours]
         self._update_index(["--index-info"], [*removed, *(f"{info}\t{name}" for _, info, name in added)])
+        # In the tags of `git ls-files -v`, "S" means skip-worktree, and lower case means assume-unchanged.
         flagged = [(tag, name) for tag, info, name in added if info.endswith(" 0") and is_plain_path(name)]
         self._update_index(["--skip-worktree", "--stdin"], (name for tag, name in flagged if tag in "Ss"))
         self._update_index(["--assume-unchanged", "--stdin"], (name for tag, name in flagged if tag in "hs"))

@@ -31,6 +31,7 @@ from tessera.repository.git.command import GitError
 from tessera.wake.processes import is_running
 
 STALL_SECONDS: Final = 1.0  # after which a command may be waiting for a named pipe
+# Git commands that do not touch a worktree's files, and those that only read them
 _IGNORE_FILES: Final = frozenset(
     ("cat-file", "diff-tree", "log", "merge-base", "rev-list", "rev-parse", "symbolic-ref", "update-ref")
 )
@@ -107,7 +108,8 @@ class Mirror:
         present = _listing(self._path)
         for name in reversed(list(present)):
             if present[name] != wanted.get(name):
-                (os.rmdir if present.pop(name) == _DIRECTORY else os.unlink)(self._path / os.fsdecode(name))
+                remove = os.rmdir if present.pop(name) == _DIRECTORY else os.unlink
+                remove(self._path / os.fsdecode(name))
         for name, inode in wanted.items():
             if name not in present and (added := self._add(os.fsdecode(name), inode)) is not None:
                 present[name] = added
@@ -127,9 +129,9 @@ class Mirror:
             _link(self._worktree, self._path, name)
         except (FileNotFoundError, NotADirectoryError):
             return None
-        found = target.lstat()
-        if stat.S_ISREG(found.st_mode) or stat.S_ISLNK(found.st_mode):
-            return found.st_ino
+        status = target.lstat()
+        if stat.S_ISREG(status.st_mode) or stat.S_ISLNK(status.st_mode):
+            return status.st_ino
         target.unlink()
         return None
 
@@ -144,15 +146,19 @@ class Mirror:
         after = _listing(self._path)
         for name in reversed(before):
             if before[name] != after.get(name):
-                with suppress(OSError), untrusted_files.parent_of(self._worktree, os.fsdecode(name)) as found:
-                    (os.rmdir if before[name] == _DIRECTORY else os.unlink)(found[1], dir_fd=found[0])
+                with (
+                    suppress(OSError),
+                    untrusted_files.parent_of(self._worktree, os.fsdecode(name)) as (directory, entry),
+                ):
+                    remove = os.rmdir if before[name] == _DIRECTORY else os.unlink
+                    remove(entry, dir_fd=directory)
         for name, inode in after.items():
             if inode != before.get(name):
                 path = os.fsdecode(name)
                 try:
                     if inode == _DIRECTORY:
                         with untrusted_files.parent_of(self._worktree, f"{path}/any", create=True):
-                            pass
+                            pass  # this only creates the directory `path`
                     else:
                         _link(self._path, self._worktree, path)
                 except (FileExistsError, FileNotFoundError, NotADirectoryError):

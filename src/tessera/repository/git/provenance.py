@@ -3,6 +3,8 @@
 A squashed or rebased commit is not an ancestor of the target branch, so the replacement commit names the
 original in a `Source-Commit` trailer. The branch's history alone then shows what was merged, on any machine
 and after any crash.
+
+A commit has *landed* once its changes are in the target branch. `tip` is that branch's latest commit.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Read a git directory's refs as data, without running git there or following symlinks."""
+"""Read a git directory's refs as data, without running git there or following symlinks.
+
+This is needed for an agent's git directory, whose config could make git run any command. For trusted
+directories, it only saves starting a process, and a function returns None if git has to be asked after all.
+"""
 
 from __future__ import annotations
 
@@ -70,7 +74,7 @@ def listed(git_dir: Path, names: Sequence[str]) -> dict[str, str] | None:
         return None
     entries = [name.removesuffix("/") for name in names]
     prefixes = tuple(f"{name}/" for name in entries)
-    for name in entries:
+    for name in entries:  # grows with the contents of each directory
         path = f"{common}/{name}"
         if len(entries) > _LISTED_ENTRIES_MAX or name.endswith(".lock") or os.path.islink(path):
             return None

@@ -246,10 +246,14 @@ class Remote:
 
     def _advice_on_own_commits(self, commit: str) -> str:
         """Return what the user must do if `commit` contains unpushed commits of their branches, or ""."""
-        known = (f"--remotes={self.name}",) if self._is_configured else ()
-        pushed = self._git.text("rev-parse", *known, f"--glob={FETCHED_REFS}*").split()
-        own = set(_unpushed(self._git, [*_NOT_USERS, "--branches"], pushed))
-        sent = [each for each in _unpushed(self._clone.git, [commit], pushed) if each in own] if own else []
+        remote_options = (f"--remotes={self.name}",) if self._is_configured else ()
+        pushed = self._git.text("rev-parse", *remote_options, f"--glob={FETCHED_REFS}*").split()
+        users_unpushed = set(_unpushed(self._git, [*_NOT_USERS, "--branches"], pushed))
+        sent = (
+            [each for each in _unpushed(self._clone.git, [commit], pushed) if each in users_unpushed]
+            if users_unpushed
+            else []
+        )
         if not sent:
             return ""
         name = self._git.text("name-rev", "--name-only", f"--refs={HEADS}*", *_NOT_USERS, sent[0])

@@ -1,4 +1,10 @@
-"""A team's entry point to git: the user's checkout, Tessera's private clone and the remote."""
+"""A team's entry point to git: the user's checkout, Tessera's private clone and the remote.
+
+The *target* is the branch from which tasks start, and into which their work is merged. `landing` is the
+section of `swarm.toml` about that. A task that a *lead* (the agent that the user talks to) delegates is a
+`Change`. It can have its own target, even the user's uncommitted files, and `toward` returns the repository
+for that.
+"""
 
 from __future__ import annotations
 
@@ -77,6 +83,7 @@ class Repository:
         self.is_uncommitted = False  # True if the target is the user's files, and not their branch
         self._base = ""  # of a target that Tessera has created
         self._branch = self.landing.into
+        # What the user can do if the target branch is gone
         self._without_target = f"restart with another branch as `into` under [landing] in {FILE}"
 
     def toward(self, change: Change | None) -> Repository:
@@ -103,7 +110,7 @@ class Repository:
     @property
     def target(self) -> str:
         """The name of the target: that of `branch`, with a remark if it stands for the uncommitted files."""
-        return self.branch + UNCOMMITTED * self.is_uncommitted
+        return self.branch + (UNCOMMITTED if self.is_uncommitted else "")
 
     @property
     def branch(self) -> str:

@@ -1,6 +1,10 @@
 """Find the directory in which Tessera keeps a checkout's private clone, worktrees and caches.
 
 A checkout that is moved keeps its state directory. A copy of a checkout gets a new one.
+
+The directory is below `state_home()`, and a file in the checkout's git directory has its name. An *area* is a
+directory that holds the checkout's worktrees: normally one in `worktrees_home()`, or else the state
+directory.
 """
 
 from __future__ import annotations
@@ -52,9 +56,11 @@ def worktrees_home() -> Path:
     home = parent / VISIBLE_HOME
     is_new = not os.path.lexists(home)
     with suppress(OSError):
-        found = (parent if is_new else home).lstat()
+        status = (parent if is_new else home).lstat()
         is_own = (
-            found.st_uid == os.geteuid() and stat.S_ISDIR(found.st_mode) and not found.st_mode & stat.S_IWOTH
+            status.st_uid == os.geteuid()
+            and stat.S_ISDIR(status.st_mode)
+            and not status.st_mode & stat.S_IWOTH
         )
         is_project = (parent / ".git").exists() and parent != Path.home().resolve()
         may_leave = parent != state and not (state / KEEPS_WORKTREES).exists()

@@ -150,10 +150,12 @@ def paths(git: Git) -> list[str]:
 def _nested(worktree: Worktree) -> Iterator[str]:
     """Yield the paths of submodules and nested repositories that contain files."""
     entries = worktree.git.fields("ls-files", "-t", "--stage", "--others", "--exclude-standard", "-z")
-    tagged = [(entry[0], entry[2:]) for entry in entries]
-    found = [rest.partition("\t")[2] for tag, rest in tagged if tag != "?" and rest.startswith(GITLINK)]
-    found += [rest.removesuffix("/") for tag, rest in tagged if tag == "?" and rest.endswith("/")]
-    return (path for path in found if untrusted_files.names(worktree.path, path))
+    tagged = [(entry[0], entry[2:]) for entry in entries]  # the tag "?" means untracked
+    nested_paths = [
+        rest.partition("\t")[2] for tag, rest in tagged if tag != "?" and rest.startswith(GITLINK)
+    ]
+    nested_paths += [rest.removesuffix("/") for tag, rest in tagged if tag == "?" and rest.endswith("/")]
+    return (path for path in nested_paths if untrusted_files.names(worktree.path, path))
 
 
 def _git_dir(worktree: Worktree, name: str) -> Path | None:

@@ -1,4 +1,4 @@
-"""Land a commit in the user's repository: on the target branch, or in the user's uncommitted files.
+"""Deliver a merged commit to the user's repository: to the target branch, or to their uncommitted files.
 
 `TargetBranch` fast-forwards the branch, together with the worktree that has it checked out. The files change
 first, then the index, and the branch last. An update has therefore finished exactly if the branch has moved,
@@ -61,9 +61,8 @@ class TargetBranch:
         except Blocked:
             worktree = self._find_worktree()
             if self._is_at(before) and not checkout_recovery.has_writer(self._worktrees_to_lock(worktree)):
-                self._require_no_obstacle(
-                    worktree, before, after, removed
-                )  # a git command may have been running
+                # Test again, because a git command may have been running the first time.
+                self._require_no_obstacle(worktree, before, after, removed)
 
     def fast_forward(self, before: str, after: str, removed: Collection[str] = ()) -> bool:
         """Move the branch from `before` to `after`, a commit of the private clone.
@@ -73,6 +72,7 @@ class TargetBranch:
         worktree, unless it is among `removed`.
         """
         changes = changes_between(self.clone.git, before, after)
+        # Retries reuse the staged files. `_settings` is only a part of the cache's key.
         staged = cache(lambda worktree, *_settings: worktree.stage(before, after, changes))
         try:
             with checkout_recovery.exclusive(self.checkout, self.runtime) as lock:
@@ -204,7 +204,7 @@ class TargetBranch:
         git_dirs = (self.checkout.common_dir, *self.checkout.linked_worktrees())
         checkout_files.require_no_operation(self.name, git_dirs, worktree)
         if worktree is None:
-            return checkout_files.Clearance(set(), {})
+            return checkout_files.Clearance(kept=set(), indexed={})
         return self._require_clean_files(worktree, before, after, removed)
 
     def _require_clean_files(
@@ -213,6 +213,7 @@ class TargetBranch:
         return checkout_files.require_no_edits(files, self.clone.git, before, after, removed)
 
     def _journal(self, files: CheckoutFiles, update: Update, untouched: Collection[str]) -> Update:
+        """Return `update` with what is needed to undo it: its worktree, and the files that it leaves alone."""
         git_dir = os.path.relpath(files.git_dir, self.checkout.common_dir)
         return msgspec.structs.replace(update, git_dir=git_dir, untouched=tuple(map(os.fsencode, untouched)))
 

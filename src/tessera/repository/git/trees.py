@@ -33,26 +33,26 @@ def files(git: Git, commit: str) -> Mapping[str, str]:
     """
     if git.query_cache is None or not OBJECT_ID.fullmatch(commit):
         return _listed(git, commit)
-    known = [each for each in _listings.copy() if each.git_dir == git.git_dir]
-    for each in known:
-        if each.commit == commit:
-            return each.files
-    found = _derived(git, known[0], commit) if known else _listed(git, commit)
-    _listings.appendleft(_Listing(git.git_dir, commit, found))
-    return found
+    known = [cached for cached in _listings.copy() if cached.git_dir == git.git_dir]
+    for cached in known:
+        if cached.commit == commit:
+            return cached.files
+    listing = _derived(git, known[0], commit) if known else _listed(git, commit)
+    _listings.appendleft(_Listing(git.git_dir, commit, listing))
+    return listing
 
 
 def differences(git: Git, before: str, after: str) -> dict[str, tuple[str, str]]:
     """Map the paths that differ between two commits to both entries. An entry is "" if there is no file."""
     fields = git.changed_entries(before, after)
-    found = {}
+    entries = {}
     for line, path in zip(fields[::2], fields[1::2], strict=True):
         old_mode, new_mode, old_id, new_id, _ = line.removeprefix(":").split()
         old = "" if old_mode in _NOT_FILES else f"{old_mode} blob {old_id}"
         new = "" if new_mode in _NOT_FILES else f"{new_mode} blob {new_id}"
         if old != new:
-            found[path] = old, new
-    return found
+            entries[path] = old, new
+    return entries
 
 
 def _listed(git: Git, commit: str) -> dict[str, str]:
@@ -61,13 +61,14 @@ def _listed(git: Git, commit: str) -> dict[str, str]:
 
 
 def _derived(git: Git, known: _Listing, commit: str) -> dict[str, str]:
+    """Build the listing of `commit` from a `known` one and their differences."""
     with suppress(GitError):  # the known commit may have been pruned
         changed = differences(git, known.commit, commit)
-        found = known.files | {path: new for path, (_, new) in changed.items()}
+        listing = known.files | {path: new for path, (_, new) in changed.items()}
         for path in changed:
-            if not found[path]:
-                del found[path]
-        return found
+            if not listing[path]:
+                del listing[path]
+        return listing
     return _listed(git, commit)
 
 

@@ -1,4 +1,9 @@
-"""Operations inside one worktree of the private clone: merging, staging and committing."""
+"""Operations inside one worktree of the private clone: merging, staging and committing.
+
+Each agent works in such a worktree, which belongs to Tessera's own clone of the user's repository. The
+constants named `tessera-…` are marker files in the worktree's git directory. *Generated* files are those that
+the setup command has created or changed, and are kept out of commits.
+"""
 
 from __future__ import annotations
 
@@ -215,6 +220,7 @@ class Worktree:
         return self._apply("cherry-pick", "--no-commit", commit)
 
     def _apply(self, *command: str) -> list[str]:
+        """Run a merge or a cherry-pick, and return the conflicting files. Changelogs are resolved if possible."""
         # Git refuses to overwrite a file that looks modified, but does overwrite a missing one.
         unnormalized = self._unnormalized(self._modified())
         for name in unnormalized:
@@ -252,7 +258,7 @@ class Worktree:
         """
         self._mark_generated()
         listing = self.git.fields("ls-files", "-v", "--cached", "--modified", "-z")
-        unusual = [(entry[0], entry[2:]) for entry in listing if entry[0] != "H"]
+        unusual = [(entry[0], entry[2:]) for entry in listing if entry[0] != "H"]  # "H": an ordinary entry
         self._reveal_hidden_files(unusual)
         untouched = self._untouched() if unusual else []
         pathspecs = [".", *(f":(exclude,literal){name}" for name in untouched)]
@@ -408,13 +414,13 @@ class Worktree:
         if not modified:
             return []
         wanted = set(modified)
-        found = []
+        identical = []
         for entry in self.git.fields("ls-files", "--stage", "-z"):
             info, _, name = entry.partition("\t")
             mode, blob, _ = info.split()
             if name in wanted and mode_and_id(self.path, name, like=blob) == (mode, blob):
-                found.append(name)
-        return found
+                identical.append(name)
+        return identical
 
 
 def fingerprint(root: Path, name: str) -> bytes:

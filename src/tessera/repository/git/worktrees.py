@@ -1,5 +1,9 @@
 """Create and remove the private clone's worktrees. A worktree's files are committed before it is removed.
 
+The *private clone* is Tessera's own copy of the user's repository. Each attempt at a task gets a branch and
+normally a new worktree there. A worktree is *complete* while its marker file exists, so one that a crash has
+left half created or half removed is recognized and deleted.
+
 Why: docs/decisions/coding-agents.md#git-may-be-killed-too
 """
 
@@ -31,7 +35,7 @@ from tessera.repository.git.state_directory import remove_tree
 from tessera.repository.git.worktree import CHECK_WORKTREE, COMPLETE, DISPOSABLE, TRY_WORKTREE, Worktree
 
 PLAN_WORKTREE: Final = "plan."  # followed by the process id of `tessera plan`; holds no work
-REVIEW_WORKTREE: Final = "review."  # followed by the process id of a lander; holds no work
+REVIEW_WORKTREE: Final = "review."  # followed by the process id of a merge worker; holds no work
 TASK_FILE: Final = "tessera-task"  # in a worktree's git directory
 _DETACHED_AT: Final = "tessera-detached-at"
 _TRASH: Final = "trash."  # starts the name of a directory with the files of a removed worktree
@@ -63,8 +67,8 @@ class Worktrees:
 
     def all(self) -> list[Worktree]:
         """Return all complete worktrees except the merge queue's check worktree, sorted by name."""
-        found = (self.find(name) for name in self._names() if name != CHECK_WORKTREE)
-        return [worktree for worktree in found if worktree]
+        worktrees = (self.find(name) for name in self._names() if name != CHECK_WORKTREE)
+        return [worktree for worktree in worktrees if worktree]
 
     def tried(self) -> list[Worktree]:
         """Return the worktrees of `tessera try`, including incomplete ones. No other method lists them."""

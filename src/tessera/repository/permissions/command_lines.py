@@ -272,6 +272,7 @@ def _parts(node: Node, source: bytes) -> Iterator[Command | Redirection]:
 
 
 def _list(node: Node, source: bytes) -> Iterator[Command | Redirection]:
+    """Yield the parts of a list or pipeline. Raise `Unsupported` if shells could split it differently."""
     end = node.start_byte
     follows_statement = False
     for child in node.children:
@@ -329,6 +330,7 @@ def _here_document(node: Node, source: bytes) -> Iterator[Command | Redirection]
 
 
 def _word(text: str) -> Word:
+    """Parse one shell word. Raise `Unsupported` if it has an expansion other than wildcards or `$?`."""
     if quoted := _QUOTED_TEXT.fullmatch(text):
         return Word(text, quoted["body"].rstrip("\n"))
     if re.match(r"#|=\w|!", text):  # zsh replaces `=name` with a path, and `>!` is one of its operators

@@ -171,8 +171,8 @@ class Rules:
         if not (writes and self._read_only) and paths.needs_no_approval(path, root, writes):
             return True
         name = paths.shown(path, root)
-        for given in self._patterns(kind, "read" if kind in READS_FILES else "edit"):
-            pattern = os.path.expanduser(_TITLE_VERB.sub("", given))
+        for rule_pattern in self._patterns(kind, "read" if kind in READS_FILES else "edit"):
+            pattern = os.path.expanduser(_TITLE_VERB.sub("", rule_pattern))
             if pattern == "*" or (os.path.isabs(pattern) == os.path.isabs(name) and _covers(pattern, name)):
                 return True
         return False
@@ -211,11 +211,11 @@ def _matches_url(url: str, pattern: str) -> bool:
 
     The host and the path are matched separately, so a wildcard in the host cannot match part of the path.
     """
-    given = _URL.fullmatch(url)
+    actual = _URL.fullmatch(url)
     wanted = _URL.fullmatch(pattern if "://" in pattern else f"https://{pattern}")
-    if given is None or wanted is None or not fnmatchcase(given[1], wanted[1]):
+    if actual is None or wanted is None or not fnmatchcase(actual[1], wanted[1]):
         return False
-    return fnmatchcase(given[2] or "/", wanted[2] or ("*" if pattern.endswith("*") else "/"))
+    return fnmatchcase(actual[2] or "/", wanted[2] or ("*" if pattern.endswith("*") else "/"))
 
 
 def _escaped(text: str) -> str:

@@ -1,4 +1,8 @@
-"""Turn what an agent program reports about a tool call into a permission request."""
+"""Turn what an agent program reports about a tool call into a permission request.
+
+Programs such as Claude Code and Codex report tool calls through the Agent Client Protocol, each with its own
+fields. `ToolCall.request` reduces them to the `Request` that `rules` judges, or that a person is asked about.
+"""
 
 from __future__ import annotations
 
@@ -79,10 +83,10 @@ class ToolCall(Struct):
         """
         return self.allowed is not None and self.allowed.key == request.key
 
-    def _merge_input(self, given: dict[str, Any]) -> None:
+    def _merge_input(self, new_input: dict[str, Any]) -> None:
         earlier = self.raw_input.get("command")
-        self.raw_input |= given
-        later = given.get("command")
+        self.raw_input |= new_input
+        later = new_input.get("command")
         if isinstance(later, str) and _words(later) == [earlier]:
             self.raw_input["command"] = earlier  # Codex's adapter has left it quoted
 

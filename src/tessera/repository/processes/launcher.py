@@ -252,15 +252,15 @@ def _wait(
 ) -> bool:
     """Wait for a process to exit. Return False on timeout, and raise `Stopped` if `should_stop` says so."""
     deadline_us = runtime.elapsed_us() + timeout * SECOND_US
-    size = -1
+    last_size = -1
     report_at_us = deadline_us
     while not process.wait(POLL_SECONDS):
         if should_stop():
             say(f"was interrupted. {_last_output(output)}")
             raise Stopped
         written = os.fstat(output.fileno()).st_size
-        if written != size:
-            size = written
+        if written != last_size:
+            last_size = written
             report_at_us = runtime.elapsed_us() + SILENCE_SECONDS * SECOND_US
         elif report_at_us <= runtime.elapsed_us() < deadline_us:
             say(f"is still running, and has been silent for {SILENCE_SECONDS:g} s. {_last_output(output)}")

@@ -1,4 +1,7 @@
-"""Install npm packages, and a recent enough Node.js, in the user's data directory."""
+"""Install npm packages, and a recent enough Node.js, in the user's data directory.
+
+Tessera needs them to run Claude Code and Codex, and for the sandbox-runtime backend.
+"""
 
 from __future__ import annotations
 
@@ -88,5 +91,5 @@ def _install_once(command: Sequence[str], name: str, env: Mapping[str, str], say
 
 def _major_version(node: str) -> int:
     result = subprocess.run([node, "--version"], capture_output=True, text=True, check=False)  # noqa: S603
-    found = re.match(r"v(\d+)", result.stdout)
-    return int(found[1]) if found else 0
+    match = re.match(r"v(\d+)", result.stdout)
+    return int(match[1]) if match else 0

@@ -70,10 +70,10 @@ def asking_opencode(
         rules[key] = previous if is_enabled else "deny"
     rules |= {f"{tool} *": "deny" for tool in _OPENCODE_DENIES}
     rules["shell *"] = "ask"
-    own = list(_own_rules(environ, project))
+    users_rules = list(_own_rules(environ, project))
     for tool in _OPENCODE_NAMES:
         if rules.get(f"{tool} *") == "ask":
-            rules[f"{tool} *"] = _asking_first(tool, own)
+            rules[f"{tool} *"] = _asking_first(tool, users_rules)
     # In opencode the last matching rule wins, so ours must come before the user's. Listing a rule under
     # `tools` moves it to the front. The key `NAME *` matches the tool without replacing the user's `NAME`.
     added = {"tools": dict.fromkeys(rules, True), "permission": rules}
@@ -95,10 +95,10 @@ def _asking_first(tool: str, own: list[_Rule]) -> Settings:
 
 def _own_rules(environ: Mapping[str, str], project: Path) -> Iterator[_Rule]:
     """Yield the user's permission rules for opencode in order, from the formats of both versions."""
-    *own, inline = _layers(OPENCODE, environ)
+    *user_layers, inline = _layers(OPENCODE, environ)
     directories = (project, project / ".opencode")
     in_project = [read_file(each / name) for each in directories for name in OPENCODE.settings_files[1:]]
-    for settings in (*own, *in_project, inline):
+    for settings in (*user_layers, *in_project, inline):
         yield from ((tool, "*", "deny") for tool, is_on in table(settings, "tools").items() if not is_on)
         for tool, rule in _by_pattern(settings.get("permission")).items():
             yield from ((tool, pattern, effect) for pattern, effect in _by_pattern(rule).items())

@@ -83,24 +83,24 @@ def watch_orphans(worktree: Path, scope: str) -> Callable[[], None]:
 
 def in_group(group: int) -> list[str]:
     """Return the running processes in a process group, as `PID:START` strings."""
-    found = []
+    identities = []
     for pid in psutil.pids():
         with suppress(OSError):
             if os.getpgid(pid) == group:
-                found.append(identity_of(pid))
-    return list(filter(is_alive, found))
+                identities.append(identity_of(pid))
+    return list(filter(is_alive, identities))
 
 
 def started_by(owners: Collection[int]) -> set[psutil.Process]:
     """Return what the Tessera processes with these ids run in worktrees, with all of its descendants."""
     identities = set(map(identity_of, owners))
-    found: set[psutil.Process] = set()
+    processes: set[psutil.Process] = set()
     for identity in _marked(lambda env: env.get(OWNER) in identities):
         with suppress(*PROCESS_ERRORS):
             process = psutil.Process(int(identity.partition(":")[0]))
-            if process not in found:
-                found.update([process, *process.children(recursive=True)])
-    return found
+            if process not in processes:
+                processes.update([process, *process.children(recursive=True)])
+    return processes
 
 
 def end_scope(worktree: Path, scope: str, runtime: Runtime, also: Collection[str] = ()) -> None:
@@ -116,13 +116,13 @@ def detached_from(leader: int) -> set[str]:
 
     Each is returned as a `PID:START` string (process id and start time).
     """
-    found = set()
+    identities = set()
     with suppress(*PROCESS_ERRORS):
         for process in psutil.Process(leader).children(recursive=True):
             with suppress(OSError):
                 if os.getsid(process.pid) != leader:
-                    found.add(identity_of(process.pid))
-    return set(filter(is_alive, found))
+                    identities.add(identity_of(process.pid))
+    return set(filter(is_alive, identities))
 
 
 def end_detached_from(leader: int, spared: Collection[str], runtime: Runtime) -> None:
@@ -174,8 +174,8 @@ def _marked(matches: Callable[[Mapping[str, str]], bool], worktree: Path | str =
         return _claimed.get(identity_of(pid), assumed)
 
     everyone = _linux_environments(worktree) if HAS_PROC else macos_environments(of_orphan).items()
-    found = (identity_of(pid) for pid, env in everyone if WORKTREE in env and matches(env))
-    return list(filter(is_alive, found))
+    identities = (identity_of(pid) for pid, env in everyone if WORKTREE in env and matches(env))
+    return list(filter(is_alive, identities))
 
 
 def _linux_environments(worktree: Path | str) -> Iterator[tuple[int, Mapping[str, str]]]:
@@ -234,16 +234,16 @@ def macos_environments(of_orphan: Callable[[int, Path], Mapping[str, str]]) -> d
     parent's. If it has neither a parent nor a terminal, `of_orphan` supplies one, given the process's id and
     working directory. The user's shells and editors are therefore never passed to `of_orphan`.
     """
-    found: dict[int, Mapping[str, str]] = {os.getpid(): {}}
+    by_pid: dict[int, Mapping[str, str]] = {os.getpid(): {}}
 
     def environment(pid: int) -> Mapping[str, str]:
-        if pid not in found:
-            found[pid] = {}
+        if pid not in by_pid:
+            by_pid[pid] = {}
             with suppress(*PROCESS_ERRORS):  # the process has exited
                 process = psutil.Process(pid)
                 if process.uids().real == os.getuid():
-                    found[pid] = _visible_environment(process) or inferred(process)
-        return found[pid]
+                    by_pid[pid] = _visible_environment(process) or inferred(process)
+        return by_pid[pid]
 
     def inferred(process: psutil.Process) -> Mapping[str, str]:
         parent = process.ppid()

@@ -131,12 +131,12 @@ def preview(checkout: Checkout, workspace: config.Workspace) -> tuple[str, ...]:
 def remember(checkout: Checkout, workspace: config.Workspace, state: Path) -> None:
     """Detect a checkout's download hosts and store them in its state directory, unless that was done."""
     if not (state / FILE).exists():
-        _add(state, preview(checkout, workspace), ())
+        _add(state, allowed=preview(checkout, workspace), refused=())
 
 
 def decide(state: Path, entries: Iterable[str], *, is_allowed: bool) -> None:
     """Store the user's answer about `entries`."""
-    _add(state, entries if is_allowed else (), () if is_allowed else entries)
+    _add(state, allowed=entries if is_allowed else (), refused=() if is_allowed else entries)
 
 
 def _add(state: Path, allowed: Iterable[str], refused: Iterable[str]) -> None:
@@ -173,9 +173,11 @@ def _downloads_in(root: Path, path: str) -> Iterator[str]:
         yield package_settings.harmless_part(name, text)
     for patterns, part in _DOWNLOADS.items():
         if _matches(name, patterns):
-            for found in re.findall(part, text):
+            for download in re.findall(part, text):
                 # npm fetches an archive for `github:owner/name`, and Yarn quotes an archive's URL.
-                yield f"https://{_GITHUB_ARCHIVES}" if "ssh://git@github.com" in found else unquote(found)
+                yield (
+                    f"https://{_GITHUB_ARCHIVES}" if "ssh://git@github.com" in download else unquote(download)
+                )
     with suppress(ValueError, RecursionError):
         if name == "pyproject.toml":
             yield from _values(tomllib.loads(text), _PYPROJECT_TABLES)

@@ -1,4 +1,7 @@
-"""The base class of the sandbox backends, such as bubblewrap and Landlock."""
+"""The base class of the sandbox backends, such as bubblewrap and Landlock.
+
+A backend turns a `Policy`, the files and hosts that a command may use, into a command line that enforces it.
+"""
 
 from __future__ import annotations
 

@@ -113,23 +113,23 @@ def ask(context: Context, needed: HostsNeeded, state: Path, say: Callable[[str],
 
 def apply_answers(context: Context, state: Path) -> None:
     """Store the user's answers to a task's questions about hosts, and resume the tasks that ask the same."""
-    for asked in context.handover.questions:
-        entries = _hosts_of(asked)
-        if not entries or asked.answer not in (ALLOW, REFUSE):
+    for question in context.handover.questions:
+        entries = _hosts_of(question)
+        if not entries or question.answer not in (ALLOW, REFUSE):
             continue
         known = allowed_hosts.read(state)
-        if entries <= {*known.allowed, *(known.refused if asked.answer == REFUSE else ())}:
+        if entries <= {*known.allowed, *(known.refused if question.answer == REFUSE else ())}:
             continue
-        allowed_hosts.decide(state, entries, is_allowed=asked.answer == ALLOW)
+        allowed_hosts.decide(state, entries, is_allowed=question.answer == ALLOW)
         with suppress(TesseraError):  # this API key may not answer, so the user has to
             for other in list(blockers.all_open_questions(context.store, None)):
                 if _hosts_of(other) and _hosts_of(other) <= entries:
-                    context.store.answer(other.question_id, asked.answer, worker=asked.answered_by)
+                    context.store.answer(other.question_id, question.answer, worker=question.answered_by)
 
 
-def _hosts_of(asked: Question) -> set[str]:
-    is_ours = asked.purpose == "permission" and asked.subject.get("action") == _ACTION
-    return set(asked.subject.get("what", "").split()) if is_ours else set()
+def _hosts_of(question: Question) -> set[str]:
+    is_ours = question.purpose == "permission" and question.subject.get("action") == _ACTION
+    return set(question.subject.get("what", "").split()) if is_ours else set()
 
 
 def _is_local(entry: str) -> bool:

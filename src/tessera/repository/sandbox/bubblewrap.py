@@ -1,4 +1,8 @@
-"""The bubblewrap sandbox backend, which gives a command its own view of files and processes."""
+"""The bubblewrap sandbox backend, which gives a command its own view of files and processes.
+
+A `Policy` lists the paths and hosts that the command may use. The paths become `bwrap` mounts, and `network`
+restricts the hosts.
+"""
 
 from __future__ import annotations
 
@@ -138,12 +142,16 @@ class Bubblewrap(Backend):
         return [*_ISOLATION, *self._mounts(policy)]
 
     def _mounts(self, policy: Policy) -> Iterator[str]:
-        covers = [path for path in policy.with_mode(Mode.HIDDEN) if path.is_dir()]
+        hidden_directories = [path for path in policy.with_mode(Mode.HIDDEN) if path.is_dir()]
         for path, mode in policy.paths.items():
             if mode is not Mode.HIDDEN:
                 yield from ("--bind-try" if mode is Mode.WRITE else "--ro-bind-try", str(path), str(path))
             else:
-                yield from ("--tmpfs", str(path)) if path in covers else ("--ro-bind", os.devnull, str(path))
+                yield from (
+                    ("--tmpfs", str(path))
+                    if path in hidden_directories
+                    else ("--ro-bind", os.devnull, str(path))
+                )
         for source, place, mode in policy.mounts:
             yield from ("--bind-try" if mode is Mode.WRITE else "--ro-bind-try", str(source), str(place))
         for link, target in policy.links.items():
@@ -154,5 +162,5 @@ class Bubblewrap(Backend):
             holder = str(self._short_paths.holder(policy))
             yield from ("--ro-bind", holder, holder)
         # Otherwise a write to a hidden path would seem to succeed.
-        for path in (*covers, *(() if Path("/") in policy.paths else ("/",))):
+        for path in (*hidden_directories, *(() if Path("/") in policy.paths else ("/",))):
             yield from ("--remount-ro", str(path))

@@ -45,7 +45,7 @@ def run(command: Command, directory: Path) -> int:
 def _copy(master: int, process: ChildProcess) -> None:
     """Relay the user's keystrokes to `process` and print its output, until it exits."""
     os.set_blocking(master, False)
-    sources = [master, 0]
+    sources = [master, 0]  # descriptors 0 and 1 are the user's terminal
     keys = b""
     while True:
         if has_exited := process.has_exited():

@@ -1,4 +1,8 @@
-"""Start a worktree's processes in a sandbox."""
+"""Start a worktree's processes in a sandbox.
+
+For each command, `SandboxLauncher` builds a `Policy`, the files and hosts that it may use. A backend such as
+bubblewrap then wraps the command line to enforce it.
+"""
 
 from __future__ import annotations
 
@@ -62,7 +66,9 @@ class SandboxLauncher(Launcher):
         complete = {**defaults, **complete}
         complete[home.PATH_COPY] = complete.get("PATH", "")
         confined = backend.confine(allowed, [program, *arguments], complete)
-        return Command(confined.argv, self.without_tokens(confined.env))  # a wrapper gets the worker's
+        return Command(
+            confined.argv, self.without_tokens(confined.env)
+        )  # a wrapper gets the worker's variables
 
     def start(self, argv: Sequence[str], **options: Any) -> ChildProcess:
         """Start a sandboxed process.
@@ -77,7 +83,7 @@ class SandboxLauncher(Launcher):
     def create_home(self) -> Path:
         """Create and return the sandbox's home directory, so that it can be filled before a command runs."""
         if not self.home.exists():
-            self._policy(self.environment(), [])
+            self._policy(self.environment(), program=[])  # creates the home directory
         return self.home
 
     def provide_siblings(self) -> None:
@@ -86,14 +92,16 @@ class SandboxLauncher(Launcher):
         if not self.sandbox.backend.has_mounts:
             siblings.link(self.worktree, settings)
         elif any(entry.startswith("..") for entry in settings.read):
-            siblings.copy_packages(self.worktree, settings, self._policy(self.environment(), []).secrets)
+            siblings.copy_packages(
+                self.worktree, settings, self._policy(self.environment(), program=[]).secrets
+            )
 
     def _inherit(self, env: Mapping[str, str]) -> dict[str, str]:
         requested = (*self.sandbox.settings.env, *self._access.env)
         return toolchains.passed_variables(env, requested) | {
             "HOME": str(self.home),
-            "MISE_TRUSTED_CONFIG_PATHS": "/",
-        }  # the sandbox confines what mise runs
+            "MISE_TRUSTED_CONFIG_PATHS": "/",  # the sandbox confines what mise runs
+        }
 
     def _servers(self, identities: Iterable[str]) -> tuple[str, ...]:
         """Return the background processes that a command left running, without the sandbox's helpers.
@@ -160,7 +168,7 @@ class SandboxLauncher(Launcher):
         private = [real_home, checkout.root, *(real_home / name for name in toolchains.CREDENTIALS)]
         parts = (part for known in PROGRAMS.values() for part in known.directories if part.logins)
         private += [part.path(os.environ).absolute() for part in parts]  # they also hold conversations
-        rules = (
+        rules = (  # of two rules for the same path, the later one wins
             (Mode.READ, [*tools, *program]),
             (Mode.HIDDEN, [*private, *toolchains.system_secrets()]),
             (Mode.READ, [*read, *access.read, *git_read]),

@@ -59,7 +59,7 @@ CLIENT_CERTIFICATE_VARIABLES: Final = (
 
 def in_home(env: Mapping[str, str], home: Path) -> dict[str, Path]:
     """Return the user's settings files that exist, by their default path in the home directory."""
-    found = {}
+    files = {}
     for name, variable in IN_HOME.items():
         path = home / name
         if name.startswith(".config/") and env.get("XDG_CONFIG_HOME"):
@@ -68,8 +68,8 @@ def in_home(env: Mapping[str, str], home: Path) -> dict[str, Path]:
             path = Path(env["CARGO_HOME"], name.removeprefix(".cargo/"))
         path = Path(env.get(variable) or env.get(variable.lower()) or path)
         if text_of(path):
-            found[name] = path
-    return found
+            files[name] = path
+    return files
 
 
 def harmless_part(name: str, text: str) -> str:
@@ -108,6 +108,7 @@ def text_of(file: Path) -> str:
 
 
 def _harmless_lines(text: str) -> Iterator[str]:
+    """Yield the section headers and the harmless settings of an INI-like file, without credentials."""
     is_kept = False
     for line in text.splitlines():
         content = line.strip()
@@ -125,6 +126,7 @@ def _harmless_lines(text: str) -> Iterator[str]:
 
 
 def _pruned(settings: dict[Any, Any]) -> dict[str, Any]:
+    """Return parsed settings with only the harmless keys, and without credentials in their values."""
     kept = {}
     for key, value in settings.items():
         if isinstance(value, dict) or _HARMLESS_KEY.fullmatch(str(key)):

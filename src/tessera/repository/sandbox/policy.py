@@ -66,7 +66,7 @@ class Policy:
 
     def with_mode(self, mode: Mode) -> list[Path]:
         """Return the paths whose rule is `mode`."""
-        return [path for path, given in self.paths.items() if given is mode]
+        return [path for path, path_mode in self.paths.items() if path_mode is mode]
 
     def mode_of(self, path: Path) -> Mode:
         """Return whether `path` is hidden, readable or writable. `path` must contain no symbolic links."""
@@ -117,10 +117,10 @@ def resolve(rules: Iterable[tuple[Path, Mode]]) -> tuple[dict[Path, Mode], dict[
     writable = {real for real, _, mode in traced if mode is Mode.WRITE}
     wanted: dict[Path, Mode] = {}
     links: dict[Path, str] = {}
-    for real, passed, mode in traced:
-        if mode is Mode.HIDDEN or all(writable.isdisjoint(link.parents) for link in passed):
+    for real, followed_links, mode in traced:
+        if mode is Mode.HIDDEN or all(writable.isdisjoint(link.parents) for link in followed_links):
             wanted[real] = mode
-            links |= {} if mode is Mode.HIDDEN else passed
+            links |= {} if mode is Mode.HIDDEN else followed_links
     paths: dict[Path, Mode] = {}
     for path in sorted(wanted, key=lambda path: path.parts):
         if wanted[path] is not _mode_of(path, paths):
@@ -145,6 +145,6 @@ def trace(path: Path) -> tuple[Path, dict[Path, str]]:
         except OSError:
             real = step
         else:
-            rest[:0] = Path(target).parts
+            rest[:0] = Path(target).parts  # the link's target is resolved next
             followed += 1
     return Path(real), links

@@ -157,9 +157,9 @@ class Proxy:
 
     def _authenticate(self, request: h11.Request) -> hosts.AllowList:
         scheme, _, encoded = dict(request.headers).get(b"proxy-authorization", b"").partition(b" ")
-        given = b"%s %s" % (scheme.title(), encoded)
+        credentials = b"%s %s" % (scheme.title(), encoded)
         for allowed, password in self._passwords.items():
-            if hmac.compare_digest(given, basic_credentials(USER, password)):
+            if hmac.compare_digest(credentials, basic_credentials(USER, password)):
                 return allowed
         raise _Rejected(
             HTTPStatus.PROXY_AUTHENTICATION_REQUIRED,
@@ -401,10 +401,10 @@ async def connect(target: Endpoint, allowed: AllowList, names: Names) -> Streams
         OSError: The name does not resolve, or no address accepts the connection.
     """
     async with asyncio.timeout(CONNECT_SECONDS):
-        found: Sequence[str] = target.loopback_addresses or [target.host]
-        if ip_address(found[0]) is None:
-            found = await names.addresses(target.host)
-        addresses = [address for each in found if (address := ip_address(each)) is not None]
+        resolved: Sequence[str] = target.loopback_addresses or [target.host]
+        if ip_address(resolved[0]) is None:
+            resolved = await names.addresses(target.host)
+        addresses = [address for each in resolved if (address := ip_address(each)) is not None]
         candidates = usable(addresses, target, allowed)
         if not candidates:
             raise Blocked(target, addresses[0]) if addresses else OSError("the name has no address")
@@ -440,8 +440,8 @@ def _is_public(address: Address) -> bool:
     """Return True if an address is on the public internet and does not belong to this machine."""
     if address in _NAT64:
         address = ipaddress.IPv4Address(address.packed[-4:])
-    own = (entry.address for entries in psutil.net_if_addrs().values() for entry in entries)
-    return address.is_global and str(address) not in own
+    local_addresses = (entry.address for entries in psutil.net_if_addrs().values() for entry in entries)
+    return address.is_global and str(address) not in local_addresses
 
 
 def _alternate_families(addresses: Sequence[Address]) -> list[Address]:

@@ -1,4 +1,7 @@
-"""Choose a sandbox backend that works on this machine, and explain to the user what it enforces."""
+"""Choose a sandbox backend that works on this machine, and explain to the user what it enforces.
+
+A *backend* is the mechanism that confines commands, such as bubblewrap or Landlock.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,9 @@
 """Make paths such as `../library` lead from a worktree to what they name beside the user's checkout.
 
 Only the paths in `read` and `write` under `[sandbox]` are provided.
+
+Such a path is called a *sibling*. It is mounted at the same place relative to the worktree, or linked there
+if the sandbox has no mounts.
 """
 
 from __future__ import annotations

@@ -104,13 +104,13 @@ def find(env: Mapping[str, str], home: Path, *state: Path) -> list[Path]:
 
 @cache
 def _find(named: tuple[Path, ...], home: Path) -> list[Path]:
-    found = [*map(Path, (*SYSTEM, sys.prefix, sys.base_prefix)), Path(tessera.__file__).parent]
-    found += [home / name for name in IN_HOME]
+    paths = [*map(Path, (*SYSTEM, sys.prefix, sys.base_prefix)), Path(tessera.__file__).parent]
+    paths += [home / name for name in IN_HOME]
     for path in named:
-        found += [path, _installation(path, home)]
+        paths += [path, _installation(path, home)]
         if str(path) not in _SYSTEM_PROGRAMS:
-            found += [needed for link in _links_in(path) for needed in of_program(link, home)]
-    return [path for path in dict.fromkeys(found) if os.path.exists(path)]
+            paths += [needed for link in _links_in(path) for needed in of_program(link, home)]
+    return [path for path in dict.fromkeys(paths) if os.path.exists(path)]
 
 
 def of_program(program: Path, home: Path) -> list[Path]:
@@ -151,15 +151,15 @@ def system_secrets(directory: str = "/etc") -> list[Path]:
 
     For root, an example is /etc/shadow.
     """
-    found = []
+    secrets = []
     with suppress(OSError), os.scandir(directory) as entries:
         for entry in entries:
             mode = entry.stat(follow_symlinks=False).st_mode
             if not mode & stat.S_IROTH and os.access(entry, os.R_OK):
-                found.append(Path(entry))
+                secrets.append(Path(entry))
             elif stat.S_ISDIR(mode):
-                found += system_secrets(entry.path)
-    return found
+                secrets += system_secrets(entry.path)
+    return secrets
 
 
 def passed_variables(env: Mapping[str, str], requested: Sequence[str]) -> dict[str, str]:

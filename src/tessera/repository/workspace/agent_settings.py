@@ -86,9 +86,9 @@ def copy(repository: Repository, worktree: Worktree, sandbox: config.Sandbox | N
     }
     if _LOCAL_SETTINGS not in tracked and (settings := _local_settings(checkout, list(own_servers))):
         if sandbox and "env" in settings and _LOCAL_SETTINGS not in worktree.copied_files():
-            own = {name: str(value) for name, value in table(settings, "env").items()}
-            passed = toolchains.passed_variables(own, (*_CLAUDE_VARIABLES, *sandbox.env))
-            settings["env"] = {name: value for name, value in own.items() if name in passed}
+            variables = {name: str(value) for name, value in table(settings, "env").items()}
+            passed = toolchains.passed_variables(variables, (*_CLAUDE_VARIABLES, *sandbox.env))
+            settings["env"] = {name: value for name, value in variables.items() if name in passed}
         copies[_LOCAL_SETTINGS] = _json(settings)
     copies = {
         name: content for name, content in copies.items() if untrusted_files.make_parents(worktree.path, name)
@@ -123,9 +123,9 @@ def _personal_instructions(checkout: Checkout, worktree: Worktree) -> list[str]:
         f"{directory}/{name}" for directory in directories for name in (*_INSTRUCTIONS, *_OTHER_INSTRUCTIONS)
     )
     names = (name for name in (*_OTHER_INSTRUCTIONS, *nested) if name not in _INSTRUCTIONS)
-    found = [f":(literal){name}" for name in names if os.path.exists(f"{checkout.root}/{name}")]
+    pathspecs = [f":(literal){name}" for name in names if os.path.exists(f"{checkout.root}/{name}")]
     listing = ("ls-files", "--others", "--ignored", "--exclude-standard", *_PERSONAL_PATTERNS, "-z", "--")
-    files = checkout.git.fields(*listing, *found) if found else []
+    files = checkout.git.fields(*listing, *pathspecs) if pathspecs else []
     return [name for name in files if os.path.isfile(checkout.root / name)]
 
 

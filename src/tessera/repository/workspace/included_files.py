@@ -157,8 +157,8 @@ def _select(checkout: Checkout, patterns: list[str], private: tuple[str, ...]) -
 def ignored_among(git: Git, names: Iterable[str | Path]) -> list[str]:
     """Return the `names` that git ignores. Directory names must end with a slash."""
     paths = joined(f"./{name}" for name in names)  # a leading colon would be syntax
-    found = git.fields("check-ignore", "-z", "--stdin", stdin=paths, exit_codes=(0, 1))
-    return [name.removeprefix("./") for name in found]
+    ignored = git.fields("check-ignore", "-z", "--stdin", stdin=paths, exit_codes=(0, 1))
+    return [name.removeprefix("./") for name in ignored]
 
 
 def _files(root: Path, name: str, private: tuple[str, ...]) -> Iterator[str]:

@@ -8,6 +8,9 @@ An `Installation` is the dependency directories, such as `node_modules`, in a wo
 home directory. Its `Inventory` lists every file, to detect changes and to rewrite the paths in them when they
 move. No process may run in the files meanwhile, and the inventory follows no symbolic link.
 
+Each installation has a *key*, the digest of the inputs of `install`, and an *owner*: either the agents, or
+the check that tests branches before they are merged.
+
 Why: docs/decisions/coding-agents.md#installations-are-reused-not-worktrees
 """
 
@@ -126,28 +129,28 @@ class Pool:
         """Move an unchanged installation to `worktree` and return it, or return None if there is none."""
         for slot in self._slots(f"{owner}.{key}."):
             with suppress(FileNotFoundError), locked(slot / _LOCK):
-                found = Installation.read(slot)
-                if found is None or not found.fits(worktree):
+                installation = Installation.read(slot)
+                if installation is None or not installation.fits(worktree):
                     continue
                 (slot / RECORD).unlink()
-                is_recent = worktree.clone.runtime.now_us() - found.installed_at < AGE_US_MAX
-                is_usable = is_recent and _restores(found, slot)
+                is_recent = worktree.clone.runtime.now_us() - installation.installed_at < AGE_US_MAX
+                is_usable = is_recent and _restores(installation, slot)
                 if is_usable:
-                    found.move_in(slot, worktree)
-                    found.save(worktree.git_dir)
+                    installation.move_in(slot, worktree)
+                    installation.save(worktree.git_dir)
                 threading.Thread(target=remove_tree, args=[slot]).start()
                 if is_usable:
-                    return found
+                    return installation
         return None
 
     def take_back(self, worktree: Worktree) -> None:
         """Move a worktree's installation to the pool, if it has one. No process may be running there."""
-        found = Installation.read(worktree.git_dir)
-        if found is None:
+        installation = Installation.read(worktree.git_dir)
+        if installation is None:
             return
         (worktree.git_dir / RECORD).unlink()
-        with suppress(OSError), self._new_slot(found) as slot:
-            found.move_out(slot)
+        with suppress(OSError), self._new_slot(installation) as slot:
+            installation.move_out(slot)
             threading.Thread(target=self._tidy, args=[slot]).start()
 
     def copy_for_agents(self, key: str = "") -> None:
@@ -156,13 +159,13 @@ class Pool:
         if source is None or self.has(source.name.split(".")[1], "agents"):
             return
         with suppress(OSError, subprocess.CalledProcessError), locked(source / _LOCK):
-            found = Installation.read(source)
-            if found and found.inventory.is_movable and _restores(found, source):
-                with self._new_slot(replace(found, owner="agents")) as slot:
-                    places = filter(Path.exists, (source / name for name in found.places))
+            installation = Installation.read(source)
+            if installation and installation.inventory.is_movable and _restores(installation, source):
+                with self._new_slot(replace(installation, owner="agents")) as slot:
+                    places = filter(Path.exists, (source / name for name in installation.places))
                     # It is several times as fast as `shutil`, and shares blocks where the disk can.
                     subprocess.run(["cp", "-a", *places, slot], check=True, capture_output=True)  # noqa: S603, S607
-                    found.inventory.restore(found.roots(slot), is_copy=True)
+                    installation.inventory.restore(installation.roots(slot), is_copy=True)
         self.trim()
 
     def trim(self, now_us: int | None = None) -> None:
@@ -206,9 +209,9 @@ class Pool:
     def _tidy(self, slot: Path) -> None:
         """Remove what the last user has added, so that it does not stay on the disk."""
         with suppress(OSError), locked(slot / _LOCK):
-            found = Installation.read(slot)
-            if found and _restores(found, slot):
-                found.save(slot)
+            installation = Installation.read(slot)
+            if installation and _restores(installation, slot):
+                installation.save(slot)
             else:
                 remove_tree(slot)
         self.trim()
@@ -227,6 +230,7 @@ def _delete(slot: Path) -> None:
 
 
 def _restores(installation: Installation, slot: Path) -> bool:
+    """Return True if the installation in `slot` is unchanged, after deleting what was added to it."""
     with suppress(OSError):  # a directory was deleted or made unreadable
         return installation.inventory.restore(installation.roots(slot))
     return False
@@ -272,11 +276,11 @@ class Installation(msgspec.Struct):
         kept = sorted(name for name in new if _is_dependencies(worktree, name))
         expected = [glob.escape(name.partition("/")[2]) for name in new.difference(kept)]
         omitted: set[bytes] = set()
-        for found in _local_packages(worktree, kept):  # the project is never reused
-            pattern = found.with_name(found.name.partition("-")[0]).relative_to(worktree.path)
+        for dist_info in _local_packages(worktree, kept):  # the project is never reused
+            pattern = dist_info.with_name(dist_info.name.partition("-")[0]).relative_to(worktree.path)
             expected.append(f"{glob.escape(str(pattern))}-*.dist-info")
-            files = PathDistribution(found).files or ()
-            omitted.update(os.fsencode(os.path.normpath(found.parent / file)) for file in files)
+            files = PathDistribution(dist_info).files or ()
+            omitted.update(os.fsencode(os.path.normpath(dist_info.parent / file)) for file in files)
         places = _places_of(worktree)
         roots = _roots(kept, places)
         inventory = Inventory.take(roots, list(map(os.fsencode, places.values())), omitted)
@@ -340,8 +344,8 @@ class Installation(msgspec.Struct):
 
 def key_in(worktree: Worktree) -> str | None:
     """Return the key of a worktree's reusable installation, or None if it has none."""
-    found = Installation.read(worktree.git_dir)
-    return found.key if found else None
+    installation = Installation.read(worktree.git_dir)
+    return installation.key if installation else None
 
 
 def _places_of(worktree: Worktree) -> dict[str, str]:
@@ -355,14 +359,14 @@ def _untracked(worktree: Worktree, known: set[str] | None = None) -> set[str]:
     In the home directory, only `known` directories are entered. Default: all.
     """
     listed = worktree.git.fields("ls-files", "--others", "--directory", "-z")
-    found = {f"{_FILES}/{name.removesuffix('/')}" for name in listed}
+    paths = {f"{_FILES}/{name.removesuffix('/')}" for name in listed}
     pending = [_HOME]
     while pending:
         parent = pending.pop()
         children = [f"{parent}/{name}" for name in untrusted_files.names(worktree.private, parent)]
-        found.update(children)
+        paths.update(children)
         pending += children if known is None else known.intersection(children)
-    return found
+    return paths
 
 
 def _roots(kept: list[str], places: dict[str, str]) -> Roots:
@@ -436,6 +440,7 @@ class Inventory(Struct):
                     inventory.is_movable &= content.find(b"\0") < 0
             if stat.S_ISLNK(status.st_mode) and _leaves(path, places):
                 inventory.is_movable = False
+        # Keep in `emptied` only the directories that had nothing but omitted files.
         for name in [name for name in inventory.entries if name not in emptied] if emptied else ():
             emptied.difference_update(_parents(name))
         for name in emptied:  # Python would import an empty directory as a package
@@ -444,9 +449,9 @@ class Inventory(Struct):
 
     def is_untouched(self, roots: Roots) -> bool:
         """Return True if no listed file was written to, even with the same content. This trusts the times."""
-        found = {name: status for name, _, status in _walk(roots, self.entries.__contains__)}
+        statuses = {name: status for name, _, status in _walk(roots, self.entries.__contains__)}
         return all(
-            (status := found.get(name))
+            (status := statuses.get(name))
             and (
                 stat.S_ISDIR(entry.mode)
                 or (status.st_ino, status.st_mtime_ns) == (entry.inode, entry.modified_ns)
@@ -461,13 +466,13 @@ class Inventory(Struct):
         """
         # A clock advances in steps, so the newest files could have changed again without a new time.
         newest_ns = max((entry.changed_ns for entry in self.entries.values()), default=0)
-        found = 0
+        found_count = 0
         for name, path, status in _walk(roots, self.entries.__contains__):
             entry = self.entries.get(name)
             if entry is None:
                 remove_tree(Path(os.fsdecode(path)))
                 continue
-            found += 1
+            found_count += 1
             if status.st_ino == entry.inode and status.st_ctime_ns == entry.changed_ns < newest_ns:
                 continue
             if not is_copy:  # a new hard link changes the ctime too, so the content decides
@@ -477,7 +482,7 @@ class Inventory(Struct):
                     if _digest(content) != entry.digest:
                         return False
             self.entries[name] = replace(Entry.of(status, entry.digest), mode=entry.mode)
-        return found == len(self.entries)
+        return found_count == len(self.entries)
 
     def replace_paths(self, directory: bytes, places: Mapping[bytes, bytes]) -> None:
         """Replace each old path in `places` with the new one, in the files below `directory`."""

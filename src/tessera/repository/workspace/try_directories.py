@@ -140,7 +140,7 @@ def _set_up(workspaces: Workspaces, worktree: Worktree, commit: str, say: Callab
     repository = workspaces.repository
     settings = workspaces.settings
     unlinked = replace(settings, caches=dict.fromkeys(settings.caches, ""))
-    own = Workspaces(repository, unlinked, say, workspaces.sandbox)
+    without_cache_links = Workspaces(repository, unlinked, say, workspaces.sandbox)
     failure = ""
     if problem := submodules.check_out(worktree, commit, commit):
         say(f"warning: {problem}")
@@ -149,10 +149,10 @@ def _set_up(workspaces: Workspaces, worktree: Worktree, commit: str, say: Callab
         where = "in the" if workspaces.sandbox else "without a"
         say(f"Running the setup {where} sandbox: {settings.commands}")
     try:
-        own.prepare(worktree, env=_OWN_PACKAGES)
+        without_cache_links.prepare(worktree, env=_OWN_PACKAGES)
     except SetupFailed as error:
         failure = str(error)
-    if own.stop(worktree):
+    if without_cache_links.stop(worktree):
         say("The servers that the setup started have been stopped.")
     remove_tree(worktree.private / "mirror")
     _copy_shared_files(worktree.path, environment.cache_directories(repository.clone.state, settings.caches))
@@ -208,6 +208,7 @@ def _unused_name(repository: Repository, name: str) -> str:
 
 
 def _series(name: str) -> str:
+    """Return a directory's name without the `+NUMBER` that distinguishes those of the same task."""
     return name.partition("+")[0]
 
 
@@ -235,14 +236,14 @@ def _create_repository(worktree: Worktree, commit: str) -> None:
         *("--", str(clone.git_dir), str(git_dir)),
     )
     # The user's hooks and file monitor may be paths in the working tree, where they are the agent's files.
-    own = [
+    overrides = [
         ("core.bare", "false"),
         ("core.logAllRefUpdates", "true"),
         ("core.hooksPath", os.devnull),
         ("core.fsmonitor", ""),
     ]
     includes = [("include.path", str(file)) for file in clone.config_files]
-    replace_file(git_dir / "config", settings.formatted([*includes, *clone.format_settings, *own]))
+    replace_file(git_dir / "config", settings.formatted([*includes, *clone.format_settings, *overrides]))
     excluded = content_of(clone.git_dir / "info/exclude") + content_of(worktree.agent.ignore_file)
     replace_file(git_dir / "info/exclude", excluded)
     replace_file(git_dir / "info/attributes", content_of(clone.git_dir / "info/attributes"))

@@ -207,8 +207,8 @@ class Workspaces:
 
     def _learn_secrets(self, worktree: Worktree) -> None:
         """Register the values in the worktree's copied `.env` files for redaction from the transcript."""
-        found = known_secrets.in_env_files(self.repository.root, worktree.copied_files())
-        transcript.current().redactor.add(found)
+        secrets = known_secrets.in_env_files(self.repository.root, worktree.copied_files())
+        transcript.current().redactor.add(secrets)
 
     def _is_current(self, preparation: _Preparation) -> bool:
         """Return True if a worktree's earlier setup is still valid and need not be repeated.
@@ -260,7 +260,7 @@ class Workspaces:
             if lent is None:
                 reuse.install(worktree, key, run)
                 return
-            with suppress(SetupFailed):  # only a cold start shows whose fault it is
+            with suppress(SetupFailed):  # the reused installation may be the cause, so install again
                 run("setup")
                 if lent.is_complete():
                     return

@@ -2,6 +2,10 @@
 
 The project's own Python loads a copy of this file as it starts. So it must work on Python 3.7, import little,
 and leave other programs alone.
+
+`checks/checker.py` puts that copy on `PYTHONPATH`, and reads the results. `Finder` waits until a test runner
+is imported, and then patches it. A test is *excused* if it already fails on the target branch. The runner is
+told that such a failure was a skip or was expected, so that it continues.
 """
 
 from __future__ import annotations
@@ -191,6 +195,7 @@ def watched(result: Any, results: Results) -> Any:
                 title = title[len(module) + 1 :].replace(".", "::", 1)
             else:
                 path = results.directory
+            # `addSubTest` is also called for a subtest that passes, with None as its error.
             if details != [None] and results.add(path, title, status):
                 return methods[replacement](test, *details)
             return methods[event](*args)
@@ -251,14 +256,14 @@ def install() -> None:
     """Wait for a test runner, and load the `sitecustomize` that this file has taken the place of."""
     sys.path[:] = [path for path in sys.path if path != HERE]
     sys.meta_path.insert(0, Finder())
-    own = sys.modules.pop(__name__)
+    this_module = sys.modules.pop(__name__)
     try:
         __import__(__name__)
     except ImportError as error:
         if error.name != __name__:
             raise
     finally:
-        sys.modules.setdefault(__name__, own)
+        sys.modules.setdefault(__name__, this_module)
 
 
 if __name__ == "sitecustomize":

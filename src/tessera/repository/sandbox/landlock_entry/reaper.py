@@ -38,8 +38,8 @@ def fork() -> None:
     """
     group = os.getpgrp()
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, _FOR_COMMAND)
-    (lifeline, held) = os.pipe()
-    (reports, report) = os.pipe()
+    (lifeline, held) = os.pipe()  # the reaper reads an end of file when the original process dies
+    (reports, report) = os.pipe()  # carries the command's exit code from the reaper to the original process
     if reaper := os.fork():
         os.close(report)
         _exit_like_command(reaper, reports)
@@ -59,6 +59,7 @@ def fork() -> None:
 
 
 def _exit_like_command(reaper: int, reports: int) -> None:
+    """In the original process, wait for the command's result, and exit with the same code or signal."""
     os.closerange(0, 3)
     code, has_leftovers = map(int, os.read(reports, 64).split() or (FAILED, False))
     if not has_leftovers:
@@ -145,6 +146,7 @@ def _kill_descendants() -> None:
 def _is_child(pid: str) -> bool:
     try:
         with open(f"/proc/{pid}/stat", "rb") as status:
+            # After the name in parentheses come the state and the parent's id.
             return status.read().rpartition(b")")[2].split()[1:2] == [b"%d" % os.getpid()]
     except OSError:
         return False

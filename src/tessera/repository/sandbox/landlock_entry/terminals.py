@@ -53,6 +53,7 @@ def listen() -> int | None:
     if machine is None:
         return None
     arch, seccomp, calls = machine
+    # An instruction is: its operation, how many to skip if true, how many if false, and its operand.
     program = [(_LOAD, 0, 0, _ARCH_OFFSET), (_JUMP_IF_EQUAL, 1, 0, arch), (_RETURN, 0, 0, _ALLOW)]
     for number, position in calls.items():
         program += [
