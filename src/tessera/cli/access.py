@@ -1,6 +1,9 @@
 """The commands that grant access to a store: `keys`, `key-approvals` and `sign-in`.
 
 A key's secret is never an argument, because other users of the machine can read a command's arguments.
+
+The decorators from `options` pass each command the open `store` and `emit`, which prints a result with the
+`@view` function for its type, or as JSON.
 """
 
 from __future__ import annotations

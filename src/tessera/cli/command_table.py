@@ -62,7 +62,7 @@ class Table(click.Group):
             return None
         location, summary = self.rows[cmd_name]
         module, _, function = location.partition(":")
-        name = function or cmd_name.replace("-", "_") + "_" * iskeyword(cmd_name)
+        name = function or cmd_name.replace("-", "_") + ("_" if iskeyword(cmd_name) else "")
         command: click.Command = getattr(import_module(f"tessera.cli.{module}"), name)
         if not function:  # an alias leaves the summary of the original alone
             command.short_help = summary
@@ -116,6 +116,7 @@ class CommandLine(NamedTuple):
 def resolved(root: click.Context, words: Sequence[str]) -> CommandLine:
     """Return the command that the words start with. The line ends at a group if a word is unknown."""
     rest = list(words)
+    # A synonym has one or two words.
     for count in (1, 2):
         if meant := SYNONYMS.get(" ".join(rest[:count])):
             rest[:count] = meant.split()

@@ -1,4 +1,11 @@
-"""The `notes`, `questions` and `instructions` commands: what a worker is given along with a task."""
+"""The `notes`, `questions` and `instructions` commands: what a worker is given along with a task.
+
+Together with the last checkpoint (saved progress), these are the task's handover. A task can park on a
+question, which suspends it until the answer arrives.
+
+The decorators from `options` pass each command the open `store` and `emit`, which prints a result with the
+`@view` function for its type, or as JSON.
+"""
 
 from __future__ import annotations
 
@@ -210,7 +217,7 @@ def always(store: Tessera, emit: Any, queue: str | None) -> None:
     """
     from tessera.team.agents import permissions
 
-    emit(models.Questions(permissions.standing_approvals(store, queue), None))
+    emit(models.Questions(permissions.standing_approvals(store, queue), next=None))
 
 
 @questions.command()
@@ -230,7 +237,7 @@ def revoke(store: Tessera, emit: Any, question_id: str) -> None:
     from tessera.team.agents import permissions
 
     revoked = permissions.revoke(store, question_id)
-    emit(Revocation(question_id, bool(revoked)), models.Questions(revoked, None))
+    emit(Revocation(question_id, bool(revoked)), wire=models.Questions(revoked, next=None))
 
 
 @click.group()
@@ -279,31 +286,31 @@ def show_instructions(store: Tessera, emit: Any, queue: str) -> None:
 
 
 @view
-def _render_note(answer: models.Note) -> Renderable:
-    return _render_notes(models.Notes([answer], next=None))
+def _render_note(note: models.Note) -> Renderable:
+    return _render_notes(models.Notes([note], next=None))
 
 
 @view
-def _render_notes(answer: models.Notes) -> Renderable:
-    rows = ((note.note_id, moment(note.created_at), _author(note), note.text) for note in answer.notes)
+def _render_notes(response: models.Notes) -> Renderable:
+    rows = ((note.note_id, moment(note.created_at), _author(note), note.text) for note in response.notes)
     return text_layout.table("note, created, by, text", rows, none="No notes.")
 
 
 @view
-def _render_question(answer: models.Question) -> Renderable:
-    waits = "not answered yet" + ("; the park has timed out" if answer.timed_out else "")
-    if answer.awaited is False:
-        waits = "not answered, and the task no longer waits for it"
+def _render_question(question: models.Question) -> Renderable:
+    unanswered = "not answered yet" + ("; the park has timed out" if question.timed_out else "")
+    if question.awaited is False:
+        unanswered = "not answered, and the task no longer waits for it"
     facts = {
-        "question": answer.question,
-        "answer": _outcome(answer, text_layout.pretty) or waits,
-        "answered": _by(answer.answered_by, answer.answered_at),
-        "asked": _by(agent_name(answer.asked_by, answer.task_id, answer.queue), answer.asked_at),
-        "task": answer.task_id,
-        "schema": None if is_absent(answer.answer_schema) else text_layout.pretty(answer.answer_schema),
-        "next": None if answer.answered_at or answer.awaited is False else answer_command(answer),
+        "question": question.question,
+        "answer": _outcome(question, text_layout.pretty) or unanswered,
+        "answered": _by(question.answered_by, question.answered_at),
+        "asked": _by(agent_name(question.asked_by, question.task_id, question.queue), question.asked_at),
+        "task": question.task_id,
+        "schema": None if is_absent(question.answer_schema) else text_layout.pretty(question.answer_schema),
+        "next": None if question.answered_at or question.awaited is False else answer_command(question),
     }
-    return text_layout.Facts(answer.question_id, facts, "")
+    return text_layout.Facts(question.question_id, facts, "")
 
 
 def _outcome(question: models.Question, show: Callable[[Any], str] = text_layout.compact) -> str | None:
@@ -319,7 +326,7 @@ def _by(who: str | None, at: str | None) -> str | None:
 
 
 @view
-def _render_questions(answer: models.Questions) -> Renderable:
+def _render_questions(response: models.Questions) -> Renderable:
     rows = (
         (
             question.question_id,
@@ -330,7 +337,7 @@ def _render_questions(answer: models.Questions) -> Renderable:
             _outcome(question) or ("closed" if question.awaited is False else "open"),
             question.answered_by,
         )
-        for question in answer.questions
+        for question in response.questions
     )
     return text_layout.table(
         "question, task, asked-, by-, text, answer, answered by-", rows, none="No questions."
@@ -350,22 +357,22 @@ class Revocation:
 
 
 @view
-def _render_revocation(answer: Revocation) -> Renderable:
-    outcome = "is revoked: later tasks will ask again" if answer.was_in_effect else "was already revoked"
-    return Text(f'The answer "always" to {answer.question_id} {outcome}.')
+def _render_revocation(revocation: Revocation) -> Renderable:
+    outcome = "is revoked: later tasks will ask again" if revocation.was_in_effect else "was already revoked"
+    return Text(f'The answer "always" to {revocation.question_id} {outcome}.')
 
 
 @view
-def _render_instructions(answer: models.Instructions) -> Renderable:
-    title = f"{answer.queue}, {answer.kind or 'every kind'}, version {answer.version}"
-    return Group(Text(title, "bold"), Text(visible(answer.text or "(removed)")))
+def _render_instructions(response: models.Instructions) -> Renderable:
+    title = f"{response.queue}, {response.kind or 'every kind'}, version {response.version}"
+    return Group(Text(title, "bold"), Text(visible(response.text or "(removed)")))
 
 
 @view
-def _render_queue_instructions(answer: models.QueueInstructions) -> Renderable:
+def _render_queue_instructions(response: models.QueueInstructions) -> Renderable:
     return (
-        Group(*map(_render_instructions, answer.instructions))
-        if answer.instructions
+        Group(*map(_render_instructions, response.instructions))
+        if response.instructions
         else Text("No instructions.")
     )
 
@@ -397,13 +404,13 @@ def facts(answer: models.Handover) -> dict[str, str | None]:
 
 
 @view
-def _render_handover(answer: models.Handover) -> Renderable:
-    found = facts(answer)
-    return text_layout.Facts(answer.title, found if any(found.values()) else {"notes": "nothing yet"}, "")
+def _render_handover(handover: models.Handover) -> Renderable:
+    fields = facts(handover)
+    return text_layout.Facts(handover.title, fields if any(fields.values()) else {"notes": "nothing yet"}, "")
 
 
 @view
-def _render_overview(answer: models.Overview) -> Renderable:
+def _render_overview(overview: models.Overview) -> Renderable:
     rows = (
         (
             task.task_id,
@@ -414,7 +421,7 @@ def _render_overview(answer: models.Overview) -> Renderable:
             task.progress and progress_text(task.progress),
             _latest(task),
         )
-        for task in answer.tasks
+        for task in overview.tasks
     )
     return text_layout.table(
         "task, title*, state, worker, since-, progress*, latest*", rows, none="No matching tasks."

@@ -1,4 +1,8 @@
-"""`tessera jobs`: record the LLM calls made for a task, with their usage and cost."""
+"""`tessera jobs`: record the LLM calls made for a task, with their usage and cost.
+
+Each call is recorded as a job. The decorators from `options` pass each command the open `store` and `emit`,
+which prints a result as text or JSON.
+"""
 
 from __future__ import annotations
 

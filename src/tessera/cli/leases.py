@@ -1,4 +1,11 @@
-"""Commands for a lease's lifecycle: claim, heartbeat, submit, split, park, resume and release."""
+"""Commands for a lease's lifecycle: claim, heartbeat, submit, split, park, resume and release.
+
+A lease is a worker's exclusive right to a task until a deadline, and its fencing token is the number that
+identifies it. To split is to create child tasks and wait for them. To park is to wait for a person's input.
+
+The decorators from `options` pass each command the open `store` and `emit`, which prints a result as text or
+JSON. `options.lease` adds the arguments `task_id` and `fencing_token`.
+"""
 
 from __future__ import annotations
 
@@ -317,12 +324,13 @@ def resume(store: Tessera, emit: Any, task_id: str, input: Any, park: int | None
 
     require_right_to_resume(store, task_id)
     value = answers.resolve(
-        input, lambda: (asked for asked in store.questions(task_id, open=True).questions if asked.park)
+        input,
+        lambda: (question for question in store.questions(task_id, open=True).questions if question.park),
     )
     try:
         task = store.resume(task_id, value, park)
     except InvalidState:
-        with suppress(TesseraError):  # the successor may be in a queue that this key cannot read
+        with suppress(TesseraError):  # the task's retry may be in a queue that this key cannot read
             latest = store.task(task_id, follow=True).task_id
             if latest != task_id:
                 options.hint(

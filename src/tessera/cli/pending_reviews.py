@@ -1,6 +1,10 @@
 """Find the reviews that wait for a person, format them for the terminal, and record the person's verdict.
 
 Reviews and their diffs are kept in the store, so no git repository is needed.
+
+A review request is stored as a question of the branch's landing, which is the task that checks and merges it.
+A round is one pass of the agent over its task. An acceptance is the question whether a task that changed
+nothing is finished.
 """
 
 from __future__ import annotations
@@ -128,14 +132,14 @@ def waiting(store: Tessera, queue: str | None = None) -> Entries:
         [
             Entry(
                 task_id,
-                asked.question_id,
-                asked.queue.removesuffix(team_tasks.QUEUE_SUFFIX),
-                asked.question.removeprefix(questions.PREFIX).partition("\n")[0],
-                asked.subject.get("commit", ""),
-                asked.asked_at,
+                question.question_id,
+                question.queue.removesuffix(team_tasks.QUEUE_SUFFIX),
+                question.question.removeprefix(questions.PREFIX).partition("\n")[0],
+                question.subject.get("commit", ""),
+                question.asked_at,
             )
-            for asked in blockers.all_open_questions(store, queue)
-            if (task_id := questions.task_of(asked.purpose, asked.subject))
+            for question in blockers.all_open_questions(store, queue)
+            if (task_id := questions.task_of(question.purpose, question.subject))
         ]
     )
 
@@ -146,20 +150,22 @@ def of_task(store: Tessera, task_id: str) -> Pending:
     `task_id` may be the original task or one of its follow-ups: a merge task, or a task to make requested
     changes.
     """
-    if asked := _question_about(store, task_id, "review"):
-        return of_question(store, asked)
+    if question := _question_about(store, task_id, "review"):
+        return of_question(store, question)
     raise NotFound(f"{task_id} is not waiting for a review. To list pending reviews: tessera status")
 
 
 def acceptance_of(store: Tessera, task_id: str) -> Question:
     """Return the question that asks to accept a task without changes. Raise `NotFound` if there is none."""
-    if asked := _question_about(store, task_id, "acceptance"):
-        return asked
+    if question := _question_about(store, task_id, "acceptance"):
+        return question
     raise NotFound(f"{task_id} is not waiting to be accepted. To see the tasks that are: tessera status")
 
 
 def _question_about(store: Tessera, task_id: str, purpose: Purpose) -> Question | None:
-    return next((asked for asked in questions_about(store, task_id) if asked.purpose == purpose), None)
+    return next(
+        (question for question in questions_about(store, task_id) if question.purpose == purpose), None
+    )
 
 
 def questions_about(store: Tessera, task_id: str) -> list[Question]:
@@ -167,24 +173,24 @@ def questions_about(store: Tessera, task_id: str) -> list[Question]:
     ids = {task_id, team_tasks.original_id(task_id)}
     labels: set[str] = set()
     budget = None
-    for given in list(ids):
+    for start_id in list(ids):
         with suppress(Forbidden, NotFound):  # the key may cover only the landings
-            task = store.task(given, follow=True)
+            task = store.task(start_id, follow=True)
             ids |= {task.task_id, team_tasks.attempts_of(task)[0]}
-            steps = steps_of(lambda name, follow: store.task(name, follow=follow), given)
+            steps = steps_of(lambda name, follow: store.task(name, follow=follow), start_id)
             ids |= {step.task.task_id for step in steps}
             if task.wait_reason == "budget":  # another task that shares the budget may have its question
                 labels = {f"{key}={value}" for key, value in (task.labels or {}).items()}
                 budget = store.workflow_cost(task.task_id).budget
     return [
-        asked
-        for asked in blockers.all_open_questions(store, None)
-        if not asked.timed_out
-        if asked.task_id in ids
-        or questions.task_of(asked.purpose, asked.subject) in ids
-        or acceptance.task_of(asked.purpose, asked.subject) in ids
-        or (asked.purpose == "budget" and asked.subject.get("label") in labels)
-        or (budget and budget.question_id == asked.question_id)
+        question
+        for question in blockers.all_open_questions(store, None)
+        if not question.timed_out
+        if question.task_id in ids
+        or questions.task_of(question.purpose, question.subject) in ids
+        or acceptance.task_of(question.purpose, question.subject) in ids
+        or (question.purpose == "budget" and question.subject.get("label") in labels)
+        or (budget and budget.question_id == question.question_id)
     ]
 
 
@@ -243,8 +249,8 @@ def display_rows(review: Review, drafts: Sequence[Comment] = (), *, whole: bool 
     if scope := f"{revision.explanation} ({diff.size})" if revision else review.why_whole:
         yield from (Row(()), *_text(scope, "bold"))
     for file in diff.files:
-        own = [(name, comment) for name, comment in comments if comment.file == file.path]
-        yield from _file(file, own, is_whole=revision is None)
+        file_comments = [(name, comment) for name, comment in comments if comment.file == file.path]
+        yield from _file(file, file_comments, is_whole=revision is None)
     if warning:
         yield from (Row(()), *_text(warning, "bold yellow"))
 
@@ -308,7 +314,9 @@ def _file(file: File, comments: Sequence[tuple[str, Comment]], *, is_whole: bool
         numbers = f"{old or '':>{_NUMBER_WIDTH}} {line.new or '':>{_NUMBER_WIDTH}} "
         style = _STYLES[line.kind]
         code = (
-            part for span in spans for part in _parts(span.text, style + " bold underline" * span.is_changed)
+            part
+            for span in spans
+            for part in _parts(span.text, f"{style} bold underline" if span.is_changed else style)
         )
         yield Row(((numbers, "dim"), (line.sign, style), *code), file.path, number)
         for name, comment in comments:
@@ -347,7 +355,7 @@ def _render_pending(pending: Pending) -> Renderable:
 
 @view
 def _render_entries(entries: Entries) -> Renderable:
-    cells = ((each.task_id, each.queue, moment(each.asked_at), each.summary) for each in entries.reviews)
+    cells = ((entry.task_id, entry.queue, moment(entry.asked_at), entry.summary) for entry in entries.reviews)
     return text_layout.table("task, queue, since, change", cells, none="Nothing is waiting for a review.")
 
 

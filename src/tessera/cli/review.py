@@ -1,4 +1,8 @@
-"""`tessera review`: read agents' diffs, then approve, reject or request changes."""
+"""`tessera review`: read agents' diffs, then approve, reject or request changes.
+
+The decorators from `options` pass each command the open `store` and `emit`, which prints a result as text or
+JSON.
+"""
 
 from __future__ import annotations
 
@@ -105,14 +109,14 @@ def show(store: Tessera, emit: Any, task_id: str, whole: bool) -> None:
 @verdict_options
 @options.prints
 @options.takes_store
-def approve(store: Tessera, emit: Any, **given: Any) -> None:
+def approve(store: Tessera, emit: Any, **params: Any) -> None:
     """Approve a task's commit, so that it can be merged.
 
     \b
     Example:
       tessera review approve fix-parser --commit 5d1c0e7b9a3f
     """
-    _decide(store, emit, "approve", **given)
+    _decide(store, emit, "approve", **params)
 
 
 @review.command("request-changes")
@@ -120,14 +124,14 @@ def approve(store: Tessera, emit: Any, **given: Any) -> None:
 @verdict_options
 @options.prints
 @options.takes_store
-def request_changes(store: Tessera, emit: Any, **given: Any) -> None:
+def request_changes(store: Tessera, emit: Any, **params: Any) -> None:
     """Send a task back to its agent with your comments.
 
     \b
     Example:
       tessera review request-changes fix-parser --comment 'parser.py:12:Handle an empty file.'
     """
-    _decide(store, emit, "request-changes", **given)
+    _decide(store, emit, "request-changes", **params)
 
 
 @review.command()
@@ -135,20 +139,20 @@ def request_changes(store: Tessera, emit: Any, **given: Any) -> None:
 @verdict_options
 @options.prints
 @options.takes_store
-def reject(store: Tessera, emit: Any, **given: Any) -> None:
+def reject(store: Tessera, emit: Any, **params: Any) -> None:
     """End a task without merging its branch. The branch is kept.
 
     \b
     Example:
       tessera review reject fix-parser --message "We no longer need this."
     """
-    _decide(store, emit, "reject", **given)
+    _decide(store, emit, "reject", **params)
 
 
-def _decide(store: Tessera, emit: Any, decision: Decision, *, task_id: str, **given: Any) -> None:
+def _decide(store: Tessera, emit: Any, decision: Decision, *, task_id: str, **verdict: Any) -> None:
     from tessera.cli import pending_reviews
 
-    emit(decide(store, pending_reviews.of_task(store, task_id), decision, **given))
+    emit(decide(store, pending_reviews.of_task(store, task_id), decision, **verdict))
 
 
 def decide(

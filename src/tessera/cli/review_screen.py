@@ -35,9 +35,8 @@ class ReviewScreen:
         self._console = console
         self._window = Window()
         self._drafts: dict[tuple[str, int], Comment] = {}
-        self._lines: list[
-            tuple[Text, pending_reviews.Row]
-        ] = []  # a long row is wrapped, so that nothing is hidden
+        # Screen lines with their rows. A long row is wrapped, so that nothing is hidden.
+        self._lines: list[tuple[Text, pending_reviews.Row]] = []
         self._cursor = self._first = 0
         self._message = ""
         self._shows_whole = False
@@ -97,7 +96,7 @@ class ReviewScreen:
             text = Text.assemble(*row.parts)
             pieces = [text] if text.cell_len <= width else text.wrap(self._console, width, overflow="fold")
             self._lines += [(piece, row) for piece in pieces]
-        self._move("")
+        self._move("")  # only keeps the cursor within the new lines
 
     def _move(self, key: str) -> None:
         cursor = self._cursor
@@ -132,6 +131,7 @@ class ReviewScreen:
         message = f"{visible(self._message)}\n" if self._message else ""
         window.foot = Text.assemble((message, "yellow"), (keys, "bold"))
         room = max(1, console.height - 1 - len(window.foot.wrap(console, console.width)))
+        # Scroll as little as possible to keep the cursor visible and the screen filled.
         self._first = max(min(self._first, self._cursor, len(self._lines) - room), self._cursor - room + 1, 0)
         shown = enumerate(self._lines[self._first : self._first + room], self._first)
         window.body = Group(

@@ -23,20 +23,23 @@ _WAITING_COMMANDS: Final = ("work", "top", "mcp stdio", "wake bridge")
 
 def replaced(root: click.Context, words: list[str]) -> list[str]:
     """Return the words with `--store` for its synonyms. Raise `NoSuchOption` if a value is not a store."""
-    before = [word for _, option in CommandLine(root.command, [], words).options() for word in option]
-    line = resolved(root, words[len(before) :])
-    is_run = not (root.resilient_parsing or line.asks_for_help(root))
-    for part in (CommandLine(root.command, [], before), line):
+    top_level = [word for _, option in CommandLine(root.command, [], words).options() for word in option]
+    line = resolved(root, words[len(top_level) :])
+    will_run = not (root.resilient_parsing or line.asks_for_help(root))
+    # Each part's list of words is edited in place.
+    for part in (CommandLine(root.command, [], top_level), line):
         flags = {flag for param in part.command.params for flag in param.opts}
-        is_free = "--store" in flags and not any(each[0].startswith("--store") for _, each in part.options())
+        accepts_synonym = "--store" in flags and not any(
+            typed[0].startswith("--store") for _, typed in part.options()
+        )
         for index, option in part.options():
             flag, equals, attached = option[0].partition("=")
-            if is_free and flag in STORE_SYNONYMS and flag not in flags:
-                if is_run and not _is_store(attached if equals else "".join(option[1:]), line):
+            if accepts_synonym and flag in STORE_SYNONYMS and flag not in flags:
+                if will_run and not _is_store(attached if equals else "".join(option[1:]), line):
                     problem = f"No such option '{flag}', and its value is not recognisably a Tessera store."
                     raise click.NoSuchOption(flag, f"{problem}\nIf your data should go there, use --store.")
                 part.rest[index] = f"--store{equals}{attached}"
-    return [*before, *line.path, *line.rest]
+    return [*top_level, *line.path, *line.rest]
 
 
 def _is_store(value: str, line: CommandLine) -> bool:

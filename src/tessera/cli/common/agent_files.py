@@ -1,4 +1,8 @@
-"""Edit an agent's configuration file after showing a diff and asking for confirmation."""
+"""Edit an agent's configuration file after showing a diff and asking for confirmation.
+
+`emit(document, text)` is the running command's output function: it prints the document with `--json`, and
+otherwise the text.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Find the agents that short names such as `claude-2` stand for, in commands that open no store."""
+"""Find the agents that short names such as `claude-2` stand for, in commands that open no store.
+
+These agents are sessions of Claude Code, Codex or opencode that have joined a store's queues. An endpoint is
+such a session's registration with the wake service, which prompts idle agents.
+"""
 
 from __future__ import annotations
 
@@ -39,11 +43,9 @@ def nearby() -> AgentList:
 
 def endpoint(client: Client, name: str) -> str:
     """Return the name of the wake endpoint that `name` stands for in this team. An exact name or id wins."""
-    return (
-        name
-        if find_endpoint(client, name)
-        else only_name(name, of_team().matching(name) or {name}, "endpoint")
-    )
+    if find_endpoint(client, name):
+        return name
+    return only_name(name, of_team().matching(name) or {name}, "endpoint")
 
 
 def endpoint_id(client: Client, name: str | None) -> str | None:

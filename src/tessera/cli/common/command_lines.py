@@ -67,8 +67,8 @@ def corrected(mistake: str, correction: str) -> str | None:
 def flags_of(names: Collection[str]) -> str:
     """Return the flags of the named parameters that the user typed, as in "--delay and --title"."""
     ctx = click.get_current_context()
-    typed = [each for each in ctx.command.params if each.name in names and _is_typed(ctx, each.name)]
-    return " and ".join(each.opts[0] for each in typed)
+    typed = [param for param in ctx.command.params if param.name in names and _is_typed(ctx, param.name)]
+    return " and ".join(param.opts[0] for param in typed)
 
 
 def running() -> CommandLine:

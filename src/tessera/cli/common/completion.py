@@ -29,7 +29,7 @@ _SCRIPT = """\
 }
 complete -o nosort -o default -F %(complete_func)s %(prog_name)s
 """
-_CURSOR = "\0"
+_CURSOR = "\0"  # appended to the line, so that an empty word at the cursor survives splitting
 
 
 def queues(store: Tessera, _prefix: str) -> Iterable[tuple[str, str | None]]:
@@ -65,9 +65,11 @@ def suggestions(
     """
     try:
         with open_store() as store:
-            found = names(store, prefix)
+            candidates = names(store, prefix)
         return [
-            CompletionItem(name, help=description) for name, description in found if name.startswith(prefix)
+            CompletionItem(name, help=description)
+            for name, description in candidates
+            if name.startswith(prefix)
         ]
     except (TesseraError, OSError, click.ClickException):
         return []

@@ -1,7 +1,8 @@
-"""Ask the user before agents run with less than the default confinement.
+"""Ask the user before agents run with weaker sandbox settings than the default.
 
-That is the case where no sandbox works, and where version 0.8 has written unsafe settings. One question
-covers both. Only a person at a terminal, or a flag that names the choice, can answer it.
+That happens on a machine where no sandbox works, and in a repository where Tessera 0.8 wrote unsafe values
+into `swarm.toml`, the team's settings file. One question covers both. Only a person at a terminal, or a flag
+that names the choice, can answer it.
 """
 
 from __future__ import annotations
@@ -72,12 +73,14 @@ class Proposal:
 
     @property
     def _removable(self) -> list[Unsafe]:
-        return [each for each in self.unsafe if self.edits[each.name] != each.value]
+        """The unsafe settings whose values the proposal changes."""
+        return [setting for setting in self.unsafe if self.edits[setting.name] != setting.value]
 
     def _explanation(self) -> list[str]:
         lines = [f"Tessera 0.8 wrote values into {config.FILE} that are not safe:"] if self.unsafe else []
         lines += (
-            one_line(f"  {each.name} = {json.dumps(each.value)}: {each.effect}") for each in self.unsafe
+            one_line(f"  {setting.name} = {json.dumps(setting.value)}: {setting.effect}")
+            for setting in self.unsafe
         )
         if self.unavailable and self.unavailable.works_with_open_network:
             lines.append(
@@ -85,7 +88,10 @@ class Proposal:
             )
         elif self.unavailable:
             lines.append("No sandbox works on this machine, so agents would have all of your permissions:")
-        return [*lines, *(f"  {each}" for each in (self.unavailable.problems if self.unavailable else ()))]
+        return [
+            *lines,
+            *(f"  {problem}" for problem in (self.unavailable.problems if self.unavailable else ())),
+        ]
 
     def _remedy(self) -> str:
         if self.unsafe:
@@ -96,7 +102,7 @@ class Proposal:
 
 def propose(settings: config.TeamConfig, unsafe: list[Unsafe]) -> Proposal:
     """Return the safest form of a team's settings that works here, without the `unsafe` values."""
-    safe = {each.name: each.safe for each in unsafe}
+    safe = {setting.name: setting.safe for setting in unsafe}
     try:
         Sandbox.open(edits.applied(settings, safe).sandbox, warn)
     except SandboxUnavailable as error:
@@ -124,7 +130,7 @@ def read_settings(checkout: Checkout, path: Path, *, keep: bool) -> config.TeamC
                 f"{config.FILE} has unsafe values from Tessera 0.8. Only the user can decide on them, but"
                 f" {marker} shows that an agent runs this command. Run it in a separate terminal"
             )
-        if chosen := {} if keep else propose(settings, unsafe).ask("Start"):
+        if not keep and (chosen := propose(settings, unsafe).ask("Start")):
             edits.write(path, chosen)
             settings = config.read(path)
     if unsafe or path.resolve() == (checkout.root / config.FILE).resolve():

@@ -43,8 +43,14 @@ def _message(path: str) -> str:
 
     message = f"created a new store: {visible(path)}"
     repository = _repository_around(path)
-    if repository and (own := repository.root / DEFAULT_STORE).exists() and not own.samefile(path):
-        message += f"\nThis repository already has one. To use it, set TESSERA_STORE to {visible(str(own))}"
+    if (
+        repository
+        and (usual_store := repository.root / DEFAULT_STORE).exists()
+        and not usual_store.samefile(path)
+    ):
+        message += (
+            f"\nThis repository already has one. To use it, set TESSERA_STORE to {visible(str(usual_store))}"
+        )
     return message
 
 

@@ -1,4 +1,9 @@
-"""Options, arguments and parameter types that commands share."""
+"""Options, arguments and parameter types that commands share.
+
+Several decorators also pass arguments to the command's function (its `body`). `takes_store` and its variants
+pass the open store first, `takes_url` passes only its URL, and `prints` passes `emit`, which prints a result
+as text or JSON.
+"""
 
 from __future__ import annotations
 
@@ -86,6 +91,12 @@ def takes_team_store(body: Body) -> Body:
 
 
 def _with_store(body: Body, *, makes: bool, retries: int | None = None, of_agents: bool = False) -> Body:
+    """Wrap a command in opening and closing its store. For the keyword arguments, see `opened`.
+
+    An outer decorator can pass the wrapper two more arguments: `retrying`, which repeats a failed attempt to
+    open the store, and `creates_file`, which allows creating the store if it is a file.
+    """
+
     @key_file
     @takes_url
     @functools.wraps(body)
@@ -104,6 +115,7 @@ def _with_store(body: Body, *, makes: bool, retries: int | None = None, of_agent
         creates = makes or (creates_file and is_file(url))
         key = key_file and read_key(key_file)
         connect = functools.partial(opened, url, key, makes=creates, retries=retries, of_agents=of_agents)
+        # Restart the repository's agents if the command makes a decision that they wait for.
         click.get_current_context().with_resource(Watch(url))
         # A worker waits for its store, and so also for an upgrade that is blocked.
         store = retrying(lambda: connect(upgrades=True)) if retrying else connect()
@@ -362,9 +374,9 @@ class Documents(Document):
         from tessera.core.documents.exact_json import DocumentTooLarge, documents
 
         with cast(BinaryIO, click.open_file(value.removeprefix("@"), "rb")) as file:
-            found = islice(documents(TextReader(file).read), self._limit + 1)
+            entries = islice(documents(TextReader(file).read), self._limit + 1)
             try:
-                return [document for _, document in found]
+                return [document for _, document in entries]
             except DocumentTooLarge as error:
                 self.fail(str(error))
 
@@ -400,7 +412,7 @@ class Amount(click.FloatRange):
     unit = "things"
 
     def _describe_range(self) -> str:
-        return "" if self.min is self.max is None else super()._describe_range()
+        return "" if self.min is None and self.max is None else super()._describe_range()
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
         """Parse a finite number within the range."""
@@ -432,10 +444,10 @@ class WholeSeconds(Seconds):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
         """Return the duration as an integer."""
-        found = super().convert(value, param, ctx)
-        if found != int(found):
+        duration = super().convert(value, param, ctx)
+        if duration != int(duration):
             self.fail(f"{value!r} is not a whole number of seconds", param, ctx)
-        return int(found)
+        return int(duration)
 
 
 class Instant(click.ParamType[int]):
@@ -544,10 +556,10 @@ queue_filter = click.option(
 )
 
 
-def _labels(ctx: click.Context, param: click.Parameter, given: tuple[str, ...]) -> dict[str, str] | None:
-    if not all("=" in each for each in given):
+def _labels(ctx: click.Context, param: click.Parameter, pairs: tuple[str, ...]) -> dict[str, str] | None:
+    if not all("=" in pair for pair in pairs):
         raise click.BadParameter("expected KEY=VALUE, such as tenant=acme")
-    return label_text.decode(",".join(given)) or None
+    return label_text.decode(",".join(pairs)) or None
 
 
 _label = functools.partial(
@@ -565,26 +577,27 @@ task_filters = combined(
 )
 
 
-def _current_token(ctx: click.Context, param: click.Parameter, given: int) -> int:
+def _current_token(ctx: click.Context, param: click.Parameter, token: int) -> int:
     """Refresh the TOKEN argument if it was inherited from `tessera work`.
 
     The token (the number that identifies a lease) changes when the worker renews the lease. The inherited
     value may therefore be out of date, so read the current one from the worker's lease file.
     """
-    known = (os.environ.get("TESSERA_TASK_ID"), os.environ.get("TESSERA_FENCING_TOKEN"))
+    inherited = (os.environ.get("TESSERA_TASK_ID"), os.environ.get("TESSERA_FENCING_TOKEN"))
     path = os.environ.get("TESSERA_LEASE_FILE")
-    if path is None or known != (ctx.params.get("task_id"), str(given)):
-        return given
+    if path is None or inherited != (ctx.params.get("task_id"), str(token)):
+        return token
     import json  # deferred: only child processes of `tessera work` get here
     from pathlib import Path
 
     try:
         current = json.loads(Path(path).read_bytes())
     except (OSError, ValueError):  # the worker has exited
-        return given
-    return int(current["fencing_token"]) if current.get("task_id") == known[0] else given
+        return token
+    return int(current["fencing_token"]) if current.get("task_id") == inherited[0] else token
 
 
+# The TASK and TOKEN arguments, which together identify a worker's lease on a task.
 lease = combined(task, click.argument("fencing_token", metavar="TOKEN", type=int, callback=_current_token))
 worker = click.option(
     "--worker", required=True, metavar="NAME", help="The worker's name, as shown in the event log."

@@ -61,18 +61,18 @@ def view(result: object) -> text_layout.Renderable:
 
     Raise `TypeError` if the type has no view function.
     """
-    for kind in type(result).__mro__:
-        package, _, module = kind.__module__.partition(".")
+    for result_type in type(result).__mro__:
+        package, _, module = result_type.__module__.partition(".")
         if package != "tessera":
             continue
         area, _, rest = module.partition(".")
         feature = module.split(".")[-2]
         # A type that a command defines has its view in the same module, unless the table names another.
         candidates = _VIEW_MODULES.get(module, rest) if area == "cli" else _VIEW_MODULES[feature]
-        for views in candidates.split():
-            import_module(f"tessera.cli.{views}")  # registers the module's views
-            if kind in text_layout.VIEWS:
-                return text_layout.VIEWS[kind](result)
+        for view_module in candidates.split():
+            import_module(f"tessera.cli.{view_module}")  # registers the module's views
+            if result_type in text_layout.VIEWS:
+                return text_layout.VIEWS[result_type](result)
     raise TypeError(
         f"cannot print the result: no @view function is registered for the type {type(result).__name__}"
     )

@@ -1,5 +1,8 @@
 """Restart a repository's agents after a command makes a decision that they wait for, and explain stalls.
 
+Started agents are those that Tessera runs itself, under a background process called the supervisor. A
+decision is, for example, the answer to an agent's question. A stall is a reason why they make no progress.
+
 Every command imports this module, so it imports the rest only in a repository with a team.
 """
 
@@ -42,7 +45,8 @@ def _repository_of(url: str) -> Repository | None:
         location = _normalized(url)
         for directory in [Path.cwd(), *([Path(location).parent] if store_paths.is_file(url) else [])]:
             repository = repository_store.repository_of(directory)
-            if repository and (own := repository_store.recorded(repository)) and _normalized(own) == location:
+            recorded = repository_store.recorded(repository) if repository else None
+            if recorded and _normalized(recorded) == location:
                 return repository
     return None
 
@@ -132,18 +136,21 @@ class Watch(ExitStack):
             return self._opened
 
     def _follow(self, stop: threading.Event) -> None:
+        """Poll in the background, for commands that run for a long time."""
         while not stop.wait(POLL_SECONDS if store_paths.is_file(self._url) else REMOTE_POLL_SECONDS):
             self._poll()
             if self._repository and checkout_update.read(self._repository.state):
                 self.stalls()  # withdraws outdated advice before a page shows it
 
     def _conclude(self, _type: object, error: BaseException | None, _traceback: object) -> None:
+        """Poll once more when the block ends, or add the likely cause to an `Unavailable` error."""
         if isinstance(error, Unavailable) and self._repository:
             raise _situation(self._repository).explain(error) from None
         if problem := self._poll():
             click.echo(f"warning: no agent continues the work. {problem}", err=True)
 
     def _poll(self) -> str:
+        """Restart the supervisor if a decision calls for it. Return the problem that prevents this, or ""."""
         has_team = self._repository and (self._repository.state / repository_store.TEAM_CONSENT).exists()
         with self._lock, suppress(TesseraError, OSError):  # the command itself is not affected
             return self._restarts.poll(self._store) if has_team and self._restarts else ""

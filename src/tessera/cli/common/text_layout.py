@@ -39,7 +39,7 @@ STYLES: Final = {
     "queued": "cyan", "running": "yellow", "waiting": "magenta", "done": "green", "failed": "bold red",
     "cancelled": "dim", "paused": "yellow", "revoked": "red",
 }  # fmt: skip
-NATURAL_WIDTH: Final = 10_000
+NATURAL_WIDTH: Final = 10_000  # so wide that no line is wrapped
 _UNITS: Final = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
 LONG_TEXT: Final = 60  # characters of a document shown in a summary
 WIDTH_MIN: Final = 40
@@ -276,11 +276,11 @@ class _TableLayout:
     """
 
     def __init__(self, columns: Sequence[_Column], width: int | None) -> None:
-        widths = {each: each.width for each in columns} if width is None else _allot(columns, width)
-        inline = {each: widths[each] for each in columns if each in widths}
-        others = [each for each in columns if each not in widths]
-        below = [each for each in others if not each.is_detail]
-        self.is_cut = any(each.is_detail and any(each.cells[1:]) for each in others)
+        widths = {column: column.width for column in columns} if width is None else _allot(columns, width)
+        inline = {column: widths[column] for column in columns if column in widths}
+        others = [column for column in columns if column not in widths]
+        below = [column for column in others if not column.is_detail]
+        self.is_cut = any(column.is_detail and any(column.cells[1:]) for column in others)
         self.lines: list[list[str]] = []
         for row in range(len(columns[0].cells)):
             self.lines += self._aligned(inline, row)
@@ -355,6 +355,7 @@ def _allot(columns: Sequence[_Column], width: int) -> dict[_Column, int]:
         for column, current in widths.items():
             widths[column] = max(current, min(column.width, limit, current + room()))
 
+    # By priority: the first prose column, the columns that must stay whole, further prose, and details.
     prose = [each for each in others if each.is_prose]
     whole = [each for each in others if not (each.is_prose or each.is_detail)]
     add(prose[:1])

@@ -26,9 +26,10 @@ if TYPE_CHECKING:
 
 EXAMPLE_QUEUE: Final = "jobs"
 ADD_A_TASK: Final = 'Add a task: tessera enqueue jobs "Say hello"'
+# Matches the store's error message for an unknown queue. The groups are the name and the advice.
 _UNKNOWN: Final = re.compile(r"queue (\S+?)(?: does not exist)?(: define it first)")
 _CANDIDATES_MAX: Final = 10
-_GENERATED: Final = re.compile("t_[0-9a-f]{32}|(delegated|do)-[0-9a-f]{12}")
+_GENERATED: Final = re.compile("t_[0-9a-f]{32}|(delegated|do)-[0-9a-f]{12}")  # ids that no user chose
 
 
 @contextmanager
@@ -106,7 +107,7 @@ def expand_params(store: Tessera, values: dict[str, Any], id_type: object) -> di
             full = (
                 expand_task_id(store, value)
                 if isinstance(value, str)
-                else tuple(expand_task_id(store, v) for v in value)
+                else tuple(expand_task_id(store, prefix) for prefix in value)
             )
             if full != value:
                 expanded[param.name] = full
@@ -153,8 +154,8 @@ def _plan_items(store: Tessera, key: str) -> list[FoundTask]:
     try:
         return [
             task
-            for each in matching.task_ids_by_name(store, key)
-            for task in store.find_tasks(limit=1, id_prefix=each).tasks
+            for task_id in matching.task_ids_by_name(store, key)
+            for task in store.find_tasks(limit=1, id_prefix=task_id).tasks
         ]
     except (Forbidden, InvalidRequest, ScopeDenied):
         return []

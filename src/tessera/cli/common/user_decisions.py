@@ -2,6 +2,9 @@
 
 This stops an agent that oversteps by mistake. It is not a security boundary, as a shell can unset a variable.
 
+An agent is recognized by a marker: an environment variable that its program sets. The command is allowed if
+that program asks its user for permission before running it.
+
 Why: docs/decisions/questions.md#agents-answer-only-ordinary-questions
 """
 
@@ -28,9 +31,9 @@ def require_right_to_answer(store: Tessera, question_id: str) -> None:
     """Raise `Forbidden` if an agent runs this command unasked, and the question is for a person."""
     if not (marker := _unasked_marker()):
         return
-    asked = store.question(question_id)
-    is_delegated = asked.purpose == "dependency" and bool(sender_of(store.task(asked.task_id).labels))
-    if is_for_person(asked.purpose, asked.subject, is_delegated=is_delegated):
+    question = store.question(question_id)
+    is_delegated = question.purpose == "dependency" and bool(sender_of(store.task(question.task_id).labels))
+    if is_for_person(question.purpose, question.subject, is_delegated=is_delegated):
         raise Forbidden(
             f"only the user can answer this question, but {marker} shows that an agent runs this command."
             f" The user can run `tessera answer {question_id}` in a separate terminal, or use the web UI."
@@ -41,9 +44,9 @@ def require_right_to_answer(store: Tessera, question_id: str) -> None:
 def require_right_to_resume(store: Tessera, task_id: str) -> None:
     """Raise `Forbidden` if an agent runs this command unasked, and the task waits for a person."""
     if marker_in(os.environ):
-        for asked in store.questions(task_id, open=True, limit=PAGE_MAX).questions:
-            if asked.park:
-                require_right_to_answer(store, asked.question_id)
+        for question in store.questions(task_id, open=True, limit=PAGE_MAX).questions:
+            if question.park:  # the task is suspended until this question is answered
+                require_right_to_answer(store, question.question_id)
 
 
 def _unasked_marker() -> str | None:
@@ -51,5 +54,8 @@ def _unasked_marker() -> str | None:
     if not marker_in(os.environ):
         return None
     command = shlex.join(["tessera", *sys.argv[1:]])
-    asking = [each for name, each in PROGRAMS.items() if mcp_config.asks_before(name, command, Path.cwd())]
-    return marker_in({**os.environ, **{name: "" for each in asking for name in each.marker_variables}})
+    asking = [
+        program for name, program in PROGRAMS.items() if mcp_config.asks_before(name, command, Path.cwd())
+    ]
+    # Ignore the markers of the programs that have asked.
+    return marker_in({**os.environ, **{name: "" for program in asking for name in program.marker_variables}})

@@ -1,4 +1,8 @@
-"""The options, preview, confirmation and report of the commands that erase stored data."""
+"""The options, preview, confirmation and report of the commands that erase stored data.
+
+Erasing removes every version permanently. A purge then rewrites a SQLite file, so that no copy remains in its
+free pages.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The `tessera feeds` commands, which publish and follow append-only streams of JSON documents."""
+"""The `tessera feeds` commands, which publish and follow append-only streams of JSON documents.
+
+A cursor is an item's position in its feed. The decorators from `options` pass each command the open `store`
+and `emit`, which prints a result with the `@view` function for its type, or as JSON.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,10 @@
-"""The commands that store files: `tessera blobs`, `buckets` and `objects`."""
+"""The commands that store files: `tessera blobs`, `buckets` and `objects`.
+
+A blob is a file that is identified by its hash. An object is a versioned file under a key in a bucket.
+
+The decorators from `options` pass each command the open `store` and `emit`, which prints a result with the
+`@view` function for its type, or as JSON.
+"""
 
 from __future__ import annotations
 

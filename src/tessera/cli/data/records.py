@@ -1,4 +1,9 @@
-"""The `tessera records` commands, which store versioned JSON documents by key."""
+"""The `tessera records` commands, which store versioned JSON documents by key.
+
+A record store (STORE) is a namespace of keys inside Tessera's database, which the code calls `store`. The
+decorators from `options` pass each command that database and `emit`, which prints a result with the `@view`
+function for its type, or as JSON.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,11 @@
-"""Search stored data: `tessera documents`, `tessera reflex`, and the output of `tessera search`."""
+"""Search stored data: `tessera documents`, `tessera reflex`, and the output of `tessera search`.
+
+The API calls a searchable JSON document or file a noun. Its home is the record store or bucket that holds it.
+A reflex is saved advice for a situation, and a tombstone or dead end is the record of a failed task.
+
+The decorators from `options` pass each command the open `store` and `emit`, which prints a result with the
+`@view` function for its type, or as JSON.
+"""
 
 from __future__ import annotations
 
@@ -169,14 +176,14 @@ def match(store: Tessera, emit: Any, query: str, limit: int) -> None:
       tessera reflex match "rotate keys"
     """
 
-    def date_of(place: str, key: str) -> str:
+    def date_of(record_store: str, key: str) -> str:
         try:
-            return store.noun(f"{place}/{key}", home="store").created_at[:10]
+            return store.noun(f"{record_store}/{key}", home="store").created_at[:10]
         except NotFound:  # retention has just removed it
             return ""
 
     response = store.match_reflex(query, limit=limit)
-    emit(DatedMatches(response, date_of), response)
+    emit(DatedMatches(response, date_of), wire=response)
 
 
 class DatedMatches(Struct, frozen=True):

@@ -2,6 +2,12 @@
 
 In a "lite" queue, every claim is written to an append-only log, so that outsiders can check which agent asked
 for a task first.
+
+Each role (a group of agents in a workspace, or tenant) has one such log, called a topic. It is kept in the
+store or on the Hedera public ledger.
+
+The decorators from `options` pass each command the open `store` and `emit`, which prints a result with the
+`@view` function for its type, or as JSON.
 """
 
 from __future__ import annotations

@@ -1,7 +1,13 @@
 """The `tessera lite` commands that set up workspaces, roles, queues, agents and tasks.
 
+In a "lite" queue, an auditable log decides which agent gets a task. A workspace is a tenant that owns such
+queues, and a role decides which of its agents may claim which tasks.
+
 Only the store's owner or an admin key can make changes. Defining an existing item again updates the fields
 that are given. Tasks are the exception: an existing task is never changed.
+
+The decorators from `options` pass each command the open `store` and `emit`, which prints a result with the
+`@view` function for its type, or as JSON.
 """
 
 from __future__ import annotations
@@ -111,7 +117,7 @@ def role() -> None:
 )
 @options.prints
 @options.takes_store
-def define_role(store: Tessera, emit: Any, workspace_id: str, role_id: str, name: str, **given: Any) -> None:
+def define_role(store: Tessera, emit: Any, workspace_id: str, role_id: str, name: str, **fields: Any) -> None:
     """Create or update a role. ROLE must start with role_.
 
     An agent can claim a task only if it has the role that the task requires. All claims made in a role are
@@ -121,7 +127,7 @@ def define_role(store: Tessera, emit: Any, workspace_id: str, role_id: str, name
     Example:
       tessera lite role define role_writer --workspace ws_acme --name Writer --lease-seconds 900
     """
-    emit(store.define_role(workspace_id, role_id, name, **options.given(**given)))
+    emit(store.define_role(workspace_id, role_id, name, **options.given(**fields)))
 
 
 @click.group()
@@ -180,14 +186,14 @@ def agent() -> None:
 )
 @options.prints
 @options.takes_store
-def define_agent(store: Tessera, emit: Any, workspace_id: str, agent_id: str, **given: Any) -> None:
+def define_agent(store: Tessera, emit: Any, workspace_id: str, agent_id: str, **fields: Any) -> None:
     """Create or update an agent. AGENT must start with agt_.
 
     \b
     Example:
       tessera lite agent define agt_ann --workspace ws_acme --role role_writer --capability english
     """
-    emit(store.define_agent(workspace_id, agent_id, **options.given(**given)))
+    emit(store.define_agent(workspace_id, agent_id, **options.given(**fields)))
 
 
 @click.group()

@@ -1,4 +1,11 @@
-"""The commands that check and maintain a store, such as `verify`, `backup`, `restore` and `doctor`."""
+"""The commands that check and maintain a store, such as `verify`, `backup`, `restore` and `doctor`.
+
+A fencing token is the number that identifies a worker's lease on a task. After a restore, a new epoch makes
+tokens and event numbers jump ahead, so that none is issued twice.
+
+The decorators from `options` pass each command the store or its `url`, and `emit`, which prints a result with
+the `@view` function for its type, or as JSON.
+"""
 
 from __future__ import annotations
 

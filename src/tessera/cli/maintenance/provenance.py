@@ -1,4 +1,8 @@
-"""The `signing-key` command, and the output of `tessera verify COMMIT`."""
+"""The `signing-key` command, and the output of `tessera verify COMMIT`.
+
+A landing is the merge of an agent's branch. For each one, Tessera signs a statement of how the change was
+made: the task, the agent, the checks and the approvals. A receipt is the hash of the task's submitted result.
+"""
 
 from __future__ import annotations
 
@@ -89,6 +93,7 @@ def _lines(result: Verification) -> Iterator[str]:
 
 def _details(signed: Signed) -> Iterator[tuple[str, str | None]]:
     facts = signed.statement.predicate
+    # A statement has two subjects with one digest each: the commit, and then its tree.
     commit, tree = (next(iter(subject.digest.values())) for subject in signed.statement.subject)
 
     def describe(run: Run) -> str:

@@ -1,4 +1,11 @@
-"""The `retention` commands, which set how long data is kept and audit deleted tasks' results."""
+"""The `retention` commands, which set how long data is kept and audit deleted tasks' results.
+
+A removed task leaves its receipts (hashes of its results) in a Merkle tree, whose signed top hash is the
+root. The API calls a retention period a term.
+
+The decorators from `options` pass each command the open `store` and `emit`, which prints a result with the
+`@view` function for its type, or as JSON.
+"""
 
 from __future__ import annotations
 
@@ -180,6 +187,7 @@ def proof(store: Tessera, emit: Any, task_id: str, root_file: BinaryIO | None) -
         emit(store.removed_task(task_id))
         return
     try:
+        # A signed root starts with three lines: its origin, the number of leaves, and the hash.
         _, size, digest, *_ = decoded(root_file.read()).splitlines()
         leaves = int(size)
     except ValueError:

@@ -1,4 +1,8 @@
-"""The checks that `tessera doctor` runs on a repository's `swarm.toml`, sandbox and blocked tasks."""
+"""The checks that `tessera doctor` runs on a repository's `swarm.toml`, sandbox and blocked tasks.
+
+`swarm.toml` holds the settings of the repository's coding agents. Each finding is an `Advice` with a level:
+`fine`, `note`, or `act` if the user must fix something.
+"""
 
 from __future__ import annotations
 
@@ -34,10 +38,14 @@ def added_to(diagnosis: Diagnosis, url: str, directory: Path) -> Diagnosis:
         checkout = Checkout(directory)
     except (InvalidRequest, GitError, OSError) as error:
         return replace(diagnosis, advice=[*advice, _advice("note", f"not checked: {error}")])
-    default = checkout.root / DEFAULT_STORE
-    if Path(diagnosis.store).absolute() == default and not os.path.lexists(default):
-        unused = Advice("file", "note", f"there is no store at {default} yet", "`tessera up` creates it")
-        advice = [unused if (one.subject, one.level) == ("file", "act") else one for one in advice]
+    default_store = checkout.root / DEFAULT_STORE
+    if Path(diagnosis.store).absolute() == default_store and not os.path.lexists(default_store):
+        unused = Advice(
+            "file", "note", f"there is no store at {default_store} yet", "`tessera up` creates it"
+        )
+        advice = [
+            unused if (finding.subject, finding.level) == ("file", "act") else finding for finding in advice
+        ]
     file = checkout.root / config.FILE
     try:
         team_config = config.read(file)
@@ -47,14 +55,15 @@ def added_to(diagnosis: Diagnosis, url: str, directory: Path) -> Diagnosis:
         advice += _of_sandbox(checkout, team_config.sandbox)
         if diagnosis.times is not None:  # the store is sound, and opening it will not upgrade it
             advice += _of_blocked_tasks(url, team_config.queues)
-    return replace(diagnosis, ok=all(one.level != "act" for one in advice), advice=advice)
+    return replace(diagnosis, ok=all(finding.level != "act" for finding in advice), advice=advice)
 
 
 def _of_blocked_tasks(url: str, queues: list[str]) -> list[Advice]:
     """Return a `tessera doctor` finding for each distinct problem that blocks tasks in `queues`."""
     problems: dict[str, Advice] = {}
     with suppress(TesseraError), tessera.open(url) as store:
-        existing = sorted({*queues, *map(queue_for, queues)} & {known.name for known in store.queues()})
+        with_merge_queues = {*queues, *map(queue_for, queues)}
+        existing = sorted(with_merge_queues & {known.name for known in store.queues()})
         for blockage in blocked.read(store, existing)[:_BLOCKAGES_MAX]:
             says = f"blocked: {blocked.summarize(store, blockage)}"
             problems[says] = Advice("swarm", "act", says, f"run `tessera {shlex.join(blockage.fix)}`")

@@ -1,4 +1,8 @@
-"""The commands that copy data to another store: `export`, `import` and `migrate-store`."""
+"""The commands that copy data to another store: `export`, `import` and `migrate-store`.
+
+The decorators from `options` pass a command the open `store` and `emit`, which prints a result as text or
+JSON.
+"""
 
 from __future__ import annotations
 
@@ -60,6 +64,7 @@ def export(
     with byte_streams.opened(target) as file, progress() as on_progress:
         for line in store.export(queues or None, records=records, blobs=blobs, tell=on_progress):
             file.write(strict_json(line) + b"\n")
+    # An export always ends with a summary line, which `line` still holds.
     if absent := [f"{name.replace('_', ' ')} ({number:,})" for name, number in line["not_exported"].items()]:
         advice = "Use `tessera backup` or `tessera migrate-store` to copy the whole store."
         click.echo(f"Not exported: {', '.join(absent)}. {advice}", err=True)

@@ -1,4 +1,11 @@
-"""`tessera mcp`: install and serve the tools for MCP clients."""
+"""`tessera mcp`: install and serve the tools for MCP clients.
+
+A server has one of three sets of tools: those for working on tasks, those for an agent that joins queues and
+is woken for their tasks (`--queue`), or those for handing tasks to a team (`--delegate`). `wide` means
+`--tools all`.
+
+The decorators pass a command the store's `url` and `emit`, which prints a result as text or JSON.
+"""
 
 from __future__ import annotations
 
@@ -210,10 +217,10 @@ def stdio(
     from tessera.mcp.tool_server import form
     from tessera.team.joined.launch import Launch
 
-    chosen = form(wide=tools == "all", short=flags["short"], joined=bool(queues))
-    if not queues:  # a joined agent's `Starter` watches instead, with the environment of its terminal
+    tool_form = form(wide=tools == "all", short=flags["short"], joined=bool(queues))
+    if not queues:  # with --queue, `Starter` restarts the team instead, in the agent's own environment
         click.get_current_context().with_resource(Watch(url, serves_agent=True))
-    serve(Launch(url, key, chosen, list(queues), name), held=flags["held"])
+    serve(Launch(url, key, tool_form, list(queues), name), held=flags["held"])
 
 
 def _find_store_problem(url: str, key: str | None) -> str | None:

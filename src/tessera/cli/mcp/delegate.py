@@ -1,4 +1,4 @@
-"""Serve the delegation tools over stdio, for the team of one checkout.
+"""Serve the MCP tools with which an agent hands tasks to one checkout's team and waits for the results.
 
 The store is not imported or opened until the first tool call, so that the server starts quickly.
 """

@@ -1,6 +1,11 @@
 """Register Tessera's tools with a repository's agent programs, for `tessera team` and `mcp install --queue`.
 
 Every change can be repeated, so planning and applying again completes a set-up that was interrupted.
+
+A client is an agent program, such as `claude`, and a server is Tessera's entry in that program's MCP
+settings. A lead is a client that may use the tools without asking, in order to direct other agents. `wide`
+selects all tools instead of the core set. The repository is also added to the registry of gita, a tool that
+names repositories, where the wake service looks it up.
 """
 
 from __future__ import annotations
@@ -113,7 +118,7 @@ class Pending(NamedTuple):
 
 def choose_leads(repository: Repository, programs: list[str], *, is_set_up: bool) -> list[str]:
     """Return the programs to set up: those named, or else those of the last run, or else all installed."""
-    allowed = [each.client for each in _servers(repository) if each.allows_tools]
+    allowed = [server.client for server in _servers(repository) if server.allows_tools]
     if is_set_up and allowed and not programs:
         return [name for name in TESTED if name in allowed]
     if missing := [name for name in programs if not shutil.which(name.split()[0] if name.strip() else name)]:
@@ -128,9 +133,9 @@ def pending_for_leads(repository: Repository, clients: list[str], url: str, key_
     """Work out the changes, without making them."""
     plans = [_plan_for_lead(repository, client, url, key_file) for client in clients]
     files = [change.path or repository.state for plan in plans for change in plan.changes]
-    known = {each.client for each in _servers(repository)}
+    known = {server.client for server in _servers(repository)}
     warnings = [warning for plan in plans for warning in plan.warnings]
-    return Pending(list(dict.fromkeys(files)), [each for each in clients if each not in known], warnings)
+    return Pending(list(dict.fromkeys(files)), [name for name in clients if name not in known], warnings)
 
 
 def install_leads(repository: Repository, clients: list[str], url: str, key_file: str | None) -> None:
@@ -140,7 +145,7 @@ def install_leads(repository: Repository, clients: list[str], url: str, key_file
 
 
 def remove_leads(repository: Repository, added: Collection[str], url: str, key_file: str | None) -> None:
-    """Undo `install_leads`. A client that it has not `added` gets back its earlier set-up."""
+    """Undo `install_leads`. A client that is not in `added` was set up before, and gets that set-up back."""
     for installed in _servers(repository):
         if not installed.allows_tools:
             continue
@@ -151,13 +156,13 @@ def remove_leads(repository: Repository, added: Collection[str], url: str, key_f
 
 
 def _servers(repository: Repository) -> list[Installed]:
-    return [each for each in set_up_record.read(repository).servers if each.name == SERVER]
+    return [server for server in set_up_record.read(repository).servers if server.name == SERVER]
 
 
 def _plan_for_lead(repository: Repository, client: str, url: str, key_file: str | None) -> Plan:
     servers = _servers(repository)
     fresh = Installed(client, SERVER, servers[0].queues if servers else [QUEUE], [])
-    installed = next((each for each in servers if each.client == client), fresh)
+    installed = next((server for server in servers if server.client == client), fresh)
     is_wide = mcp_config.has_all_tools(installed, repository)
     return _plan_like(repository, installed, url, key_file, is_wide=is_wide, allows_tools=True)
 
@@ -248,10 +253,10 @@ def _plan_installation(
         changes += _edit(path, partial(_text_with, installed, path, repository, entry))
 
     warnings = []
-    own_file = None if settings else set_up_record.CHECKOUT_FILES.get(client)
+    checkout_file = None if settings else set_up_record.CHECKOUT_FILES.get(client)
     if _allows_tools(installed, "claude"):
-        own_file = mcp_config.CLAUDE_FILE
-        file = repository.main / own_file
+        checkout_file = mcp_config.CLAUDE_FILE
+        file = repository.main / checkout_file
         if mcp_config.is_claude_file_tracked(repository.main):
             start = start_command(client, name)
             warnings.append(
@@ -260,10 +265,10 @@ def _plan_installation(
                 f"put {mcp_config.CLAUDE_ASK_RULES[0]} in permissions.ask"
             )
         else:
-            found = mcp_config.claude_settings_before(file, name)
-            installed = replace(installed, before_permission=found or installed.before_permission)
+            original = mcp_config.claude_settings_before(file, name)
+            installed = replace(installed, before_permission=original or installed.before_permission)
             changes += _edit(file, partial(mcp_config.claude_text_with, file, name))
-    if own_file and not (repository.main / own_file).exists():
+    if checkout_file and not (repository.main / checkout_file).exists():
         changes += _exclusion(client, repository, excludes=True)
     servers = [*_other_servers(before, client, name), installed]
 
@@ -286,10 +291,10 @@ def _plan_removal(repository: Repository, installed: Installed) -> Plan:
         changes += _edit(path, partial(_text_without, installed, path, repository, others))
     if _allows_tools(installed, "claude") and not mcp_config.is_claude_file_tracked(repository.main):
         file = repository.main / mcp_config.CLAUDE_FILE
-        asks = any(_allows_tools(each, "claude") for each in others)
+        keeps_asking = any(_allows_tools(server, "claude") for server in others)
         text = partial(mcp_config.claude_text_without, file, installed.name, installed.before_permission)
-        changes += _edit(file, partial(text, keeps_asking=asks), blank=())
-    is_shared = any(each.client == client and _may_have_added_file(each) for each in others)
+        changes += _edit(file, partial(text, keeps_asking=keeps_asking), blank=())
+    is_shared = any(server.client == client and _may_have_added_file(server) for server in others)
     if _may_have_added_file(installed) and not is_shared:
         changes += _exclusion(client, repository, excludes=False)
     if before.registered and not others:
@@ -304,7 +309,7 @@ def _plan_removal(repository: Repository, installed: Installed) -> Plan:
 
 
 def _other_servers(set_up: set_up_record.SetUp, client: str, name: str) -> list[Installed]:
-    return [each for each in set_up.servers if (each.client, each.name) != (client, name)]
+    return [server for server in set_up.servers if (server.client, server.name) != (client, name)]
 
 
 def _may_have_added_file(installed: Installed) -> bool:
@@ -389,6 +394,7 @@ def _store_changes(repository: Repository, url: str, key: str | None, queues: li
 
 
 def _exclusion(client: str, repository: Repository, *, excludes: bool) -> list[Change]:
+    """Return the change that adds a client's file to git's exclude list, or removes it."""
     text = partial(mcp_config.exclude_text, client, repository, excludes=excludes)
     return _edit(mcp_config.exclude_file(repository), text)
 

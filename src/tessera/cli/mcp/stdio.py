@@ -2,6 +2,9 @@
 
 MCP clients allow a server only a few seconds to start, and many servers may be starting at the same time. To
 start quickly, the server does not import or open the store until the first tool call.
+
+One server can serve several conversations of an agent program. If it is started with queues, the agent joins
+them, and is woken for their tasks.
 """
 
 from __future__ import annotations
@@ -81,7 +84,8 @@ async def _serve(launch: Launch, held: bool) -> None:
     )
     lacks_key = is_service(launch.url) and not (launch.key or os.environ.get("TESSERA_KEY"))
     if (lacks_key or launch.queues) and is_agents_process():
-        # A team's agent inherited the user's entry. These tools would only be mistaken for its task's.
+        # An agent that Tessera started has inherited the user's MCP settings. Offer it no tools, because it
+        # would confuse them with those for its own task.
         offer = Offer("", list, call)
     elif launch.queues:
         joining = asyncio.create_task(join())
@@ -90,7 +94,7 @@ async def _serve(launch: Launch, held: bool) -> None:
     finally:
         if joining is not None:
             joining.cancel()
-        if conversations.cache_info().currsize:
+        if conversations.cache_info().currsize:  # only if it was created
             await conversations().close()
         for store in stores.values():
             await store.close()
@@ -107,7 +111,8 @@ class _Service:
 
     async def call(self, tool: Tool, arguments: dict[str, Any]) -> Any:
         """Send the tool's operation to the service."""
-        return await self._client.door.call(tool.row.name, tool.ask(arguments)[1])
+        _, document = tool.ask(arguments)
+        return await self._client.door.call(tool.row.name, document)
 
     async def close(self) -> None:
         """Close the connections."""
@@ -138,11 +143,10 @@ class _Local:
 
         clock = asyncio.get_running_loop().time
         until = clock() + long_polling.seconds(tool.ask(arguments)[0])
-        once = tool.ask(
-            {name: value for name, value in arguments.items() if name not in long_polling.FIELDS}
-        )[1]
+        without_wait = {name: value for name, value in arguments.items() if name not in long_polling.FIELDS}
+        _, document = tool.ask(without_wait)
         while True:
-            response = await self._call_once(tool.row.name, once)
+            response = await self._call_once(tool.row.name, document)
             if long_polling.ends_wait(response) or clock() >= until:
                 return response
             await asyncio.sleep(POLL_SECONDS)
@@ -152,6 +156,7 @@ class _Local:
         self._store.close()
 
     async def _call_once(self, operation: str, document: bytes) -> Any:
+        """Run one operation in a thread. If the call is cancelled, release any task that it has claimed."""
         from tessera.models import Claimed, Lease
 
         running = asyncio.ensure_future(asyncio.to_thread(self._store.door.call, operation, document))

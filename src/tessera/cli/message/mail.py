@@ -1,4 +1,11 @@
-"""Commands that send and read mail: `send`, `reply`, `sent`, `ls`, `read`, `archive` and `thread`."""
+"""Commands that send and read mail: `send`, `reply`, `sent`, `ls`, `read`, `archive` and `thread`.
+
+Mail is kept as files in a directory called the catalog. An agent has a permanent id and an address, such as
+`dev3.builder`. Each command acts as the agent in `--as`; a sender without one is the user.
+
+`options.takes_catalog` passes each command the opened catalog as `mail`, and `emit(document, text)`, which
+prints the document with `--json` and otherwise the text. The other decorators only add click parameters.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +37,8 @@ class _Limits:
             raise click.UsageError("--count counts all matching messages: omit --limit")
         if count or limit is not None or wants_json() or not sys.stdout.isatty():
             return cls(limit)
-        return cls(options.TERMINAL_MESSAGES_MAX + 1, options.TERMINAL_MESSAGES_MAX)
+        # Request one more than is shown, to learn whether there are older messages.
+        return cls(requested=options.TERMINAL_MESSAGES_MAX + 1, shown=options.TERMINAL_MESSAGES_MAX)
 
     def trim(self, rows: list[Any]) -> None:
         """Remove the rows that are not shown, and report that there are some."""
@@ -48,7 +56,7 @@ class _Limits:
 @click.option("--tags", metavar="A,B", help="Comma-separated tags.")
 @options.wake
 @options.idempotency_key
-@options.acting
+@options.as_option
 @options.takes_catalog
 def send(
     mail: Mail,
@@ -107,7 +115,7 @@ def send(
 @click.option("--subject", metavar="TEXT", help="Subject line. Default: `re:` and the original subject.")
 @options.wake
 @options.idempotency_key
-@options.acting
+@options.as_option
 @options.takes_catalog
 def reply(
     mail: Mail,
@@ -140,13 +148,13 @@ def reply(
 
 @click.command()
 @options.address
-@options.about
+@options.id_option
 @click.option("--count", is_flag=True, help="Print only the count. Fails if the history is incomplete.")
 @click.option("--include-body", is_flag=True, help="Include message bodies in --json output.")
 @options.since
 @options.limit
 @click.option("--to", metavar="ID", help="Only messages to the recipient with this id or short name.")
-@options.acting
+@options.as_option
 @options.takes_catalog
 def sent(
     mail: Mail,
@@ -212,7 +220,7 @@ def _recipient_id(mail: Mail, sender: str, to: str) -> str:
 
 @click.command()
 @options.address
-@options.about
+@options.id_option
 @options.archive
 @click.option("--count", is_flag=True, help="Print only the count.")
 @click.option("--include-body", is_flag=True, help="Include message bodies in --json output.")
@@ -226,7 +234,7 @@ def _recipient_id(mail: Mail, sender: str, to: str) -> str:
 )
 @options.since
 @options.limit
-@options.acting
+@options.as_option
 @options.takes_catalog
 def ls(
     mail: Mail,
@@ -274,16 +282,16 @@ def ls(
 
 def _is_exact_sender(mail: Mail, agent: str, sender: str, archive: bool) -> bool:
     """Return True if `sender` is an agent's id, or the sender that one of the messages names."""
-    is_id = any(each.agent.known_id == sender for each in mail.agents().subjects)
+    is_id = any(entry.agent.known_id == sender for entry in mail.agents().subjects)
     return is_id or bool(mail.ls(agent, archive=archive, from_=sender, limit=1))
 
 
 @click.command()
 @options.names
-@options.about
+@options.id_option
 @options.archive
 @click.option("--raw", is_flag=True, help="Print the message file exactly as delivered.")
-@options.acting
+@options.as_option
 @options.takes_catalog
 def read(
     mail: Mail, emit: Any, names: tuple[str, ...], id_: str | None, as_: str | None, archive: bool, raw: bool
@@ -305,8 +313,8 @@ def read(
 
 @click.command()
 @options.names
-@options.about
-@options.acting
+@options.id_option
+@options.as_option
 @options.takes_catalog
 def archive(mail: Mail, emit: Any, names: tuple[str, ...], id_: str | None, as_: str | None) -> None:
     """Move a message from the inbox to the archive.
@@ -327,9 +335,9 @@ def archive(mail: Mail, emit: Any, names: tuple[str, ...], id_: str | None, as_:
 
 @click.command()
 @options.names
-@options.about
+@options.id_option
 @click.option("--tree", is_flag=True, help="Indent each reply under the message it replies to.")
-@options.acting
+@options.as_option
 @options.takes_catalog
 def thread(
     mail: Mail, emit: Any, names: tuple[str, ...], id_: str | None, as_: str | None, tree: bool
@@ -344,10 +352,10 @@ def thread(
       tessera message thread dev4.reviewer 1786550000123-abc123.md --tree
     """
     if len(names) == 1 and id_ is None and not options.optional_actor(as_) and naming.is_filename(names[0]):
-        found = threads.gather(mail.catalog, names[0])
+        conversation = threads.gather(mail.catalog, names[0])
     else:
-        found = mail.thread(*options.subject_and_file(names, id_, as_))
-    posts = found.tree if tree else found.posts
+        conversation = mail.thread(*options.subject_and_file(names, id_, as_))
+    posts = conversation.tree if tree else conversation.posts
     emit(views.thread_rows(posts), views.thread(posts, indent=tree))
-    for problem in found.unreadable:
+    for problem in conversation.unreadable:
         click.echo(f"could not read {problem}", err=True)

@@ -1,4 +1,11 @@
-"""The `tessera message` subcommands `verify`, `abandon`, `agents` and `migrate-ids`."""
+"""The `tessera message` subcommands `verify`, `abandon`, `agents` and `migrate-ids`.
+
+Each agent has a ledger: a verifiable record of the mail that it has sent. The address book calls an agent's
+entry a subject.
+
+`options.takes_catalog` passes each command the opened mail directory as `mail`, and `emit(document, text)`,
+which prints the document with `--json` and otherwise the text.
+"""
 
 from __future__ import annotations
 
@@ -15,6 +22,7 @@ bus_address = click.argument("bus_address", metavar="HOST.ADDRESS")
 
 
 def _warn_about(foreign: list[str]) -> None:
+    """Warn about agents that only st2, another program with the same mailbox format, has declared."""
     for address in foreign:
         click.echo(
             f"warning: skipped {address}, because Tessera does not read st2's agent.kdl: run "
@@ -25,7 +33,7 @@ def _warn_about(foreign: list[str]) -> None:
 
 @click.command()
 @options.address
-@options.about
+@options.id_option
 @options.takes_catalog
 def verify(mail: Mail, emit: Any, address: str | None, id_: str | None) -> None:
     """Verify the sent-message ledger of one agent or all agents.
@@ -46,11 +54,11 @@ def verify(mail: Mail, emit: Any, address: str | None, id_: str | None) -> None:
         total = len(book.subjects)
         faults = book.faults
     else:
-        chosen = options.subject(address, id_, None)
+        chosen = options.subject(address, id_, as_=None)
     quiet = not sys.stderr.isatty()
     with click.progressbar(mail.verify(chosen), total, "verifying", file=sys.stderr, hidden=quiet) as reports:
-        found = list(reports)
-    report = Report(not faults and all(entry.ok for entry in found), found, faults)
+        results = list(reports)
+    report = Report(not faults and all(entry.ok for entry in results), results, faults)
     emit(report, views.report(report))
     if not report.ok:
         raise click.exceptions.Exit(1)
@@ -58,7 +66,7 @@ def verify(mail: Mail, emit: Any, address: str | None, id_: str | None) -> None:
 
 @click.command()
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-@options.acting
+@options.as_option
 @options.takes_catalog
 def abandon(mail: Mail, emit: Any, as_: str | None, yes: bool) -> None:
     """Give up on an interrupted send whose recipient is gone.
@@ -75,8 +83,8 @@ def abandon(mail: Mail, emit: Any, as_: str | None, yes: bool) -> None:
     if not yes:
         click.echo(views.lost(mail.stuck(sender)), err=True)
         click.confirm("Abandon this message?", abort=True, err=True)
-    lost = mail.abandon(sender)
-    emit(lost, f"abandoned: {views.lost(lost)}")
+    abandoned = mail.abandon(sender)
+    emit(abandoned, f"abandoned: {views.lost(abandoned)}")
 
 
 @click.command()
@@ -136,9 +144,9 @@ def list_(mail: Mail, emit: Any) -> None:
     """
     book = mail.agents()
     _warn_about(book.foreign)
-    found = [entry.agent for entry in book.subjects]
-    text = "\n".join(views.agent_line(agent) for agent in found)
-    emit({"agents": found, "faults": book.faults}, text or "No agents yet.")
+    listed = [entry.agent for entry in book.subjects]
+    text = "\n".join(views.agent_line(agent) for agent in listed)
+    emit({"agents": listed, "faults": book.faults}, text or "No agents yet.")
     for fault in book.faults:
         click.echo(f"error: {fault}", err=True)
     if book.faults:
@@ -147,8 +155,8 @@ def list_(mail: Mail, emit: Any) -> None:
 
 @agents.command()
 @options.address
-@options.about
-@options.acting
+@options.id_option
+@options.as_option
 @options.takes_catalog
 def show(mail: Mail, emit: Any, address: str | None, id_: str | None, as_: str | None) -> None:
     """Show an agent's id, address and directory.
@@ -181,7 +189,7 @@ def move(mail: Mail, emit: Any, address: str, bus_address: str) -> None:
 
 @agents.command()
 @options.address
-@options.about
+@options.id_option
 @options.takes_catalog
 def retire(mail: Mail, emit: Any, address: str | None, id_: str | None) -> None:
     """Retire an agent and free its address.

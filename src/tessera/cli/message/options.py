@@ -1,4 +1,8 @@
-"""Options and output helpers shared by the `tessera message` commands."""
+"""Options and output helpers shared by the `tessera message` commands.
+
+The catalog is the directory that holds all mailboxes. A command's actor is the agent that runs it, and its
+subject is the agent whose mail it reads, by default the actor.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +38,7 @@ since = click.option(
     help="Only messages after this time: 2026-12-24, '2026-12-24 15:30', 2h (ago) or Unix time in ms.",
 )
 
-acting = click.option(
+as_option = click.option(
     "--as",
     "as_",
     envvar="TESSERA_AGENT",
@@ -42,7 +46,7 @@ acting = click.option(
     metavar="ADDRESS",
     help="Agent to act as. Default: the agent whose id is in ST_AGENT.",
 )
-about = click.option("--id", "id_", metavar="ID", help="Select the agent by id instead of by address.")
+id_option = click.option("--id", "id_", metavar="ID", help="Select the agent by id instead of by address.")
 address = click.argument("address", metavar="[ADDRESS]", required=False)
 names = click.argument("names", metavar="[ADDRESS] FILENAME", nargs=-1, required=True)
 archive = click.option("--archive", is_flag=True, help="Use the archive instead of the inbox.")

@@ -1,4 +1,10 @@
-"""Mail between the user and the agents that have joined a team: `log`, `unread`, and choosing recipients."""
+"""Mail between the user and the agents that have joined a team: `log`, `unread`, and choosing recipients.
+
+A joined agent is a session in one of the user's terminals, which is woken for tasks and mail.
+
+`options.takes_catalog` passes each command the opened mail directory as `mail`, and `emit(document, text)`,
+which prints the document with `--json` and otherwise the text.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +25,7 @@ from tessera.team.joined.calling_agent import calling_agent
 
 
 @click.command()
-@options.acting
+@options.as_option
 @options.takes_catalog
 def unread(mail: Mail, emit: Any, as_: str | None) -> None:
     """Print your own unread mail, and archive it.
@@ -63,25 +69,27 @@ def log(mail: Mail, emit: Any, address: str | None, limit: int) -> None:
       tessera message log
       tessera message log claude-2
     """
-    names = {mail.shown(address)} if address else {each.name for each in agent_names.of_team().known}
-    found = threads.newest(mail.catalog, names, limit) if os.path.exists(mail.catalog.path) else threads.Log()
-    rows = [views.log_row(*message) for message in found.messages]
-    emit(rows, views.log(rows, found))
-    for problem in found.unreadable:
+    names = {mail.shown(address)} if address else {agent.name for agent in agent_names.of_team().known}
+    newest = (
+        threads.newest(mail.catalog, names, limit) if os.path.exists(mail.catalog.path) else threads.Log()
+    )
+    rows = [views.log_row(*message) for message in newest.messages]
+    emit(rows, views.log(rows, newest))
+    for problem in newest.unreadable:
         click.echo(f"could not read {problem}", err=True)
 
 
 def user(mail: Mail, as_: str | None) -> AgentId:
-    """Return the sender of a message without an agent."""
+    """Return the user's own id as a sender. Raise `UsageError` if an agent or a task runs this command."""
     _require_user(as_)
     return mail_recipients.register_user(mail)
 
 
 def recipient(mail: Mail, to: str, sender: str | None) -> str:
     """Return the address for a name, which may be short. Raise `NotFound` if there is none."""
-    found = mail_recipients.find(mail, to, sender, agent_names.nearby)
-    if found is not None:
-        return found
+    address = mail_recipients.find(mail, to, sender, agent_names.nearby)
+    if address is not None:
+        return address
     problem = f"no agent {to!r} found in catalog {mail.catalog.path}"
     if names := [agent.name for agent in agent_names.nearby().running]:
         raise NotFound(f"{problem}\nThese agents are running: {', '.join(names[:NAMES_SHOWN_MAX])}")
@@ -98,13 +106,13 @@ def send_to_all(mail: Mail, emit: Any, sender: str, body: str, draft: dict[str, 
 
 
 def warn_of_delay(mail: Mail, to: str) -> None:
-    """Report it if a message has gone to a joined agent that it does not wake."""
+    """Warn if the recipient is a joined agent that the message will not wake now."""
     if reason := mail_recipients.delay(mail.shown(to), agent_names.on_this_machine()):
         click.echo(visible(f"message sent, but {reason}"), err=True)
 
 
 def _require_user(as_: str | None) -> None:
-    """Raise `UsageError` unless the user runs this command. An empty name or a task's command is not them."""
+    """Raise `UsageError` if an agent is named, even by an empty value, or runs this command."""
     if as_ is not None or os.environ.keys() & {"TESSERA_AGENT", "ST_AGENT", "TESSERA_TASK_ID"}:
         raise click.UsageError(options.NO_ACTOR)
     if "CODEX_THREAD_ID" in os.environ or calling_agent():

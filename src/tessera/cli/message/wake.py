@@ -1,6 +1,8 @@
 """Announce new mail to its recipient with a wake-up prompt.
 
 The message stays in the recipient's inbox whether or not the prompt arrives.
+
+The wake service delivers the prompt to an endpoint, which is a registered session of the recipient.
 """
 
 from __future__ import annotations
@@ -28,8 +30,8 @@ def announce(mail: Mail, recipient: str, filename: str) -> None:
     message = mail.read(recipient, filename).row
     if any(member.name == address for member in Presence(paths.state_directory()).running(Member)):
         return  # a joined agent's MCP server wakes it for all mail
-    catalog = f"--catalog {shlex.quote(str(Path(mail.catalog.path).absolute()))}"
-    about = f": {message.subject}" if message.subject else ""
+    catalog_flag = f"--catalog {shlex.quote(str(Path(mail.catalog.path).absolute()))}"
+    subject = f": {message.subject}" if message.subject else ""
     try:
         client = Client()
         endpoint = find_endpoint(client, address)
@@ -45,9 +47,9 @@ def announce(mail: Mail, recipient: str, filename: str) -> None:
             provenance="message",
             target_repo=endpoint["repos"][0],
             endpoint_id=endpoint["endpoint_id"],
-            body=f"Mail from {message.from_}{about}. "
-            f"Read it with: tessera message read {address} {filename} {catalog}\n"
-            f"To answer it: tessera message reply {filename} --as {address} {catalog} --wake -m TEXT",
+            body=f"Mail from {message.from_}{subject}. "
+            f"Read it with: tessera message read {address} {filename} {catalog_flag}\n"
+            f"To answer it: tessera message reply {filename} --as {address} {catalog_flag} --wake -m TEXT",
         )
     except (WakeError, OSError) as error:
         click.echo(visible(f"message sent, but the wake failed: {error}"), err=True)

@@ -1,4 +1,8 @@
-"""The checks that `tessera doctor` and `tessera wake doctor` run on the agents of a store."""
+"""The checks that `tessera doctor` and `tessera wake doctor` run on the agents of a store.
+
+They cover joined agents: sessions in the user's terminals that are woken for a queue's tasks. Each finding
+has a level: `fine`, `note`, or `act` if the user must fix something.
+"""
 
 from __future__ import annotations
 
@@ -18,29 +22,29 @@ from tessera.monitoring.agent_reasons import Reason
 def added_to(diagnosis: Diagnosis, url: str) -> Diagnosis:
     """Return `diagnosis` extended with the findings about agents."""
     advice = [
-        Advice("agents", _level(each), each.text, f"run `{each.command}`" if each.command else None)
-        for each in findings(url)
+        Advice("agents", _level(reason), reason.text, f"run `{reason.command}`" if reason.command else None)
+        for reason in findings(url)
     ]
-    is_ok = diagnosis.ok and all(each.level != "act" for each in advice)
+    is_ok = diagnosis.ok and all(entry.level != "act" for entry in advice)
     return replace(diagnosis, ok=is_ok, advice=[*diagnosis.advice, *advice])
 
 
 def findings(url: str) -> list[Reason]:
     """Describe the joined agents, and give the reason for each queue whose tasks wait for an agent."""
     agents = Agents(url)
-    found = [
+    reasons = [
         agents.problem_of(member)
         or Reason(
             f"{member.name} has joined {', '.join(member.queues)}, and is {member.state}", needs_user=False
         )
         for member in agents.listed.running
     ]
-    found += [problem._replace(is_certain=False) for problem in agents.set_up_problems()]
+    reasons += [problem._replace(is_certain=False) for problem in agents.set_up_problems()]
     with suppress(TesseraError):  # the other checks report a store that cannot be read
         for queue, reason in _waiting(url):
-            if reason not in found:
-                found.append(reason._replace(text=f"queue {queue} waits: {reason.text}"))
-    return found
+            if reason not in reasons:
+                reasons.append(reason._replace(text=f"queue {queue} waits: {reason.text}"))
+    return reasons
 
 
 def _level(reason: Reason) -> Literal["fine", "note", "act"]:

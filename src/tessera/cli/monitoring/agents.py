@@ -1,4 +1,9 @@
-"""Explain why no agent is working on a queue's tasks, for `status`, `logs`, `enqueue` and the doctors."""
+"""Explain why no agent is working on a queue's tasks, for `status`, `logs`, `enqueue` and the doctors.
+
+An idle agent session gets tasks in one of two ways: it has joined the queue through Tessera's MCP server, or
+a bridge process (`tessera wake bridge`) wakes it. A bridge finds repositories in the registry of the tool
+gita.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +37,7 @@ class Agents(AgentReasons):
         self._store = store_id(url)
         presence = Presence(state_directory())
         super().__init__(known_agents.read(presence, self._store, store))
-        self._problems = {each.name: each.problem for each in presence.running(Member)}
+        self._problems = {member.name: member.problem for member in presence.running(Member)}
         self._bridges = presence.running(RunningBridge, self._store)
         self._repository = repository_store.repository_of(Path.cwd())
 
@@ -44,11 +49,15 @@ class Agents(AgentReasons):
         return reason
 
     def _why_no_taker(self, queue: str) -> Reason | None:
-        if bridges := [each for each in self._bridges if any(r.queue in (None, queue) for r in each.routes)]:
+        """Return why no agent takes the queue's tasks, or None if no reason is known."""
+        bridges = [
+            bridge for bridge in self._bridges if any(route.queue in (None, queue) for route in bridge.routes)
+        ]
+        if bridges:
             problems = [problem for bridge in bridges for problem in bridge.problems]
             return Reason(f"its bridge reports: {problems[0]}", "tessera wake doctor") if problems else None
-        installed = (self._not_started(each) for each in self._installed if queue in each.queues)
-        return super()._why_no_taker(queue) or next(installed, None) or self._without_bridge(queue)
+        not_started = (self._not_started(server) for server in self._installed if queue in server.queues)
+        return super()._why_no_taker(queue) or next(not_started, None) or self._without_bridge(queue)
 
     def set_up_problems(self) -> Iterator[Reason]:
         """Yield the settings that lack their entry, as in a new worktree or a cleaned or moved repository."""
@@ -68,6 +77,7 @@ class Agents(AgentReasons):
 
     @cached_property
     def _installed(self) -> list[Installed]:
+        """The MCP servers that this repository has set up for this store."""
         with suppress(TesseraError):  # a damaged file must not hide the state of the store
             if self._repository is not None and (location := repository_store.recorded(self._repository)):
                 return (

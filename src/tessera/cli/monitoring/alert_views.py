@@ -1,4 +1,8 @@
-"""Terminal output for alerts, alert rules and test messages."""
+"""Terminal output for alerts, alert rules and test messages.
+
+A rule names the channels (`tell`) to notify about a kind of problem (`when`). A trial is the outcome of one
+test message. `@view` registers a function as the way to print its parameter's type.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The `alerts` commands, which list and dismiss alerts, check a rules file and test its channels."""
+"""The `alerts` commands, which list and dismiss alerts, check a rules file and test its channels.
+
+The decorators from `options` pass a command the open `store` and `emit`, which prints a result as text or
+JSON.
+"""
 
 from __future__ import annotations
 

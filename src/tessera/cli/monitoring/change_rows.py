@@ -1,4 +1,8 @@
-"""The parts of the dashboard that describe coding agents. A store without them does not import this."""
+"""The parts of the dashboard that describe coding agents. A store without them does not import this.
+
+One task of the user's (a `UserTask`) is stored as several: a round for each pass of an agent, and a landing
+that checks and merges the branch. A live session is an interactive agent that the user can attach to.
+"""
 
 from __future__ import annotations
 
@@ -46,20 +50,27 @@ def read(
     For the other arguments, see `read_dashboard`.
     """
     blockages = (monitor or Monitor(store)).read() if has_blocked_tasks else []
-    teams = {name: report.tasks_of(store, name) for name in with_landings(queues)}
-    tasks = [task for own in teams.values() for task in own]
+    tasks_by_queue = {name: report.tasks_of(store, name) for name in with_landings(queues)}
+    tasks = [task for queue_tasks in tasks_by_queue.values() for task in queue_tasks]
     own_ids = report.own_ids(tasks)
     advice = Advice(own_ids=own_ids if for_people else {})
-    found = _report(store, root, teams, advice) if with_report and teams else None
-    tallied = [name for name, own in teams.items() if own and not (found and name in found.totals)]
+    run_report = _report(store, root, tasks_by_queue, advice) if with_report and tasks_by_queue else None
+    tallied = [
+        name
+        for name, members in tasks_by_queue.items()
+        if members and not (run_report and name in run_report.totals)
+    ]
     idle = [entry for entry in listing.entries(root) if entry.worker not in busy] if root else []
     has_limits = LIMITS_QUEUE in queues
     return TeamState(
-        states={name: Counter(task.state.counted_as for task in own) for name, own in teams.items()},
+        states={
+            name: Counter(task.state.counted_as for task in members)
+            for name, members in tasks_by_queue.items()
+        },
         own_ids=own_ids,
-        blocked_tasks=sum(len(each.task_ids) for each in blockages),
+        blocked_tasks=sum(len(blockage.task_ids) for blockage in blockages),
         findings=[
-            *(_blocked_by_dependency(store, each) for each in blockages[:ROWS_MAX]),
+            *(_blocked_by_dependency(store, blockage) for blockage in blockages[:ROWS_MAX]),
             *_killed(root),
             *(_waiting_session(entry) for entry in idle if entry.waits_for),
             *(_account_remedies(store, now_us, stalls) if has_limits else ()),
@@ -68,23 +79,23 @@ def read(
             *(_idle_session(entry) for entry in idle if not entry.waits_for),
             *(_paused_accounts(store, now_us) if has_limits else ()),
         ],
-        tallies="".join(f"\n{name}: {task_status.tally_tasks(teams[name])}" for name in tallied),
+        tallies="".join(f"\n{name}: {task_status.tally_tasks(tasks_by_queue[name])}" for name in tallied),
         sections=list(_pull_requests(store, tasks, now_us)),
         reviews=list(islice(_reviews(store, tasks), ROWS_MAX)) if with_report else [],
-        report=found,
+        report=run_report,
     )
 
 
 def _report(
-    store: Tessera, root: Path | None, teams: dict[str, list[UserTask]], advice: Advice
+    store: Tessera, root: Path | None, tasks_by_queue: dict[str, list[UserTask]], advice: Advice
 ) -> Report | None:
-    """Report the repository's latest run. If none is recorded, report all tasks of `teams`."""
+    """Report the repository's latest run. If none is recorded, report all the given tasks."""
     run, target = last_run.find(root)
-    run = run or Run(tuple(teams))
-    if root is None or not teams.keys() >= set(run.queues):
+    run = run or Run(tuple(tasks_by_queue))
+    if root is None or not tasks_by_queue.keys() >= set(run.queues):
         return None
     return report.read(
-        store, run, target, advice, tasks=[task for queue in run.queues for task in teams[queue]]
+        store, run, target, advice, tasks=[task for queue in run.queues for task in tasks_by_queue[queue]]
     )
 
 
@@ -127,7 +138,7 @@ def _idle_session(entry: listing.Entry) -> Row:
 
 
 def _account_remedies(store: Tessera, now_us: int, stalls: Sequence[Finding]) -> Iterator[Finding]:
-    """Name the command that ends each account's pause, unless a stall of the team does."""
+    """Yield the command that ends each model account's pause, unless one of `stalls` already names it."""
     from tessera.team.agents import agent_limits
 
     for account, (until_us, _) in agent_limits.account_pauses(store).items():

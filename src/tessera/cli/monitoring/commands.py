@@ -1,4 +1,8 @@
-"""The `counts`, `health`, `events`, `reap`, `workers` and `costs` commands."""
+"""The `counts`, `health`, `events`, `reap`, `workers` and `costs` commands.
+
+The decorators from `options` pass each command the open `store` and `emit`, which prints a result as text or
+JSON.
+"""
 
 from __future__ import annotations
 
@@ -180,34 +184,34 @@ def costs(
         raise click.UsageError("--day cannot be combined with --since or --until")
     if day := day or (since if since == until else None):
         since, until = _local_day(day)
-    found = store.costs(queue, since, until, **labels)
-    teams = [] if options.wants_json() else coding_queues(store, queue)
-    if any(each.name in teams for each in found.queues):
+    report = store.costs(queue, since, until, **labels)
+    team_queues = [] if options.wants_json() else coding_queues(store, queue)
+    if any(entry.name in team_queues for entry in report.queues):
         from tessera.cli.tasks.user_tasks import show_costs
 
-        show_costs(store, teams, found, by_task=not (since or until or labels["labels"]))
+        show_costs(store, team_queues, report, by_task=not (since or until or labels["labels"]))
     else:
-        emit(found)
+        emit(report)
     if not options.wants_json():
-        _show_unmeasured(store, found, queue=queue, since=since, until=until, labels=labels["labels"])
+        _show_unmeasured(store, report, queue=queue, since=since, until=until, labels=labels["labels"])
     if since or until:
         start = _local_time(since, "the beginning")
         end = _local_time(until, "now")
         options.hint(f"Period: {start} to {end}")
 
 
-def _show_unmeasured(store: Tessera, found: models.Costs, **filters: Any) -> None:
-    """Name the joined agents, and the workers of the newest matching tasks that have reported no usage."""
+def _show_unmeasured(store: Tessera, report: models.Costs, **filters: Any) -> None:
+    """Name the workers of the newest matching tasks, and the agents, that have reported no usage."""
     from tessera.changes.names import helper_queues
     from tessera.cli.tasks.waiting_hints import agents_of
     from tessera.core.text.safe_text import one_line
 
-    own_queues = helper_queues(coding_queues(store, None))  # landing a change calls no model
+    internal_queues = helper_queues(coding_queues(store, None))  # merging a branch calls no model
     tasks = store.find_tasks(limit=PAGE_MAX, **options.given(**filters)).tasks
-    names = {task.worker for task in tasks if task.worker and task.queue not in own_queues}
-    if not any(filters.values()):  # a lead's own work belongs to no task
+    names = {task.worker for task in tasks if task.worker and task.queue not in internal_queues}
+    if not any(filters.values()):  # what an agent does in the user's terminal belongs to no task
         names |= {agent.name for agent in agents_of(store).listed.known}
-    if missing := sorted(names - {each.name for each in found.workers}):
+    if missing := sorted(names - {entry.name for entry in report.workers}):
         more = f" and {len(missing) - NAMES_SHOWN_MAX:,} more" if len(missing) > NAMES_SHOWN_MAX else ""
         shown = one_line(", ".join(missing[:NAMES_SHOWN_MAX]))
         click.echo(f"\nNot measured, and so not included: the work of {shown}{more}.")

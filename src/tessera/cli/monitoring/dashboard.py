@@ -1,4 +1,10 @@
-"""The data behind `tessera top` and `tessera status`: problems, running tasks, agents and queues."""
+"""The data behind `tessera top` and `tessera status`: problems, running tasks, agents and queues.
+
+A team's queue holds coding tasks. Each has internal helper queues, such as the one for landing (merging)
+branches, which are shown as part of it. A job is the tree of tasks that one agent has delegated. `dead` is
+the API's name for failed, `leased` for running, and a doubt is a warning that a resumed task may behave
+differently.
+"""
 
 from __future__ import annotations
 
@@ -124,6 +130,7 @@ def read_dashboard(
     now_us = instant_us(counts.as_of)
     costs = store.costs(since=rfc3339(now_us - COST_SECONDS * SECOND_US))
     questions, has_more = _open_questions(store)
+    # Some questions report a problem that blocks a task. For an ordinary question, the kind is None.
     kinds = Counter(map(kind_of, questions))
     failures = store.failures()
     workers = store.workers_page()
@@ -224,17 +231,17 @@ def read_dashboard(
         names=names,
         reviews=team.reviews,
         status=Status(
-            counts.as_of,
-            [each.as_problem() for each in findings if each.type not in ("doubt", "worker")],
-            workers.workers,
-            stored,
-            costs.total_usd,
-            costs.unpriced,
-            suspended,
-            joined,
-            team.report,
-            [each.as_problem() for each in findings if each.type == "doubt"],
-            [each.as_problem() for each in findings if each.type == "worker"],
+            as_of=counts.as_of,
+            attention=[each.as_problem() for each in findings if each.type not in ("doubt", "worker")],
+            workers=workers.workers,
+            queues=stored,
+            cost_usd_24h=costs.total_usd,
+            unpriced_calls_24h=costs.unpriced,
+            suspended=suspended,
+            agents=joined,
+            report=team.report,
+            doubts=[each.as_problem() for each in findings if each.type == "doubt"],
+            unresponsive=[each.as_problem() for each in findings if each.type == "worker"],
         ),
     )
 
@@ -306,14 +313,16 @@ def _running(
             yield Row(f"{task.task_id} {name}", cells, task.queue, task.task_id)
 
 
-def _figures(totals: dict[str, models.QueueHealth], teams: dict[str, Counter[str]]) -> str:
-    """Count running, ready, waiting and failed tasks. In `teams`, only the user's tasks count."""
-    plain = [totals[name] for name in totals.keys() - {*teams, *helper_queues(teams), LIMITS_QUEUE}]
-    states = sum(teams.values(), Counter[str]())
-    running = sum(each.leased for each in plain) + states["leased"]
-    ready = sum(each.ready for each in plain) + states["ready"]
-    failed = sum(each.dead for each in plain) + states["dead"]
-    count = sum(each.waiting for each in plain)
+def _figures(totals: dict[str, models.QueueHealth], team_states: dict[str, Counter[str]]) -> str:
+    """Count running, ready, waiting and failed tasks. In a team's queue, only the user's tasks count."""
+    plain_queues = [
+        totals[name] for name in totals.keys() - {*team_states, *helper_queues(team_states), LIMITS_QUEUE}
+    ]
+    states = sum(team_states.values(), Counter[str]())
+    running = sum(queue.leased for queue in plain_queues) + states["leased"]
+    ready = sum(queue.ready for queue in plain_queues) + states["ready"]
+    failed = sum(queue.dead for queue in plain_queues) + states["dead"]
+    count = sum(queue.waiting for queue in plain_queues)
     waiting = f"{count} waiting, " if count else ""
     return f"{running} running, {ready} queued, {waiting}{failed} failed"
 
@@ -322,7 +331,7 @@ def _queues(
     totals: dict[str, models.QueueHealth],
     costs: models.Costs,
     paused: frozenset[str],
-    teams: dict[str, Counter[str]],
+    team_states: dict[str, Counter[str]],
 ) -> list[Row]:
     """Return one row per queue, starting with the queue that has the most unfinished tasks.
 
@@ -331,15 +340,15 @@ def _queues(
     """
     stalled = {name for name, each in totals.items() if each.stalled}
     totals = totals | {
-        name: structs.replace(totals[name], **{state: own[state] for state in STATES})
-        for name, own in teams.items()
+        name: structs.replace(totals[name], **{state: states[state] for state in STATES})
+        for name, states in team_states.items()
     }
     spent = {each.name: [each] for each in costs.queues}
-    for name in teams:
+    for name in team_states:
         landings = name + LANDING_QUEUE_SUFFIX
         if landings not in paused:
             spent.setdefault(name, []).extend(spent.pop(landings, ()))
-    hidden = {*helper_queues(teams), LIMITS_QUEUE} - paused
+    hidden = {*helper_queues(team_states), LIMITS_QUEUE} - paused
     cost = {
         name: _dollars(sum(each.cost_usd for each in parts), sum(each.unpriced for each in parts))
         for name, parts in spent.items()
@@ -368,17 +377,18 @@ def _status(dashboard: Dashboard) -> Renderable:
     """
     width = text_layout.terminal_width() or NATURAL_WIDTH
     parts: list[Renderable] = [*map(Text, wrapped(dashboard.headline, width))]
-    found = dashboard.status.report
+    report = dashboard.status.report
     status = dashboard.status
     problems = [*status.attention, *status.unresponsive, *dashboard.reviews, *status.doubts]
-    covered = {row.last_id for row in found.tasks if row.commands or row.needs_you} if found else set()
+    # The report already shows these tasks' problems, so they are not listed again.
+    covered = {row.last_id for row in report.tasks if row.commands or row.needs_you} if report else set()
     problems = [each for each in problems if each.task_id not in covered or each.count > 1]
-    if found:
+    if report:
         from tessera.cli.monitoring.change_rows import report_lines
 
         tables = (section for section in dashboard.sections if section.title == PULL_REQUESTS)
-        parts += report_lines(found, {row.shown_id for table in tables for row in table.rows})
-    is_calm = not (problems or covered or (found and found.plan_edits))
+        parts += report_lines(report, {row.shown_id for table in tables for row in table.rows})
+    is_calm = not (problems or covered or (report and report.plan_edits))
     if problems or is_calm:
         parts += [Text(), Text("Needs attention", "bold")]
     seen = Counter[str]()

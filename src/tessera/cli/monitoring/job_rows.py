@@ -1,4 +1,8 @@
-"""The trees of delegated tasks that `status`, `top`, `show`, `logs` and `tasks waits` print."""
+"""The trees of delegated tasks that `status`, `top`, `show`, `logs` and `tasks waits` print.
+
+A job is all the tasks that an agent has delegated in one conversation or for one task. A task's parts are
+those that it has delegated in turn. Work has landed once it is merged.
+"""
 
 from __future__ import annotations
 
@@ -30,15 +34,15 @@ _STAGE_WORDS: Final = {"working": "running", "unchanged": "no changes", "missing
 def read(store: Tessera, limit: int, task_id: str | None = None) -> list[TeamJob]:
     """Return the latest jobs, or that of a task."""
     try:
-        found = store.team_jobs(task_id, limit=limit).jobs
+        stored_jobs = store.team_jobs(task_id, limit=limit).jobs
     except TesseraError:  # the tree only adds to a command's output
         return []
-    if not found:
+    if not stored_jobs:
         return []
     from tessera.changes.git_history import jobs
     from tessera.changes.git_history.reader import reader_of
 
-    return [jobs.checked(job, reader_of(Path.cwd())) for job in found]
+    return [jobs.checked(job, reader_of(Path.cwd())) for job in stored_jobs]
 
 
 def show_job(store: Tessera, task_id: str) -> None:
@@ -99,7 +103,7 @@ def _row(task: TeamTask) -> Row:
     details = (*commits, task.size, task.check and "check passed", task.review, note)
     cells = (
         _stage(task.stage),
-        branch + "attempt: " * bool(task.attempt_of) + one_line(task.title),
+        branch + ("attempt: " if task.attempt_of else "") + one_line(task.title),
         task.agent or (task.recipient and f"for {task.recipient}"),
         cost if task.cost_usd is not None or task.is_unmeasured else "",
         shortened(one_line(", ".join(filter(None, details))), _DETAILS_CHARS_MAX),

@@ -1,4 +1,8 @@
-"""The parts of which the dashboard consists: rows, sections, and what it shows about coding agents."""
+"""The parts of which the dashboard consists: rows, sections, and what it shows about coding agents.
+
+A user's coding task is stored as several internal tasks: a round for each pass of an agent, and a landing
+that merges the branch. The dashboard shows them under the user's own task id and queue.
+"""
 
 from __future__ import annotations
 
@@ -58,7 +62,7 @@ class Section(Struct, frozen=True):
 
 
 class OwnNames:
-    """Translates internal names.
+    """Translates the names of internal tasks and queues to those that the user knows.
 
     Attributes:
         ids: The user's task for each round or landing.

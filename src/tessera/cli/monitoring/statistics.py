@@ -1,4 +1,11 @@
-"""The `stats` command, and the view of its result."""
+"""The `stats` command, and the view of its result.
+
+In the statistics, `failed` counts failed attempts, `dead` counts tasks that have failed permanently, and
+`jobs` counts recorded LLM calls.
+
+The decorators from `options` pass each command the open `store` and `emit`, which prints a result with the
+`@view` function for its type, or as JSON.
+"""
 
 from __future__ import annotations
 
@@ -92,16 +99,16 @@ def _count_history(store: Tessera, progress: float) -> bool:
 
 
 @view
-def _statistics(answer: models.Statistics) -> Renderable:
-    period = Text(f"{moment(answer.since)} to {moment(answer.until)}")
-    if answer.starts:
-        return Group(period, _by_time(answer))
-    named = [(series.name, series.totals) for series in answer.series]
-    if answer.others is not None:
-        named.append((f"({answer.omitted} more)", answer.others.totals))
+def _statistics(report: models.Statistics) -> Renderable:
+    period = Text(f"{moment(report.since)} to {moment(report.until)}")
+    if report.starts:
+        return Group(period, _by_time(report))
+    named = [(series.name, series.totals) for series in report.series]
+    if report.others is not None:
+        named.append((f"({report.omitted} more)", report.others.totals))
     if len(named) > 1:
-        named.append(("(total)", answer.total.totals))
-    total = answer.total.totals
+        named.append(("(total)", report.total.totals))
+    total = report.total.totals
     has_attempts = total.wait_p50 is not None or total.done or total.failed or total.dead or not total.jobs
     columns = ", ".join(
         [
@@ -131,19 +138,20 @@ def _statistics(answer: models.Statistics) -> Renderable:
 
 
 @view
-def _updated(answer: models.StatisticsUpdated) -> Renderable:
-    return Text(f"{answer.counted} counted.")
+def _updated(response: models.StatisticsUpdated) -> Renderable:
+    return Text(f"{response.counted} counted.")
 
 
 def _attempts(totals: models.Totals) -> tuple[object, ...]:
+    """Return the cells of the columns in `_ATTEMPTS`."""
     failed = f"{totals.failed} ({totals.failure_rate:.1%})" if totals.failed else 0
     durations = (totals.run_p50, totals.run_p95, totals.wait_p50, totals.wait_p95)
     return totals.done, failed, totals.expired, totals.dead, *map(_duration, durations)
 
 
-def _by_time(answer: models.Statistics) -> Renderable:
+def _by_time(report: models.Statistics) -> Renderable:
     """Build a table with one row per time interval, omitting intervals without activity."""
-    total = answer.total
+    total = report.total
     unpriced = total.unpriced
     rows = [
         (
@@ -155,7 +163,7 @@ def _by_time(answer: models.Statistics) -> Renderable:
             *(_duration(values[index]) for values in (total.run_p50, total.run_p95, total.wait_p50)),
             _cost(total.cost_usd[index], unpriced[index]),
         )
-        for index, start in enumerate(answer.starts)
+        for index, start in enumerate(report.starts)
         if any(values[index] for values in (total.done, total.failed, total.dead, total.cost_usd, unpriced))
         or total.wait_p50[index] is not None
         or total.backlog[index] != total.backlog[max(0, index - 1)]

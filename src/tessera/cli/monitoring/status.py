@@ -1,4 +1,8 @@
-"""The `status` and `top` commands, which show the dashboard once or live."""
+"""The `status` and `top` commands, which show the dashboard once or live.
+
+The decorators from `options` pass each command the open `store` and `emit`, which prints a result as text or
+JSON.
+"""
 
 from __future__ import annotations
 
@@ -43,8 +47,8 @@ def status(store: Tessera, emit: Any) -> None:
     )
     emit(dashboard, wire=dashboard.status)
     problems = dashboard.status.attention
-    if dead := [each.task_id for each in problems if each.type == "dead" and each.task_id]:
-        hint_at_redo(store, map(dashboard.names.task, dead))
+    if failed_ids := [problem.task_id for problem in problems if problem.type == "dead" and problem.task_id]:
+        hint_at_redo(store, map(dashboard.names.task, failed_ids))
 
 
 @click.command()

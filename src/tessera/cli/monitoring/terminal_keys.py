@@ -33,7 +33,7 @@ class Keys:
     def __enter__(self) -> Keys:
         tty.setcbreak(self._descriptor)
         mode = termios.tcgetattr(self._descriptor)
-        mode[6][termios.VSUSP] = b"\0"  # Ctrl-Z would leave the shell in this terminal mode
+        mode[tty.CC][termios.VSUSP] = b"\0"  # Ctrl-Z would leave the shell in this terminal mode
         termios.tcsetattr(self._descriptor, termios.TCSANOW, mode)
         return self
 
@@ -54,7 +54,7 @@ class Keys:
             data = os.read(self._descriptor, _READ_BYTES)
             if not data:
                 raise EOFError("the terminal was closed")
-            found = _KEY.findall(data.decode(errors="replace"))
-            self._pressed = [] if len(set(found)) >= _PASTED else found
+            keys = _KEY.findall(data.decode(errors="replace"))
+            self._pressed = [] if len(set(keys)) >= _PASTED else keys
         key = self._pressed.pop(0) if self._pressed else ""
         return _NAMES.get(key, key)

@@ -1,4 +1,8 @@
-"""The interactive loop of `tessera top`: refresh the dashboard and handle keys."""
+"""The interactive loop of `tessera top`: refresh the dashboard and handle keys.
+
+The selected `Row` holds the ids that keys act on. `dead` is the API's name for a failed task, and `requeue`
+for retrying it.
+"""
 
 from __future__ import annotations
 
@@ -209,12 +213,12 @@ class LiveView:
         if row.cause and self._details is None:
             page = full_page(self._store.find_tasks, PAGE_MAX, state="dead", cause=row.cause, unresolved=True)
             task_ids = [task.task_id for task in reversed(page.tasks)]
-        done = self._store.requeue_tasks(task_ids)
-        reasons = "" if done.requeued else next(iter(done.passed_over.values()), "Nothing to retry.")
-        subject = task_ids[0] if len(task_ids) == 1 else f"{len(done.requeued)} tasks"
-        warning = next(iter((done.warnings or {}).values()), "")
+        result = self._store.requeue_tasks(task_ids)
+        reasons = "" if result.requeued else next(iter(result.passed_over.values()), "Nothing to retry.")
+        subject = task_ids[0] if len(task_ids) == 1 else f"{len(result.requeued)} tasks"
+        warning = next(iter((result.warnings or {}).values()), "")
         self._message = (
-            reasons or f"Retried {subject}. Undo: tessera tasks undo {done.change_id} {warning}".strip()
+            reasons or f"Retried {subject}. Undo: tessera tasks undo {result.change_id} {warning}".strip()
         )
         self._refresh()
 

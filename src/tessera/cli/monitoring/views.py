@@ -1,4 +1,8 @@
-"""Views of counts, health and events."""
+"""Terminal output for task counts, the store's health and its event log.
+
+`@view` registers a function as the way to print its parameter's type. To reap is to process expired leases
+and due retries.
+"""
 
 from __future__ import annotations
 
@@ -18,28 +22,28 @@ STATES: Final = ", ".join(STATE_WORDS)
 
 
 @view
-def _reaped(answer: models.Reaped) -> Renderable:
-    return Text(f"{answer.reaped} processed.")
+def _reaped(response: models.Reaped) -> Renderable:
+    return Text(f"{response.reaped} processed.")
 
 
 @view
-def _counts(answer: models.Counts) -> Renderable:
-    recount = answer.recount if isinstance(answer.recount, dict) else {}
+def _counts(counts: models.Counts) -> Renderable:
+    recount = counts.recount if isinstance(counts.recount, dict) else {}
     rows: list[tuple[object, ...]] = []
-    for name in sorted({*answer.queues, *recount}):
-        kept = answer.queues.get(name, models.QueueCounts())
-        rows.append((name, *msgspec.structs.astuple(kept)))
-        if name in recount and recount[name] != kept:
+    for name in sorted({*counts.queues, *recount}):
+        stored = counts.queues.get(name, models.QueueCounts())
+        rows.append((name, *msgspec.structs.astuple(stored)))
+        if name in recount and recount[name] != stored:
             rows.append((f"{name} (recounted)", *msgspec.structs.astuple(recount[name])))
     table = text_layout.table(f"queue, {STATES}", rows, none="No queues yet.")
-    if not isinstance(answer.agree, bool):
+    if not isinstance(counts.agree, bool):
         return table
-    return Group(table, _verdict(answer.agree, "The recount agrees.", "The recount DISAGREES."))
+    return Group(table, _verdict(counts.agree, "The recount agrees.", "The recount DISAGREES."))
 
 
 @view
-def _health(answer: models.Health) -> Renderable:
-    queues = {name: queue.as_shown() for name, queue in answer.queues.items()}
+def _health(health: models.Health) -> Renderable:
+    queues = {name: queue.as_shown() for name, queue in health.queues.items()}
     rows = (
         (
             name,
@@ -54,15 +58,15 @@ def _health(answer: models.Health) -> Renderable:
         )
         for name, queue in sorted(queues.items())
     )
-    verdict = _verdict(answer.db_ok, "The store is healthy.", "The database is NOT healthy.")
-    reaped = moment(answer.reaper_last_run) if answer.reaper_last_run else "never"
-    facts = Text(f"version {answer.version}, {moment(answer.time)}, last reaped {reaped}")
+    verdict = _verdict(health.db_ok, "The store is healthy.", "The database is NOT healthy.")
+    reaped = moment(health.reaper_last_run) if health.reaper_last_run else "never"
+    facts = Text(f"version {health.version}, {moment(health.time)}, last reaped {reaped}")
     table = text_layout.table(f"queue, {STATES}, oldest queued, expired leases", rows, none="No queues yet.")
     return Group(verdict, facts, table)
 
 
 @view
-def _events(answer: models.Events) -> Renderable:
+def _events(page: models.Events) -> Renderable:
     rows = (
         (
             event.seq,
@@ -75,25 +79,25 @@ def _events(answer: models.Events) -> Renderable:
             event.key_id,
             _data(event),
         )
-        for event in answer.events
+        for event in page.events
     )
     columns = "seq, at, type, queue, task, worker, token-, key-, data*"
     return text_layout.table(columns, rows, none="No new events.")
 
 
 @view
-def _event(answer: models.Event) -> Renderable:
-    token = "" if answer.fencing_token is None else f"token {answer.fencing_token}"
+def _event(event: models.Event) -> Renderable:
+    token = "" if event.fencing_token is None else f"token {event.fencing_token}"
     words = (
-        answer.seq,
-        moment(answer.at),
-        answer.type,
-        answer.queue,
-        answer.task_id,
-        answer.worker,
+        event.seq,
+        moment(event.at),
+        event.type,
+        event.queue,
+        event.task_id,
+        event.worker,
         token,
-        answer.key_id,
-        _data(answer),
+        event.key_id,
+        _data(event),
     )
     return Text("  ".join(visible(str(word)) for word in words if word))
 

@@ -1,4 +1,8 @@
-"""`tessera queues`: create, inspect, pause, resume and remove queues."""
+"""`tessera queues`: create, inspect, pause, resume and remove queues.
+
+The decorators from `options` pass each command the open `store` and `emit`, which prints a result with the
+`@view` function for its type, or as JSON.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +39,7 @@ def queues() -> None:
 @queue_settings
 @options.prints
 @options.makes_store
-def define(store: Tessera, emit: Any, name: str, **given: Any) -> None:
+def define(store: Tessera, emit: Any, name: str, **settings: Any) -> None:
     """Create a queue or change its settings.
 
     An existing queue keeps the settings that you omit.
@@ -45,7 +49,7 @@ def define(store: Tessera, emit: Any, name: str, **given: Any) -> None:
       tessera queues define builds --heartbeat-seconds 30 --max-attempts 5
     """
     changes: dict[str, Any] = {
-        setting: None if value == "" else value for setting, value in options.given(**given).items()
+        setting: None if value == "" else value for setting, value in options.given(**settings).items()
     }
     emit(store.define_queue(name, **changes))
 
@@ -141,15 +145,15 @@ def _report_state(emit: Any, queue: Any) -> None:
 
 
 @view
-def _render_queue(answer: models.QueueConfig) -> Renderable:
-    return _render_queues(models.Queues([answer], next=None))
+def _render_queue(queue: models.QueueConfig) -> Renderable:
+    return _render_queues(models.Queues([queue], next=None))
 
 
 @view
-def _render_backlog(answer: models.Backlog) -> Renderable:
-    ready = answer.ready - answer.suspended
-    waiting = answer.waiting + answer.suspended
-    row = (answer.queue, ready, answer.leased, waiting, answer.parked, answer.held_back)
+def _render_backlog(backlog: models.Backlog) -> Renderable:
+    ready = backlog.ready - backlog.suspended
+    waiting = backlog.waiting + backlog.suspended
+    row = (backlog.queue, ready, backlog.leased, waiting, backlog.parked, backlog.held_back)
     return text_layout.table(
         "queue, queued, running, waiting, to answer or paused, held back", [row], none=""
     )
@@ -164,7 +168,7 @@ def _state(queue: models.QueueConfig) -> str:
 
 
 @view
-def _render_queues(answer: models.Queues) -> Renderable:
+def _render_queues(page: models.Queues) -> Renderable:
     rows = (
         (
             queue.name,
@@ -176,7 +180,7 @@ def _render_queues(answer: models.Queues) -> Renderable:
             f"{queue.backoff_base_seconds} to {queue.backoff_cap_seconds} s",
             queue.weight,
         )
-        for queue in answer.queues
+        for queue in page.queues
     )
     columns = "queue, state, heartbeat, misses, lease, attempts, backoff, weight"
     return text_layout.table(columns, rows, none=f"No queues yet. {ADD_A_TASK}")

@@ -1,4 +1,11 @@
-"""`tessera limits`: concurrency limits, rate limits, budgets and temporary pauses."""
+"""`tessera limits`: concurrency limits, rate limits, budgets and temporary pauses.
+
+A limit applies to a whole queue, a kind of task, or a resource: a name for something that tasks use, such as
+`account:acme`. `at_once` is a concurrency limit. A shared limit covers all queues together.
+
+The decorators from `options` pass each command the open `store` and `emit`, which prints a result with the
+`@view` function for its type, or as JSON.
+"""
 
 from __future__ import annotations
 
@@ -183,7 +190,7 @@ def budget(store: Tessera, emit: Any, label: str, remove: bool, **rule: Any) -> 
       tessera limits budget tenant --usd 50 --per month
       tessera limits budget tenant=acme --usd 500
     """
-    if remove != (rule["usd"] is rule["tokens"] is None):
+    if remove != (rule["usd"] is None and rule["tokens"] is None):
         raise click.UsageError("Specify either an amount (--usd, --tokens) or --remove.")
     emit(store.define_budget(*label.split("=", 1), **rule))
 
@@ -210,11 +217,11 @@ def _subject(limit: models.QueueLimit | models.InUse | models.PausedStarts) -> s
 
 
 @view
-def _render_limit(answer: models.QueueLimit) -> Renderable:
-    if answer.at_once is answer.per_minute is None:
-        return Text(visible(f"{answer.queue}: no limit for {_subject(answer)}."))
+def _render_limit(limit: models.QueueLimit) -> Renderable:
+    if limit.at_once is None and limit.per_minute is None:
+        return Text(visible(f"{limit.queue}: no limit for {_subject(limit)}."))
     return text_layout.table(
-        "limit on, concurrency, per minute", [(_subject(answer), answer.at_once, answer.per_minute)], ""
+        "limit on, concurrency, per minute", [(_subject(limit), limit.at_once, limit.per_minute)], none=""
     )
 
 
@@ -235,7 +242,7 @@ def _shared_table(limits: list[models.SharedLimit]) -> Renderable:
     )
 
 
-def _used_table(answer: models.Limits | models.SharedLimits) -> Renderable:
+def _used_table(response: models.Limits | models.SharedLimits) -> Renderable:
     rows = (
         (
             _subject(limit),
@@ -245,60 +252,60 @@ def _used_table(answer: models.Limits | models.SharedLimits) -> Renderable:
             limit.paused_until and moment(limit.paused_until),
             limit.reason,
         )
-        for limit in answer.used
+        for limit in response.used
     )
     tasks = text_layout.table(
         "in use, running, concurrency, per minute, paused until, reason", rows, "Nothing is in use."
     )
-    if not answer.steps:
+    if not response.steps:
         return tasks
-    counts = ((each.resource, each.running, each.waiting) for each in answer.steps)
-    steps = text_layout.table("used by steps, running steps, waiting tasks", counts, "")
-    return Group(tasks, Text(), steps) if answer.used else steps
+    counts = ((usage.resource, usage.running, usage.waiting) for usage in response.steps)
+    steps = text_layout.table("used by steps, running steps, waiting tasks", counts, none="")
+    return Group(tasks, Text(), steps) if response.used else steps
 
 
 @view
-def _render_shared_limit(answer: models.SharedLimit) -> Renderable:
-    return _shared_table([answer])
+def _render_shared_limit(limit: models.SharedLimit) -> Renderable:
+    return _shared_table([limit])
 
 
 @view
-def _render_removed_shared_limit(answer: models.RemovedSharedLimit) -> Renderable:
-    return Text(visible(f"Removed the shared limit on {answer.resource}."))
+def _render_removed_shared_limit(removed: models.RemovedSharedLimit) -> Renderable:
+    return Text(visible(f"Removed the shared limit on {removed.resource}."))
 
 
 @view
-def _render_shared_limits(answer: models.SharedLimits) -> Renderable:
-    return Group(_shared_table(answer.limits), Text(), _used_table(answer))
+def _render_shared_limits(response: models.SharedLimits) -> Renderable:
+    return Group(_shared_table(response.limits), Text(), _used_table(response))
 
 
 @view
-def _render_limits(answer: models.Limits) -> Renderable:
-    limits = ((_subject(limit), limit.at_once, limit.per_minute) for limit in answer.limits)
-    count = answer.held_back + sum(each.waiting for each in answer.steps)
-    none = "No limits of its own." if answer.shared or answer.steps else "No limits."
+def _render_limits(response: models.Limits) -> Renderable:
+    limits = ((_subject(limit), limit.at_once, limit.per_minute) for limit in response.limits)
+    count = response.held_back + sum(usage.waiting for usage in response.steps)
+    none = "No limits of its own." if response.shared or response.steps else "No limits."
     return Group(
         text_layout.table("limit on, concurrency, per minute", limits, none),
-        *((Text(), _shared_table(answer.shared)) if answer.shared else ()),
+        *((Text(), _shared_table(response.shared)) if response.shared else ()),
         Text(),
-        _used_table(answer),
+        _used_table(response),
         Text(),
         Text(f"{held_back(count)}." if count else "No task is held back."),
     )
 
 
 @view
-def _render_paused(answer: models.PausedStarts) -> Renderable:
-    scope = "All queues" if answer.all_queues else answer.queue
-    if answer.paused_until is None:
-        return Text(visible(f"{scope}: {_subject(answer)} is not paused."))
-    until = moment(answer.paused_until)
-    return Text(visible(f"{scope}: {_subject(answer)} is paused until {until}."))
+def _render_paused(response: models.PausedStarts) -> Renderable:
+    scope = "All queues" if response.all_queues else response.queue
+    if response.paused_until is None:
+        return Text(visible(f"{scope}: {_subject(response)} is not paused."))
+    until = moment(response.paused_until)
+    return Text(visible(f"{scope}: {_subject(response)} is paused until {until}."))
 
 
 @view
-def _render_budget_rule(answer: models.BudgetRule) -> Renderable:
-    return _rules([answer] if answer.usd or answer.tokens else [], "The amounts were removed.")
+def _render_budget_rule(rule: models.BudgetRule) -> Renderable:
+    return _rules([rule] if rule.usd or rule.tokens else [], "The amounts were removed.")
 
 
 def _rules(rules: list[models.BudgetRule], none: str) -> Renderable:
@@ -311,23 +318,23 @@ def _usd(amount: float | None) -> str | None:
 
 
 @view
-def _render_budgets(answer: models.Budgets) -> Renderable:
-    rules = _rules(answer.rules, "No budgets. Declare one: tessera limits budget tenant --usd 50")
+def _render_budgets(response: models.Budgets) -> Renderable:
+    rules = _rules(response.rules, "No budgets. Declare one: tessera limits budget tenant --usd 50")
     rows = [
         (
-            f"{each.label}={each.value}",
-            each.period or "total",
-            _usd(each.spent_usd),
-            _usd(each.usd),
-            each.spent_tokens,
-            each.tokens,
-            each.question_id,
+            f"{usage.label}={usage.value}",
+            usage.period or "total",
+            _usd(usage.spent_usd),
+            _usd(usage.usd),
+            usage.spent_tokens,
+            usage.tokens,
+            usage.question_id,
         )
-        for each in answer.used
+        for usage in response.used
     ]
     used = text_layout.table(
-        "label, period, USD spent, USD allowed?, tokens, tokens allowed?, question?", rows, ""
+        "label, period, USD spent, USD allowed?, tokens, tokens allowed?, question?", rows, none=""
     )
-    if rows and answer.rules:
+    if rows and response.rules:
         return Group(rules, Text(), used)
     return used if rows else rules

@@ -1,4 +1,10 @@
-"""`tessera schedules`: recurring tasks."""
+"""`tessera schedules`: recurring tasks.
+
+A scheduled task's input is either `words` (plain text) or a `brief` (JSON).
+
+The decorators from `options` pass each command the open `store` and `emit`, which prints a result with the
+`@view` function for its type, or as JSON.
+"""
 
 from __future__ import annotations
 
@@ -69,7 +75,7 @@ def schedules() -> None:
 )
 @options.prints
 @options.makes_store
-def define(store: Tessera, emit: Any, name: str, words: str | None, **given: Any) -> None:
+def define(store: Tessera, emit: Any, name: str, words: str | None, **settings: Any) -> None:
     """Create a schedule or change its settings.
 
     Describe the task in WORDS, which may be @FILE or -, or pass JSON with --brief.
@@ -86,15 +92,15 @@ def define(store: Tessera, emit: Any, name: str, words: str | None, **given: Any
       tessera schedules define nightly --cron "30 4 * * *"
       tessera schedules define news --every 15m --queue feeds --kind poll --brief '{}'
     """
-    given = options.given(**given)
-    task: dict[str, Any] = {field: given.pop(field) for field in TASK_FIELDS if field in given}
+    settings = options.given(**settings)
+    task: dict[str, Any] = {field: settings.pop(field) for field in TASK_FIELDS if field in settings}
     if words is not None and "brief" in task:
         raise click.UsageError("a task's input is either words or --brief")
     if task or words is not None:
-        given["task"] = _completed(store, name, task, words)
-    defined = store.define_schedule(name, **given)
+        settings["task"] = _completed(store, name, task, words)
+    defined = store.define_schedule(name, **settings)
     emit(defined)
-    if defined.every_seconds is not None and "timezone" in given:
+    if defined.every_seconds is not None and "timezone" in settings:
         click.echo(
             "warning: --every uses UTC, not --timezone. For a time of day in that zone, use --cron.", err=True
         )
@@ -107,8 +113,13 @@ def define(store: Tessera, emit: Any, name: str, words: str | None, **given: Any
 
 
 def _completed(store: Tessera, name: str, task: dict[str, Any], words: str | None) -> dict[str, Any]:
-    """Add the words and the default kind to the changes of a schedule's task. Tasks in words stay so."""
-    before: dict[str, Any] = next((each.task for each in store.schedules() if each.name == name), {})
+    """Return the changes to a schedule's task, with its words and, for a new schedule, the default kind.
+
+    A task that is described in words keeps them, unless `task` has a JSON brief.
+    """
+    before: dict[str, Any] = next(
+        (schedule.task for schedule in store.schedules() if schedule.name == name), {}
+    )
     if words is None and "brief" not in task:
         words = text_tasks.words_of(before.get("brief"), before.get("labels"))
     elif words is not None and "queue" in task:
@@ -206,13 +217,13 @@ def remove(store: Tessera, emit: Any, name: str) -> None:
 
 
 @view
-def _render_schedule(answer: models.Schedule) -> Renderable:
+def _render_schedule(schedule: models.Schedule) -> Renderable:
     """Render one schedule as a table."""
-    return _render_schedules(models.Schedules([answer], next=None))
+    return _render_schedules(models.Schedules([schedule], next=None))
 
 
 @view
-def _render_schedules(answer: models.Schedules) -> Renderable:
+def _render_schedules(page: models.Schedules) -> Renderable:
     """Render a row for each schedule."""
     rows = (
         (
@@ -223,7 +234,7 @@ def _render_schedules(answer: models.Schedules) -> Renderable:
             _next(entry),
             entry.last_task_id,
         )
-        for entry in answer.schedules
+        for entry in page.schedules
     )
     columns = "schedule, when, queue, kind, next (UTC), latest task"
     return text_layout.table(

@@ -1,4 +1,8 @@
-"""`tessera tasks unread` and `tasks doubts`: list or dismiss the results that need a person's attention."""
+"""`tessera tasks unread` and `tasks doubts`: list or dismiss the results that need a person's attention.
+
+A result is unread until the agent that delegated the task (its sender) has received it. A doubt is a stored
+warning that a resumed durable task may have behaved differently.
+"""
 
 from __future__ import annotations
 
@@ -62,7 +66,7 @@ def _unread_tasks(store: Tessera, sender: str | None) -> Iterator[SentTask]:
 
 
 def _newest(store: Tessera, task: SentTask) -> TaskView:
-    """Return the task that has the outcome. For a started agent's change, that is its last landing."""
+    """Return the task that has the outcome. For a coding task, that is its last attempt to merge."""
     from tessera.changes.lookups import chain_of
     from tessera.changes.names import TEAM_QUEUES
 
@@ -101,7 +105,7 @@ def doubts(
     from tessera.monitoring.doubts import all_doubted, dismiss_all
 
     now = store.counts().as_of
-    named = {store.task(expand_task_id(store, each), follow=True).task_id for each in task_ids}
+    named = {store.task(expand_task_id(store, task_id), follow=True).task_id for task_id in task_ids}
     tasks = [task for task in all_doubted(store, cause) if not named or task.task_id in named]
     if dismiss:
         dismissed = dismiss_all(store, tasks, cause, now)

@@ -31,8 +31,8 @@ def print_answers(
     """Print each task's answer in order. Exit with an error code unless all of them are done."""
     until_us = math.inf if timeout is None else runtime.elapsed_us() + timeout * SECOND_US
     is_single = len(task_ids) == 1
-    later = command("tasks", "wait", task_ids[0]) if is_single else command("results", queue)
-    kept = f"Nothing was cancelled. For the answer: {later}"
+    wait_command = command("tasks", "wait", task_ids[0]) if is_single else command("results", queue)
+    reassurance = f"Nothing was cancelled. For the answer: {wait_command}"
     has_failed = False
     try:
         if is_single:
@@ -40,13 +40,13 @@ def print_answers(
         for task_id in task_ids:
             task = _awaited(store, task_id, until_us, runtime)
             if task.state not in ENDED_STATES:
-                click.echo(f"Stopped waiting after {timeout:g} s. {kept}", err=True)
+                click.echo(f"Stopped waiting after {timeout:g} s. {reassurance}", err=True)
                 raise click.exceptions.Exit(1)
             result = _result(store, task)
             _print(result, emit, with_title=not is_single)
             has_failed |= result.state != "done" or result.error is not None
     except KeyboardInterrupt:
-        click.echo(f"\nStopped waiting. {kept}", err=True)
+        click.echo(f"\nStopped waiting. {reassurance}", err=True)
         raise click.exceptions.Exit(INTERRUPTED) from None
     if has_failed:
         raise click.exceptions.Exit(1)
@@ -60,8 +60,8 @@ def _awaited(store: Tessera, task_id: str, until_us: float, runtime: Runtime) ->
         task = store.task(task_id, wait_seconds=min(left, REASON_SECONDS), follow=True)
         if task.state in ENDED_STATES:
             return task
-        if asked := blocking_question(store, task):
-            click.echo(describe_blockage(asked), err=True)
+        if question := blocking_question(store, task):
+            click.echo(describe_blockage(question), err=True)
             raise click.exceptions.Exit(1)
         reason = why_unfinished(store, task)
         if reason != reported:

@@ -1,4 +1,11 @@
-"""The `enqueue-batch`, `submit-batch` and `heartbeat-batch` commands."""
+"""The `enqueue-batch`, `submit-batch` and `heartbeat-batch` commands.
+
+A fencing token is the number that identifies a worker's lease on a task. The file also has the output of
+`tessera jobs`, where a job is a recorded LLM call.
+
+The decorators from `options` pass each command the open `store` and `emit`, which prints a result with the
+`@view` function for its type, or as JSON.
+"""
 
 from __future__ import annotations
 

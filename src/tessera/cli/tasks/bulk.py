@@ -1,4 +1,14 @@
-"""Commands that requeue, cancel, dismiss or edit many tasks, and `tasks undo`."""
+"""Commands that retry, cancel, dismiss or edit many tasks, and `tasks undo`.
+
+Each command passes `_change` a function that applies its action to a list of task ids. One run is a change,
+with an id for undoing it. A result's `passed_over` maps each skipped task to the reason.
+
+The API calls a retry `requeue`, and a failed task `dead`. A coding task is stored as done once its agent has
+finished, but continues in later tasks: a landing that merges its branch, and any further rounds of work.
+
+The decorators from `options` pass each command the open `store` and `emit`, which prints a result as text or
+JSON.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +42,8 @@ UNFINISHED: Final = ("waiting", "ready", "leased")  # waiting tasks first, or th
 # By action, the reasons for skipping a task which mean that the action has already been taken.
 _ALREADY: Final = {"cancel": ("the task is already cancelled",), "retry": ("already requeued",)}
 
-Preview = Callable[[Sequence[str], bool], None]  # describes a change to tasks, and may ask for confirmation
+# Describes a change to the given tasks. If the second argument is true, it may ask for confirmation.
+Preview = Callable[[Sequence[str], bool], None]
 
 _selection = options.combined(
     click.argument("task_ids", metavar="[TASK]...", nargs=-1, type=options.TASK_ID),
@@ -153,6 +164,7 @@ def requeue_many(
         )
         is_for_people = click.get_current_context().info_name == "retry" and not options.wants_json()
         if result.passed_over and is_for_people:  # programs expect each id in `requeued` or `passed_over`
+            # A done coding task may have failed in a later round or landing. Retry that one instead.
             parts = next_steps.failed_parts(store, result.passed_over)
             for task_id in parts:
                 del result.passed_over[task_id]
@@ -308,13 +320,19 @@ def edit(store: Tessera, emit: Any, to_queue: str | None, words: str | None, **s
 
     def apply(task_ids: Sequence[str], change_id: str | None) -> Any:
         json_tasks = [
-            each for each in task_ids if words and not (is_unknown_task(store, each) or _is_text(store, each))
+            task_id
+            for task_id in task_ids
+            if words and not (is_unknown_task(store, task_id) or _is_text(store, task_id))
         ]
         result = store.edit_tasks(
-            [each for each in task_ids if each not in json_tasks], change_id=change_id, **edits
+            [task_id for task_id in task_ids if task_id not in json_tasks], change_id=change_id, **edits
         )
         result.passed_over.update(dict.fromkeys(json_tasks, "its input is JSON, not words: use --brief"))
-        if "title" in edits and "brief" not in edits and any(_is_text(store, each) for each in result.edited):
+        if (
+            "title" in edits
+            and "brief" not in edits
+            and any(_is_text(store, task_id) for task_id in result.edited)
+        ):
             click.echo("warning: the worker still gets the old words. To change them, use --words.", err=True)
         return result
 
@@ -384,7 +402,7 @@ def _change(
     if not task_ids:
         if action in ("retry", "dismiss"):
             filters["unresolved"] = True
-        searches = [{**filters, "state": each} for each in ((state,) if state else default_states)]
+        searches = [{**filters, "state": one_state} for one_state in ((state,) if state else default_states)]
         extra = _continued_matches(store, searches, continued) if continued else []
         matches = _confirmed_matches(store, searches, extra, action, preview, dry_run=dry_run, yes=yes)
         if not dry_run:
@@ -489,8 +507,8 @@ def _continued_matches(
     store: Tessera, searches: list[dict[str, Any]], continued: dict[str, str]
 ) -> list[FoundTask]:
     """Return the matching tasks in `continued`, unless `searches` already find their unfinished part."""
-    found = set(_matching_ids(store, searches, "cancel"))
-    wanted = {task_id for task_id, part in continued.items() if part not in found}
+    matched = set(_matching_ids(store, searches, "cancel"))
+    wanted = {task_id for task_id, part in continued.items() if part not in matched}
     pages = all_pages(store.find_tasks, limit=PAGE_MAX, **searches[0] | {"state": "done"}) if wanted else ()
     return [task for page in pages for task in page.tasks if task.task_id in wanted]
 
@@ -512,7 +530,7 @@ def _confirmed_matches(
     searches = [{"until": now, **search} for search in searches]
     count = len(extra) + sum(store.count_tasks(**search) for search in searches)
     _announce(count, action)
-    sample = [task for each in searches for task in full_page(store.find_tasks, SAMPLE, **each).tasks]
+    sample = [task for criteria in searches for task in full_page(store.find_tasks, SAMPLE, **criteria).tasks]
     sample = [*extra, *sample][:SAMPLE]
     for task in sample:
         click.echo(f"  {task.task_id}  {task.queue}  {visible(task.title or task.kind)}", err=True)
@@ -533,7 +551,7 @@ def _matching_ids(store: Tessera, searches: list[dict[str, Any]], action: str) -
         task.task_id for search in searches for task in all_items(store.find_tasks, limit=PAGE_MAX, **search)
     ]
     if action == "retry":
-        task_ids.reverse()  # oldest first, so that successors keep their order in the queue
+        task_ids.reverse()  # oldest first, so that the retries keep their order in the queue
     return task_ids
 
 

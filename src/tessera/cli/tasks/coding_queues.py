@@ -1,4 +1,7 @@
-"""Find out whether a command concerns a team, without importing the team's packages."""
+"""Find the queues that hold coding agents' tasks, without importing the packages that run those agents.
+
+Such a queue is recognized by its companion queue of landings, the tasks that merge finished branches.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,11 @@
-"""Commands that inspect, wait for, cancel, requeue and erase individual tasks."""
+"""Commands that inspect, wait for, cancel, requeue and erase individual tasks.
+
+The API calls a retry `requeue`. It creates a new task, and `follow` selects the latest such task instead of
+the named one.
+
+The decorators from `options` pass each command the open `store` and `emit`, which prints a result as text or
+JSON.
+"""
 
 from __future__ import annotations
 
@@ -124,9 +131,9 @@ def waits(store: Tessera, emit: Any, task_id: str, limit: int, after: str | None
     """
     from tessera.cli.monitoring.job_rows import show_parts
 
-    found = store.workflow_waits(task_id, limit=limit, after=after)
-    if not show_parts(store, task_id) or found.waits:
-        emit(found)
+    page = store.workflow_waits(task_id, limit=limit, after=after)
+    if not show_parts(store, task_id) or page.waits:
+        emit(page)
 
 
 @tasks.command("show")
@@ -185,7 +192,7 @@ def results(store: Tessera, emit: Any, task_id: str, follow: bool) -> None:
         from tessera.cli.tasks.timeline import HistoryReader
 
         task_ids = [task.task_id for task in HistoryReader(store, task_id).lineage()]
-    emit(models.Results([result for each in task_ids for result in store.results(each)]))
+    emit(models.Results([result for attempt_id in task_ids for result in store.results(attempt_id)]))
 
 
 @tasks.command()
@@ -291,16 +298,16 @@ def _show_result(store: Tessera, task: models.TaskView, heading: str) -> None:
         text_layout.write(section(heading, submitted[-1].output))
 
 
-def _ended(store: Tessera, task_id: str, left: Callable[[], float], follow: bool) -> models.TaskView:
-    """Wait until a task has ended, and return the task. If it is blocked or time is up, it has not."""
+def _ended(store: Tessera, task_id: str, seconds_left: Callable[[], float], follow: bool) -> models.TaskView:
+    """Return a task once it has ended, is blocked by a failed dependency, or the time is up."""
     longest = BLOCKAGE_SECONDS
     while True:
-        seconds = min(longest, max(0.0, left()))
+        seconds = min(longest, max(0.0, seconds_left()))
         task = store.task(task_id, wait_seconds=seconds, follow=follow)
         if task.state in ENDED_STATES or not seconds:
             return task
-        if asked := blocking_question(store, task):
-            click.echo(describe_blockage(asked), err=True)
+        if question := blocking_question(store, task):
+            click.echo(describe_blockage(question), err=True)
             return task
         longest = BLOCKAGE_SECONDS if task.depends_on and not task.attempts else WAIT_SECONDS_MAX
 
@@ -325,7 +332,7 @@ def cancel(store: Tessera, emit: Any, task_id: str, reason: str | None, reason_o
     """
     from tessera.changes.cancelling import Canceller
 
-    reasons = [each for each in (reason, reason_option) if each is not None]
+    reasons = [text for text in (reason, reason_option) if text is not None]
     if len(reasons) > 1:
         raise click.UsageError('give one reason, as in: tessera cancel TASK "no longer needed"')
     task_id = retries.latest_id(store, task_id)

@@ -1,7 +1,10 @@
 """The `enqueue` command. Scripts run it often, so it does not load the other commands for tasks.
 
-The number of arguments decides the form, never their content: one is words, and two are a kind and JSON.
+After the queue, one argument is a task in plain words, and two are a kind and JSON. Only their number counts.
 Content that suggests another form is refused, with the command that was probably meant.
+
+The API calls a task's input its `brief`. `_reads_task` turns the arguments into that field, and passes
+`creates_queue`. The decorators from `options` pass the open `store` and `emit`, which prints a result.
 """
 
 from __future__ import annotations
@@ -69,6 +72,7 @@ def _reads_task(body: options.Body) -> options.Body:
             _check_queue(queue, has_task=bool(arguments) or has_file or has_input)
             if not (has_file or has_input):
                 params |= _text_task(queue, arguments, params["labels"])
+        # `options.takes_store` consumes `creates_file`.
         body(creates_file=not is_kind_and_json, creates_queue=not is_kind_and_json, **params)
 
     return command
@@ -258,10 +262,10 @@ def _require_same(store: Tessera, fields: dict[str, Any], *, has_other_input: bo
     difference = "a different input" if has_other_input else None
     with suppress(Forbidden, NotFound):  # the API key may not read it, or retention has removed it
         task = store.task(task_id)
-        earlier = (*fields.get("depends_on", ()), *fields.get("after", ()))
+        dependencies = (*fields.get("depends_on", ()), *fields.get("after", ()))
         if task.kind != fields["kind"]:
             difference = f"the kind {task.kind}"
-        elif earlier and not _current(store, earlier) <= _current(store, task.depends_on):
+        elif dependencies and not _current(store, dependencies) <= _current(store, task.depends_on):
             difference = difference or "other dependencies"
     if difference:
         raise IdempotencyConflict(
@@ -271,6 +275,7 @@ def _require_same(store: Tessera, fields: dict[str, Any], *, has_other_input: bo
 
 
 def _current(store: Tessera, task_ids: Collection[str]) -> set[str]:
+    """Return the id of each task's latest retry, or its own if it has none."""
     return {store.task(task_id, follow=True).task_id for task_id in task_ids}
 
 

@@ -1,4 +1,9 @@
-"""Add the tasks of a file, for `enqueue-batch` and `enqueue --file`, and print what was read and stored."""
+"""Add the tasks of a file, for `enqueue-batch` and `enqueue --file`, and print what was read and stored.
+
+A file is either a plan (a checklist or an issue export, whose items can depend on each other) or records (one
+task per row, object or line). A large file is stored in batches, and its `mark` says where an interrupted run
+resumes: the prefix of its task ids, and the number stored.
+"""
 
 from __future__ import annotations
 
@@ -150,11 +155,14 @@ class FileImport:
         """Store the tasks in batches with a progress bar, and yield each batch's ids once it is stored."""
         file = records.file
         size = size_of(records.stream) or 0
-        run, stored = self._reading.mark or (real_runtime().new_id("t_"), 0)
+        id_prefix, stored = self._reading.mark or (real_runtime().new_id("t_"), 0)
         if self._reading.mark is None:
             message = f"More than {TASKS_PER_BATCH_MAX:,} tasks are stored in batches."
-            _say(f"{message} If this run is interrupted, resume it with --continue {run}")
-        with progress() as report, closing(self._sender.store_in_batches(tasks, run, stored)) as batches:
+            _say(f"{message} If this run is interrupted, resume it with --continue {id_prefix}")
+        with (
+            progress() as report,
+            closing(self._sender.store_in_batches(tasks, id_prefix, stored)) as batches,
+        ):
             for task_ids in batches:
                 yield task_ids
                 stored += len(task_ids)
@@ -239,7 +247,7 @@ class QueueImport(FileImport):
         else:
             super()._report(map(self._counted, batches))
         new = self._count - self._repeated.total()
-        options.hint(f"Stored {new:,} task{'s' * (new != 1)} in the queue {self._queue}.")
+        options.hint(f"Stored {new:,} task{'' if new == 1 else 's'} in the queue {self._queue}.")
         self._hint_at_earlier_rows()
         self._hint_at_missing_rows()
         if self._importer.is_sheet:

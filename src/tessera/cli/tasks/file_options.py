@@ -22,8 +22,8 @@ class Reading(NamedTuple):
     worksheet: str | None = None
     dry_run: bool = False
     raw: bool = False
-    mark: tuple[str, int] | None = None
-    words: str | None = None
+    mark: tuple[str, int] | None = None  # --continue
+    words: str | None = None  # --column
 
     @classmethod
     def taken_from(cls, params: dict[str, Any]) -> Reading:
@@ -44,10 +44,10 @@ class Mark(click.ParamType[tuple[str, int]]):
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> tuple[str, int]:
         """Parse the value of `--continue` into a task id prefix and the number of tasks already stored."""
-        found = _RUN.fullmatch(str(value))
-        if found is None:
+        match = _RUN.fullmatch(str(value))
+        if match is None:
             self.fail(f"{value!r} is not a mark printed by an interrupted run", param, ctx)
-        return found[1], int(found[2] or 0)
+        return match[1], int(match[2] or 0)
 
 
 def _known_encoding(_ctx: click.Context, _param: click.Parameter, name: str | None) -> str | None:

@@ -1,4 +1,8 @@
-"""`tessera logs`: a task's history and transcript."""
+"""`tessera logs`: a task's history and transcript.
+
+The transcript is what the task's agent or worker did: its prompts, commands and output. The decorators from
+`options` pass each command the open `store` and `emit`, which prints a result as text or JSON.
+"""
 
 from __future__ import annotations
 
@@ -63,6 +67,7 @@ def logs(
     from tessera.cli.monitoring.job_rows import show_parts
     from tessera.cli.tasks.timeline import Printer, TimelineReader
 
+    # Read only the task's own history, without its transcript and follow-up tasks.
     is_alone = follow and options.wants_json() and not is_complete
     reader = TimelineReader(store, task_id, with_transcript=not no_transcript, is_alone=is_alone)
     timeline = reader.read()

@@ -1,4 +1,11 @@
-"""Suggest what to run next for a task that has ended, or whose children have failed."""
+"""Suggest what to run next for a task that has ended, or whose children have failed.
+
+A coding task is stored as done once its agent has finished. Its work continues in internal tasks: a landing,
+which checks and merges the branch, and a further round each time it is sent back to an agent. One of those
+can fail although the user's task is done. `resolve` follows them to the overall state of the work.
+
+`dead` is the API's name for a task that has failed permanently.
+"""
 
 from __future__ import annotations
 
@@ -19,18 +26,18 @@ IDS_SHOWN: Final = 20
 
 
 def superseded_tasks(store: Tessera, task_ids: Sequence[str]) -> dict[str, str]:
-    """Return why tasks must not be retried, by id, if their issues have newer tasks."""
+    """Return a reason not to retry, by id, for each task whose forge issue now has a newer task."""
     from tessera.changes.names import POLLING_QUEUE_SUFFIX
 
-    found = {}
+    reasons = {}
     with suppress(TesseraError):  # the command reports its own result
         if any(queue.name.endswith(POLLING_QUEUE_SUFFIX) for queue in store.queues()):
             from tessera.landing.lifecycle.origin import replacement_of
 
             for task_id in task_ids:
                 if newer := replacement_of(store, task_id):
-                    found[task_id] = f"its issue has a newer task, {newer}: follow or retry that one"
-    return found
+                    reasons[task_id] = f"its issue has a newer task, {newer}: follow or retry that one"
+    return reasons
 
 
 def failed_parts(store: Tessera, task_ids: Iterable[str]) -> dict[str, str]:
@@ -38,28 +45,35 @@ def failed_parts(store: Tessera, task_ids: Iterable[str]) -> dict[str, str]:
     from tessera.changes.names import with_landings
     from tessera.landing.lifecycle.resolution import State, resolve
 
-    found = {}
+    retry_ids = {}
     with suppress(TesseraError):  # the command reports its own result
-        teams = with_landings({queue.name for queue in store.queues()})
-        for task_id in task_ids if teams else ():
+        team_queues = with_landings({queue.name for queue in store.queues()})
+        for task_id in task_ids if team_queues else ():
             work = resolve(store, task_id)
-            has_stopped = work and work.task and work.task.queue in teams and work.state is State.FAILED
-            # A script may repeat the retry of a task that has failed itself, and expects no further run.
+            has_stopped = work and work.task and work.task.queue in team_queues and work.state is State.FAILED
+            # Only a done task is redirected: repeating the retry of a failed one must start nothing more.
             if work and has_stopped and store.task(task_id).state == "done":
-                found[task_id] = work.retry_id
-    return {task_id: part for task_id, part in found.items() if part and part != task_id}
+                retry_ids[task_id] = work.retry_id
+    return {task_id: retry_id for task_id, retry_id in retry_ids.items() if retry_id and retry_id != task_id}
 
 
 def own_id(store: Tessera, task_id: str, dead: str) -> str:
-    """Return the user's own id for `task_id` if retrying that retries the task `dead`, or else `dead`."""
+    """Return the id to suggest for retrying the failed task `dead`, which belongs to the work of `task_id`.
+
+    That is the user's original task if `tessera retry` would redirect from it to `dead`, and otherwise
+    `dead`.
+    """
     from tessera.changes.names import original_id
 
-    own = original_id(task_id)
-    return own if own != dead and failed_parts(store, [own]).get(own) == dead else dead
+    original = original_id(task_id)
+    if original == dead:
+        return dead
+    redirects_to = failed_parts(store, [original]).get(original)
+    return original if redirects_to == dead else dead
 
 
 def is_internal(task: TaskView) -> bool:
-    """Return True if a team has written a task's input, which then means little to its user."""
+    """Return True for a round, a landing or a plan's task, whose generated input means little to the user."""
     from tessera.changes.names import LANDING_QUEUE_SUFFIX, PLAN_ID_PREFIX, original_id
 
     is_round = original_id(task.task_id) != task.task_id
@@ -70,7 +84,7 @@ def hint_at_redo(store: Tessera, dead: Iterable[str]) -> None:
     """Suggest `tessera retry TASK -m COMMENT` for the first of some dead tasks that is a coding agent's."""
     from tessera.changes.steering import is_coding_task
 
-    if task_id := next((each for each in dead if is_coding_task(store, each)), None):
+    if task_id := next((dead_id for dead_id in dead if is_coding_task(store, dead_id)), None):
         options.hint(f'To tell the agent what to do differently: tessera retry {task_id} -m "COMMENT"')
 
 
@@ -88,6 +102,7 @@ def advice_for_skipped(store: Tessera, task_id: str, action: str) -> str | None:
         task = store.task(task_id, follow=True)
         if task.state != "done":
             return None
+        # A landing's input (`brief`) names the task whose branch it merges.
         is_landing = task.kind == LANDING_KIND and isinstance(task.brief, dict)
         work = resolve(store, str(task.brief.get("task")) if is_landing else task_id)
     except TesseraError:  # the command reports its own result
@@ -95,7 +110,7 @@ def advice_for_skipped(store: Tessera, task_id: str, action: str) -> str | None:
     rerun = (
         f"To run it again as a new task: tessera retry {task.task_id} --copy" if action == "retry" else None
     )
-    if work is None or work.deciding is None:
+    if work is None or work.deciding is None:  # neither the task nor a landing was found
         return rerun
     redo = f'To have it done again: tessera retry {task_id} -m "COMMENT"'
     if work.state in (State.LANDED, State.DONE):
@@ -119,7 +134,7 @@ def hint_at_children(store: Tessera, task_id: str) -> None:
     if options.wants_json():
         return
     states: Counter[str] = Counter()
-    dead: list[str] = []
+    failed_ids: list[str] = []
     try:
         task = store.task(task_id, follow=True)
         cursor = 0
@@ -130,7 +145,7 @@ def hint_at_children(store: Tessera, task_id: str) -> None:
                 "waiting" if child.task_id in (page.suspended or ()) else child.state
                 for child in page.children
             )
-            dead += [child.task_id for child in page.children if child.state == "dead"]
+            failed_ids += [child.task_id for child in page.children if child.state == "dead"]
             cursor = page.cursor
             more = page.more
     except TesseraError:  # the command has already printed its result
@@ -138,6 +153,10 @@ def hint_at_children(store: Tessera, task_id: str) -> None:
     if states:
         counts = ", ".join(f"{number:,} {state_word(state)}" for state, number in states.most_common())
         options.hint(f"Children: {counts}. List them: tessera tasks children {task.task_id}")
-    if dead and task.state == "waiting":
-        which = "the failed children" if len(dead) <= IDS_SHOWN else f"the first {IDS_SHOWN} failed children"
-        options.hint(f"Retry {which}: tessera retry {' '.join(dead[:IDS_SHOWN])}")
+    if failed_ids and task.state == "waiting":
+        which = (
+            "the failed children"
+            if len(failed_ids) <= IDS_SHOWN
+            else f"the first {IDS_SHOWN} failed children"
+        )
+        options.hint(f"Retry {which}: tessera retry {' '.join(failed_ids[:IDS_SHOWN])}")

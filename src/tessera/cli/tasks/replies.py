@@ -1,4 +1,9 @@
-"""`tessera answer` and `tessera tell`: send a person's text to a task."""
+"""`tessera answer` and `tessera tell`: send a person's text to a task.
+
+A task can wait for several kinds of question, which its `purpose` distinguishes. A review is one of them, and
+its answer is a verdict. The decorators from `options` pass each command the open `store` and `emit`, which
+prints a result as text or JSON.
+"""
 
 from __future__ import annotations
 
@@ -58,17 +63,19 @@ def answer(
     if len(given) > 1:
         raise click.UsageError("expected one ANSWER: put quotes around text that contains spaces")
     if task_id is None:
-        found = list(all_open_questions(store, None))
-        if found and not options.wants_json() and coding_queues(store, None):
-            text_layout.write(text_layout.Group(*(_with_task(store, asked) for asked in found)))
+        open_questions = list(all_open_questions(store, None))
+        if open_questions and not options.wants_json() and coding_queues(store, None):
+            text_layout.write(
+                text_layout.Group(*(_with_task(store, question) for question in open_questions))
+            )
         else:
-            emit(Questions(found, None))
+            emit(Questions(open_questions, next=None))
         return
-    asked = _question(store, task_id)
-    if any(verdict.values()) and not (given and asked.purpose == "review"):
+    question = _question(store, task_id)
+    if any(verdict.values()) and not (given and question.purpose == "review"):
         raise click.UsageError("--commit, --message and --comment apply only to the verdict of a review")
-    if asked.purpose == "review":
-        pending = pending_reviews.of_question(store, asked)
+    if question.purpose == "review":
+        pending = pending_reviews.of_question(store, question)
         if given:
             decision = click.Choice(get_args(Decision)).convert(answers.text_or_json(given[0]), None, None)
             emit(reviews.decide(store, pending, decision, worker=worker, **verdict))
@@ -78,11 +85,11 @@ def answer(
         from tessera.cli.common.user_decisions import require_right_to_answer
         from tessera.team.joined.calling_agent import calling_agent
 
-        require_right_to_answer(store, asked.question_id)
-        value = answers.resolve(given[0], lambda: [asked])
-        emit(store.answer(asked.question_id, value, worker=worker or calling_agent()))
+        require_right_to_answer(store, question.question_id)
+        value = answers.resolve(given[0], lambda: [question])
+        emit(store.answer(question.question_id, value, worker=worker or calling_agent()))
     else:
-        emit(asked)
+        emit(question)
 
 
 @click.command()
@@ -133,32 +140,32 @@ def tell(store: Tessera, task_id: str, text: str, mailbox: str | None, key: str 
         )
 
 
-def _with_task(store: Tessera, asked: Question) -> text_layout.Facts:
+def _with_task(store: Tessera, question: Question) -> text_layout.Facts:
     """Show a question under its task's title, with the command that answers it."""
     facts: dict[str, str | None] = {
-        "task": asked.task_id,
-        "asks": asked.question,
-        "next": answer_command(asked),
+        "task": question.task_id,
+        "asks": question.question,
+        "next": answer_command(question),
     }
-    return text_layout.Facts(read_title(store, asked.task_id), facts, "")
+    return text_layout.Facts(read_title(store, question.task_id), facts, "")
 
 
 def _question(store: Tessera, name: str) -> Question:
     """Return the question with the id `name`, or else the only one that the task `name` waits for."""
     with suppress(NotFound):
         return store.question(name)
-    found = pending_reviews.questions_about(store, name)
-    if not found:
+    open_questions = pending_reviews.questions_about(store, name)
+    if not open_questions:
         task = store.task(name, follow=True)
         advice = f"tessera tell {name} TEXT" if task.wait_reason == "messages" else f"tessera logs {name}"
         raise InvalidState(f"{name} is not waiting for an answer. Try: {advice}")
-    if len(found) > 1:
+    if len(open_questions) > 1:
         choices = "".join(
-            f"\n  tessera answer {each.question_id} ANSWER  # {visible(shortened(each.question, 60))}"
-            for each in found
+            f"\n  tessera answer {question.question_id} ANSWER  # {visible(shortened(question.question, 60))}"
+            for question in open_questions
         )
-        raise InvalidState(f"{name} has {len(found)} open questions. Choose one:{choices}")
-    return found[0]
+        raise InvalidState(f"{name} has {len(open_questions)} open questions. Choose one:{choices}")
+    return open_questions[0]
 
 
 def _is_coding_task(store: Tessera, task_id: str) -> bool:

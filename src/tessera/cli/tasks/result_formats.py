@@ -1,4 +1,8 @@
-"""Write a queue's results as text, CSV, .xlsx or JSON Lines, or into a copy of their sheet."""
+"""Write a queue's results as text, CSV, .xlsx or JSON Lines, or into a copy of their sheet.
+
+A sheet is the CSV or .xlsx file from which `tessera enqueue --file` added the tasks, one per row. A task's
+`brief` is its input.
+"""
 
 from __future__ import annotations
 
@@ -45,6 +49,7 @@ COLUMNS: Final = ("task_id", "title", "kind", "state", "requeued_as", "worker", 
 FIELDS_MAX: Final = 500
 _DIGITS_MAX: Final = 15  # a spreadsheet rounds longer numbers, so they stay text
 _STAYS: Final = re.compile(r"'.*|[-+][\d\s.,%]*", re.DOTALL)  # already escaped, or a number in any locale
+# The added cells (answer, error, state, task) for a row that has no task.
 _NO_TEXT: Final = ["", "", "no text", ""]
 _NO_TASK: Final = ["", "the row was not added as it is now, or its task was removed or moved", "no task", ""]
 _NEEDS_COLUMN: Final = ["", "to find the task of an edited row, pass its --column", "no task", ""]
@@ -111,8 +116,8 @@ def _rows(results: Iterator[TaskResult]) -> Iterator[list[str]]:
             _add_fields(briefs, result.brief)
         spool.seek(0)
         taken = {*COLUMNS, *(f"brief.{name}" for name in briefs)}
-        named = [f"output.{name}" if name in taken else name for name in outputs]
-        yield [*COLUMNS, *named, *(f"brief.{name}" for name in briefs)]
+        output_columns = [f"output.{name}" if name in taken else name for name in outputs]
+        yield [*COLUMNS, *output_columns, *(f"brief.{name}" for name in briefs)]
         for line in spool:
             yield _cells(msgspec.json.decode(line, type=TaskResult), outputs, briefs)
 
@@ -250,10 +255,10 @@ class AnsweredSheet:
         else:
             imports = [Import(table, self._stored, self._words or None)]
         rows = list(sheet_rows.rows_of(table))
-        matches = [(each, found) for each in imports if (found := each.match(rows))]
+        matches = [(candidate, by_row) for candidate in imports if (by_row := candidate.match(rows))]
         tasks: dict[int, str | list[str]] = {}
         for row in rows:
-            task_ids = [found[row.number].task_id for _, found in matches if row.number in found]
+            task_ids = [by_row[row.number].task_id for _, by_row in matches if row.number in by_row]
             if len(task_ids) > 1:
                 raise ValueError(
                     f"one row has the tasks {' and '.join(task_ids)}, from imports with different --column. "
@@ -261,10 +266,12 @@ class AnsweredSheet:
                 )
             if task_ids:
                 tasks[row.number] = task_ids[0]
-            elif all(each.lacks_text(row) for each, _ in matches):
+            elif all(candidate.lacks_text(row) for candidate, _ in matches):
                 tasks[row.number] = _NO_TEXT
             else:
-                tasks[row.number] = _NO_TASK if all(each.used for each, _ in matches) else _NEEDS_COLUMN
+                tasks[row.number] = (
+                    _NO_TASK if all(candidate.used for candidate, _ in matches) else _NEEDS_COLUMN
+                )
         return tasks
 
     def _answered(self) -> Iterator[tuple[list[str], list[str]]]:
@@ -278,7 +285,7 @@ class AnsweredSheet:
                     added = [f"result.{name}" if name in taken else name for name in csv_text.SHEET_COLUMNS]
                 elif task := self._tasks.get(number):
                     added = self._outcome(task) if isinstance(task, str) else task
-                    states[added[2]] += 1
+                    states[added[2]] += 1  # the state column
                     report("rows", states.total(), len(self._tasks))
                 yield cells, added
         options.hint(f"Rows: {', '.join(f'{count:,} {state}' for state, count in states.items())}.")

@@ -1,4 +1,8 @@
-"""`tessera results`: print or export results as text, CSV, .xlsx or JSON Lines."""
+"""`tessera results`: print or export results as text, CSV, .xlsx or JSON Lines.
+
+`form` is the name of a writer in `result_formats.WRITERS`. A retry is stored as a new task, so one of the
+user's tasks can have several tries.
+"""
 
 from __future__ import annotations
 
@@ -122,14 +126,14 @@ def results(
     task = _named_task(store, name) if name else None
     if task is None:
         wanted = states or sorted(ENDED_STATES, key=STATES.index)
-        found = _results(store, name, wanted, kind, once=form == "text")
+        task_results = _results(store, name, wanted, kind, once=form == "text")
     elif states or kind:
         raise click.UsageError(f"filters need a queue. For this task: {command('results', task.task_id)}")
     else:
-        found = result_of_task(store, task)
-    first = list(islice(found, 1))
+        task_results = result_of_task(store, task)
+    first = list(islice(task_results, 1))
     with byte_streams.opened(target) as file:
-        result_formats.WRITERS[form](chain(first, found), codecs.getwriter("utf-8")(file))
+        result_formats.WRITERS[form](chain(first, task_results), codecs.getwriter("utf-8")(file))
         file.flush()
     if form != "text":
         return
@@ -240,10 +244,12 @@ def _hint_at_unfinished_task(task: TaskView) -> None:
 def _hint_at_unfinished_tasks(store: Tessera, queue: str | None, *, is_empty: bool) -> None:
     """Count the unfinished tasks of `queue`, or of all queues. Also explain an empty list of results."""
     with suppress(TesseraError):  # the results have been printed
-        counts = [each.as_shown() for name, each in store.health().queues.items() if queue in (None, name)]
-        queued = sum(each.ready for each in counts)
-        running = sum(each.leased for each in counts)
-        numbers = {"queued": queued, "running": running, "waiting": sum(each.waiting for each in counts)}
+        counts = [
+            health.as_shown() for name, health in store.health().queues.items() if queue in (None, name)
+        ]
+        queued = sum(health.ready for health in counts)
+        running = sum(health.leased for health in counts)
+        numbers = {"queued": queued, "running": running, "waiting": sum(health.waiting for health in counts)}
         unfinished = ", ".join(f"{number:,} {state}" for state, number in numbers.items() if number)
         if unfinished:
             options.hint(f"No results yet: {unfinished}." if is_empty else f"\nNot finished: {unfinished}.")
@@ -260,20 +266,21 @@ def _hint_at_unfinished_tasks(store: Tessera, queue: str | None, *, is_empty: bo
 
 
 def _needs_worker(store: Tessera, queue: str, queued: int) -> bool:
+    """Return True if the queue is not paused, and has queued tasks that are not for a particular agent."""
     addressed = 0
     with suppress(TesseraError):  # it is only a hint
         addressed = sum((store.backlog(queue, by_recipient=True).recipients or {}).values())
-    return addressed < queued and not any(each.name == queue and each.paused for each in store.queues())
+    return addressed < queued and not any(config.name == queue and config.paused for config in store.queues())
 
 
 def _spreadsheet_command(target: str) -> str:
     """Return the current command, changed to write an .xlsx file in place of `target`."""
-    given = click.get_current_context().params
+    params = click.get_current_context().params
     words = ["results"]
-    if given["name"]:
-        words.append(given["name"])
-    for state in given["states"]:
+    if params["name"]:
+        words.append(params["name"])
+    for state in params["states"]:
         words += ["--state", state_word(state)]
-    if given["kind"]:
-        words += ["--kind", given["kind"]]
+    if params["kind"]:
+        words += ["--kind", params["kind"]]
     return command(*words, "-o", str(Path(target).with_suffix(".xlsx")))

@@ -2,6 +2,9 @@
 
 A retry is stored as a new task that replaces the failed one. JSON and CSV have both, but people see only the
 retry. A cancelled retry replaces nothing: `tessera status` then counts the failure again.
+
+A retry of a durable task replays its recorded steps instead of running them again. The API calls a retry
+`requeue`, and a failed task `dead`.
 """
 
 from __future__ import annotations
@@ -98,18 +101,18 @@ def announce_handled_failures(
         with suppress(TesseraError):  # the retry reports it
             _warn_of_replay(store, task_id)
     try:
-        found = store.preview_requeue(task_ids, downstream=downstream, from_failure=from_failure)
+        handled_failures = store.preview_requeue(task_ids, downstream=downstream, from_failure=from_failure)
     except (Forbidden, InvalidRequest, ScopeDenied):  # a dry run needs no admin key, and no recent service
         if from_failure:
             raise
         return
-    for first, others, steps in summarize_handled(found):
+    for first, others, steps in summarize_handled(handled_failures):
         more = f" and {others:,} more" if others else ""
         _notify(f"{first.task_id}  {first.title}{more}")
         if not from_failure:
             _notify(f"  {first.warning}")
         _notify(f"  Steps after the failure: {steps}")
-    if not found:
+    if not handled_failures:
         return
     _notify(_CHOICE)
     if from_failure and asks and sys.stdin.isatty():
@@ -126,6 +129,7 @@ def _warn_of_replay(store: Tessera, task_id: str) -> None:
 
 def _blamed_step(store: Tessera, task_id: str) -> str | None:
     """Return the step that a failed task's last attempt has named as the likely cause."""
+    # The worker records its suspicion as an internal step, whose output names the suspected step.
     rows = store.steps(task_id, limit=1, from_last=SUSPECT_PREFIX).steps
     if not rows or not rows[0].key.startswith(SUSPECT_PREFIX) or rows[0].inherited:
         return None

@@ -1,4 +1,11 @@
-"""Commands that search for tasks and group failures, and the views of the triage operations' results."""
+"""`tessera search` and `tessera failures`, and the output of bulk changes, `workers` and `costs`.
+
+A search has two parts: ranked hits among results, notes and stored data, and a list of the tasks that match
+words or filters. A retry (`requeue`) is stored as a new task, but is listed in one row with the original.
+
+The decorators from `options` pass each command the open `store` and `emit`, which prints a result with the
+`@view` function for its type, or as JSON.
+"""
 
 from __future__ import annotations
 
@@ -57,15 +64,16 @@ NEW_IDS_MAX: Final = 10
 
 
 def worker_named(store: Tessera, name: str | None) -> str | None:
-    """Return the joined agent, or else the team's worker, with a short name. An exact name wins."""
+    """Expand a short name such as `claude-2` to a worker's full name. An exact name wins."""
     if name is None or not name.rpartition("-")[2].isdigit() or store.count_tasks(worker=name):
         return name
     from tessera.monitoring.triage.agent_list import only_name
 
     agents = waiting_hints.agents_of(store).listed
     recent = {task.worker for task in store.find_tasks(limit=PAGE_MAX).tasks if task.worker}
-    workers = recent | {each.name for each in agents.workers}
-    started = {each for each in workers if each.startswith(f"{name}@") and ":/" in each}
+    workers = recent | {worker.name for worker in agents.workers}
+    # The agents that Tessera starts are named NAME@HOST:/PATH.
+    started = {worker for worker in workers if worker.startswith(f"{name}@") and ":/" in worker}
     return name if name in workers else only_name(name, agents.matching(name) or started or {name}, "worker")
 
 
@@ -123,9 +131,9 @@ def find(
     if ranked:
         if task_flags or not words:
             raise click.UsageError(f"--ranked cannot be used with {task_flags or 'an empty search'}")
-        found = _best_matches(store, query, hits_max)
-        emit(found)
-        _explain_matches(found)
+        matches = _best_matches(store, query, hits_max)
+        emit(matches)
+        _explain_matches(matches)
         return
     if words:
         filters["text"] = " ".join(filter(None, (*words, filters["text"])))
@@ -136,6 +144,7 @@ def find(
         return
     list_tasks = partial(_list_tasks, store, emit, {**filters, "sort": sort}, limit, after)
     context = click.get_current_context()
+    # Ranked hits appear only for `tessera search`, not for its nested alias `tessera tasks find`.
     if words and context.parent is context.find_root() and not (task_flags or after or options.wants_json()):
         _search_everything(store, emit, query, min(hits_max, SCENTS_MAX), list_tasks)
     else:
@@ -147,13 +156,13 @@ def _search_everything(
 ) -> None:
     from tessera.monitoring.triage.models import FILTER_CHARS_MAX
 
-    found = _best_matches(store, query, limit)
+    matches = _best_matches(store, query, limit)
     fits_filter = len(query) <= FILTER_CHARS_MAX
-    if found.hits or not fits_filter:
-        emit(found)
+    if matches.hits or not fits_filter:
+        emit(matches)
     if fits_filter:
-        list_tasks(found.hits)
-    _explain_matches(found)
+        list_tasks(matches.hits)
+    _explain_matches(matches)
 
 
 def _list_tasks(
@@ -266,13 +275,13 @@ def _best_matches(store: Tessera, query: str, limit: int) -> models.SearchHits:
         notice.cancel()
 
 
-def _explain_matches(found: models.SearchHits) -> None:
+def _explain_matches(matches: models.SearchHits) -> None:
     """Say what a search has left out, or that it has found nothing good."""
-    if not found.hits:
+    if not matches.hits:
         options.hint("Results and notes were searched too, and so was the stored data that you may read.")
-    elif all(hit.score < _CLOSE_SCORE_MIN for hit in found.hits):
+    elif all(hit.score < _CLOSE_SCORE_MIN for hit in matches.hits):
         options.hint("Nothing matches closely. Each hit has only some of the words.")
-    if not found.store_searched:
+    if not matches.store_searched:
         options.hint("Stored data and dead ends were not searched: the API key lacks the `store` scope.")
 
 
@@ -459,15 +468,15 @@ def _names(queues: dict[str, int]) -> str:
 
 
 @view
-def _waits(answer: models.WorkflowWaits) -> Renderable:
+def _waits(response: models.WorkflowWaits) -> Renderable:
     rows = (
         (
-            each.task_id,
-            each.kind,
-            f"{each.reason} {each.name}" if each.name else each.reason,
-            moment(each.until) if each.until else None,
-            f"{each.question.question_id}: {each.question.question}" if each.question else None,
+            wait.task_id,
+            wait.kind,
+            f"{wait.reason} {wait.name}" if wait.name else wait.reason,
+            moment(wait.until) if wait.until else None,
+            f"{wait.question.question_id}: {wait.question.question}" if wait.question else None,
         )
-        for each in answer.waits
+        for wait in response.waits
     )
     return text_layout.table("task, kind, waits for, until, question", rows, none="No task is waiting.")

@@ -1,4 +1,12 @@
-"""`tessera steps`, `stream` and `rerun`: inspect a task's durable steps, and run them again."""
+"""`tessera steps`, `stream` and `rerun`: inspect a task's durable steps, and run them again.
+
+A step is a call inside a Python task whose result is recorded, so that a retry does not repeat it. A workflow
+is a task with its children and retries. A doubt is a stored warning that a resumed task may have behaved
+differently.
+
+The decorators from `options` pass each command the open `store` and `emit`, which prints a result with the
+`@view` function for its type, or as JSON.
+"""
 
 from __future__ import annotations
 
@@ -59,7 +67,7 @@ def steps(store: Tessera, emit: Any, task_id: str, with_internal: bool, step: st
         show_messages(store, emit, task_id)
     else:
         key = step_key(store, task_id, step)
-        emit(next(each for each in reversed(report.steps) if each.key == key))
+        emit(next(recorded for recorded in reversed(report.steps) if recorded.key == key))
     latest = store.task(task_id, follow=True).task_id
     if latest != task_id:
         options.hint(f"The task was retried: tessera steps {latest}")
@@ -192,21 +200,21 @@ def read_steps(store: Tessera, task_id: str, after: int = 0, *, inputs: bool = F
 def _step_report(store: Tessera, task_id: str, *, with_internal: bool) -> StepReport:
     """Return all of a task's steps with their inputs, and its workflow's total."""
     cost = store.workflow_cost(task_id)
-    found = read_steps(store, task_id, inputs=True)
-    shown = [step for step in found.steps if with_internal or step.kind != "internal"]
-    return StepReport(shown, found.cursor, more=False, workflow=cost, doubts=doubts_among(found.steps))
+    recorded = read_steps(store, task_id, inputs=True)
+    shown = [step for step in recorded.steps if with_internal or step.kind != "internal"]
+    return StepReport(shown, recorded.cursor, more=False, workflow=cost, doubts=doubts_among(recorded.steps))
 
 
 def doubts_among(steps: list[Step]) -> list[Doubt]:
     """Return the doubts that some of a task's internal steps record."""
-    found = (step for step in steps if step.kind == "internal" and step.key.startswith(DOUBT_PREFIX))
-    return [Doubt(step.name, str(step.output), step.recorded_at) for step in found]
+    doubt_steps = (step for step in steps if step.kind == "internal" and step.key.startswith(DOUBT_PREFIX))
+    return [Doubt(step.name, str(step.output), step.recorded_at) for step in doubt_steps]
 
 
 def show_doubts(store: Tessera, emit: Any, task_id: str) -> None:
     """Print a task's doubts, unless it has none or the command was given `--json`."""
-    if not options.wants_json() and (found := visible_doubts(store, task_id)).doubts:
-        emit(found)
+    if not options.wants_json() and (page := visible_doubts(store, task_id)).doubts:
+        emit(page)
 
 
 def step_summary(step: Step) -> str:
@@ -220,7 +228,7 @@ def step_summary(step: Step) -> str:
 
 
 @view
-def _report(answer: StepReport) -> Renderable:
+def _report(report: StepReport) -> Renderable:
     rows = [
         (
             step.name,
@@ -228,33 +236,33 @@ def _report(answer: StepReport) -> Renderable:
             shortened(redact(step.input or ""), VALUE_CHARS),
             shortened(_output(step), VALUE_CHARS),
         )
-        for step in answer.steps
+        for step in report.steps
         if step.kind == "step"
     ]
     values = [text_layout.table("step, key, input?, output?", rows, none=""), Text()] if rows else []
     if any(cell.endswith("…") for row in rows for cell in row):
         values.insert(1, Text("To see a step's whole input and output, add --step and its name.", "dim"))
-    totals = _totals(answer.workflow, answer.steps) if answer.workflow else ()
-    doubts = [_doubts(Doubts(answer.doubts, more=False))] if answer.doubts else []
-    return Group(*values, _steps(answer), *(Text(visible(line)) for line in totals), *doubts)
+    totals = _totals(report.workflow, report.steps) if report.workflow else ()
+    doubts = [_doubts(Doubts(report.doubts, more=False))] if report.doubts else []
+    return Group(*values, _steps(report), *(Text(visible(line)) for line in totals), *doubts)
 
 
 @view
-def _doubts(answer: Doubts) -> Renderable:
-    lines = [Text(f"Doubt: {visible(each.text)}.", "yellow") for each in answer.doubts]
-    more = [Text("`tessera steps` lists further doubts.")] if answer.more else []
+def _doubts(page: Doubts) -> Renderable:
+    lines = [Text(f"Doubt: {visible(doubt.text)}.", "yellow") for doubt in page.doubts]
+    more = [Text("`tessera steps` lists further doubts.")] if page.more else []
     return Group(Text(), *lines, *more)
 
 
 @view
 def _step(step: Step) -> Renderable:
-    given = step.input or "not recorded"
+    input_text = step.input or "not recorded"
     with suppress(msgspec.DecodeError):  # an input may be any text
-        given = msgspec.json.format(given)
+        input_text = msgspec.json.format(input_text)
     output = _output(step) if step.error or step.blobs else text_layout.pretty(step.output)
     facts: dict[str, str | None] = {
         "key": step.key,
-        "input": redact(given),
+        "input": redact(input_text),
         "output": redact(output),
         "error": _error(step) and redact(step.error or ""),
     }
@@ -291,8 +299,8 @@ def _totals(cost: WorkflowCost, steps: list[Step]) -> Iterator[str]:
 
 
 @view
-def _steps(answer: Steps) -> Renderable:
-    steps = answer.steps
+def _steps(page: Steps) -> Renderable:
+    steps = page.steps
     if not steps:
         return Text("The task has not recorded any steps.")
     rows = (
@@ -354,35 +362,33 @@ def _error(step: Step) -> str:
 
 
 @view
-def _message_sent(answer: MessageSent) -> Renderable:
-    return Text(f"Sent message {answer.number}.")
+def _message_sent(sent: MessageSent) -> Renderable:
+    return Text(f"Sent message {sent.number}.")
 
 
 def show_messages(store: Tessera, emit: Any, task_id: str) -> None:
     """Print a task's newest messages, unless it has none or the command was given `--json`."""
-    with suppress(NotFound, Forbidden):  # a successor that this key cannot read
+    with suppress(NotFound, Forbidden):  # the task may be a retry that this key cannot read
         if not options.wants_json() and (last := store.task_messages(task_id, limit=0).last):
             emit(store.task_messages(task_id, after=max(0, last - MESSAGES_PER_PAGE_MAX)))
 
 
 @view
-def _messages(answer: TaskMessages) -> Renderable:
+def _messages(page: TaskMessages) -> Renderable:
     rows = (
-        (each.number, moment(each.sent_at), None, "stop requested", None)
-        if each.mailbox == STOP_MAILBOX
+        (message.number, moment(message.sent_at), None, "stop requested", None)
+        if message.mailbox == STOP_MAILBOX
         else (
-            each.number,
-            moment(each.sent_at),
-            each.mailbox,
-            "received" if each.is_received else "unread",
-            text_layout.compact(each.value),
+            message.number,
+            moment(message.sent_at),
+            message.mailbox,
+            "received" if message.is_received else "unread",
+            text_layout.compact(message.value),
         )
-        for each in answer.messages
+        for message in page.messages
     )
     table = text_layout.table("message, sent, mailbox, status, value*", rows, none="")
     unread = (
-        [Text(f"The task has not read {text_layout.counted(message=answer.unread)}.")]
-        if answer.unread
-        else []
+        [Text(f"The task has not read {text_layout.counted(message=page.unread)}.")] if page.unread else []
     )
     return Group(Text(), table, *unread)

@@ -1,4 +1,8 @@
-"""Print lists of tasks for people, with one row for each of the user's tasks."""
+"""Print lists of tasks for people, with one row for each of the user's tasks.
+
+A retry is stored as a new task, and is listed in place of the one that it replaces. Coding tasks get a table
+of their own, in which their internal follow-up tasks are folded into one row.
+"""
 
 from __future__ import annotations
 
@@ -18,13 +22,13 @@ if TYPE_CHECKING:
 def show(store: Tessera, limit: int, after: str | None, **filters: Any) -> None:
     """Print a page of the tasks that match `filters`."""
     is_filtered = filters["state"] or filters["kind"] or filters["labels"]
-    teams = [] if is_filtered else coding_queues(store, filters["queue"])
-    folded = {*teams, *helper_queues(teams)}
+    team_queues = [] if is_filtered else coding_queues(store, filters["queue"])
+    folded_queues = {*team_queues, *helper_queues(team_queues)}
     listing = retries.Listing()
     lines: dict[str, TaskLine] = {}
 
     def is_shown(task: TaskView) -> bool:
-        if task.queue in folded:  # the team's table finds its rows by their first ids
+        if task.queue in folded_queues:  # the team's table finds its rows by their first ids
             return True
         retried_as = lines[task.task_id].requeued_as if task.task_id in lines else None
         return listing.shows(task.task_id, task.state, retried_as=retried_as, retry_of=task.requeued_from)
@@ -36,12 +40,12 @@ def show(store: Tessera, limit: int, after: str | None, **filters: Any) -> None:
         return list(filter(is_shown, page.tasks)), page.next
 
     tasks, cursor = retries.filled_page(read, limit, after)
-    plain = [task for task in tasks if task.queue not in folded]
+    plain = [task for task in tasks if task.queue not in folded_queues]
     team_table = None
     if len(plain) < len(tasks):
         from tessera.cli.tasks import user_tasks
 
-        team_table = user_tasks.table(store, teams, {task.task_id for task in tasks})
+        team_table = user_tasks.table(store, team_queues, {task.task_id for task in tasks})
     titles = {task_id: line.title for task_id, line in lines.items()}
     render.show(TitledTasks(plain, cursor, titles=titles, team_table=team_table))
     listing.explain()
@@ -56,10 +60,10 @@ def show_overview(store: Tessera, limit: int, after: str | None, **filters: Any)
 
     def read(limit: int, after: str | None) -> tuple[list[TaskLine], str | None]:
         page = store.overview(limit=limit, after=after, **filters)
-        earlier = {}
+        predecessors = {}
         if any(line.state == "cancelled" for line in page.tasks):
             tasks = store.tasks(limit=limit, after=after, **filters).tasks
-            earlier = {task.task_id: task.requeued_from for task in tasks}
-        return [line for line in page.tasks if is_shown(line, earlier.get(line.task_id))], page.next
+            predecessors = {task.task_id: task.requeued_from for task in tasks}
+        return [line for line in page.tasks if is_shown(line, predecessors.get(line.task_id))], page.next
 
     render.show(Overview(*retries.filled_page(read, limit, after)))

@@ -2,6 +2,9 @@
 
 The history comes from the task's results, notes, questions and events. The timeline also includes follow-up
 tasks: merge tasks ("landings") and tasks to make requested changes.
+
+A retry is stored as a new task, and a task together with its retries is its lineage. `dead` is the API's name
+for a task that has failed permanently.
 """
 
 from __future__ import annotations
@@ -93,10 +96,10 @@ class HistoryReader:
         The result is `(history, others)`. `history` covers this reader's task and any tasks that `tessera
         retry` created to replace it. `others` holds the entries of the tasks in `related`.
         """
-        own = self.lineage()
-        latest = own[-1]
-        own_ids = {task.task_id for task in own}
-        tasks = own + [task for task in related if task.task_id not in own_ids]
+        lineage = self.lineage()
+        latest = lineage[-1]
+        lineage_ids = {task.task_id for task in lineage}
+        tasks = lineage + [task for task in related if task.task_id not in lineage_ids]
         handover = self._store.handover(latest.task_id)
         entries = [entry for task in tasks for entry in self._entries(task)] + list(self._events(tasks))
         if progress := handover.progress:
@@ -104,8 +107,8 @@ class HistoryReader:
         entries = [entry for entry in entries if entry not in self._seen]
         entries.sort(key=lambda entry: entry.at)
         self._seen.update(entries)
-        others = [entry for entry in entries if entry.task_id not in own_ids]
-        entries = [entry for entry in entries if entry.task_id in own_ids]
+        others = [entry for entry in entries if entry.task_id not in lineage_ids]
+        entries = [entry for entry in entries if entry.task_id in lineage_ids]
         return TaskHistory(
             latest.task_id,
             handover.title,
@@ -156,12 +159,14 @@ class HistoryReader:
             self._incomplete = "`tessera notes list` and `tessera questions list` have more"
         for note in notes.notes:
             yield Entry(note.created_at, task_id, "note", note.worker, note.text)
-        for asked in questions.questions:
-            yield Entry(asked.asked_at, task_id, "question", asked.asked_by, asked.question)
-            if asked.withdrawn_at:
-                yield Entry(asked.withdrawn_at, task_id, "answer", None, "(the question was withdrawn)")
-            elif asked.answered_at:
-                yield Entry(asked.answered_at, task_id, "answer", asked.answered_by, json_text(asked.answer))
+        for question in questions.questions:
+            yield Entry(question.asked_at, task_id, "question", question.asked_by, question.question)
+            if question.withdrawn_at:
+                yield Entry(question.withdrawn_at, task_id, "answer", None, "(the question was withdrawn)")
+            elif question.answered_at:
+                yield Entry(
+                    question.answered_at, task_id, "answer", question.answered_by, json_text(question.answer)
+                )
         if task.state == "cancelled":
             yield Entry(task.updated_at, task_id, "cancelled", None, task.cancel_reason)
         elif task.state == "dead":
@@ -203,13 +208,15 @@ class HistoryReader:
         def is_earlier(cursor: int) -> bool:
             return any(event.at < time for event in self._store.events(cursor, 1))
 
+        # Double the step until it overshoots, and then halve it, as in a binary search.
         cursor = 0
         step = EVENTS_PAGE_MAX
         while is_earlier(cursor + step):
             cursor = cursor + step
             step = step * 2
         while (step := step // 2) >= EVENTS_PAGE_MAX:
-            cursor += step * is_earlier(cursor + step)
+            if is_earlier(cursor + step):
+                cursor += step
         return cursor
 
 
@@ -278,21 +285,22 @@ class TimelineReader:
             self.dead = history.task_id if history.state == "dead" else None
             return Timeline(**structs.asdict(history), related=[], transcript=[])
         store = self._store
-        steps = lookups.steps_of(lambda name, follow: store.task(name, follow=follow), self._task_id)
-        roles = {task.task_id: role for role, task in steps}
-        history, others = self._history.read([task for _, task in steps])
+        # The task and its follow-up tasks, each with its role, such as "landing".
+        chain = lookups.steps_of(lambda name, follow: store.task(name, follow=follow), self._task_id)
+        roles = {task.task_id: role for role, task in chain}
+        history, others = self._history.read([task for _, task in chain])
         related = [structs.replace(entry, type=f"{roles[entry.task_id]} {entry.type}") for entry in others]
-        related += [entry for role, task in steps if role == "landing" for entry in self._waiting(task)]
-        history = self._with_steps(history, [task.task_id for _, task in steps])
+        related += [entry for role, task in chain if role == "landing" for entry in self._waiting(task)]
+        history = self._with_steps(history, [task.task_id for _, task in chain])
         transcript: list[Recorded] = []
-        for _, task in steps if self._with_transcript else ():
+        for _, task in chain if self._with_transcript else ():
             if task.task_id not in self._complete:
                 transcript += self._recorded(task.task_id)
             if task.state in ENDED_STATES:
                 self._complete.add(task.task_id)
-        self.running = next((task.task_id for _, task in steps if task.state not in ENDED_STATES), None)
-        replaced = {task.requeued_from for _, task in steps}
-        dead = (task.task_id for _, task in steps if task.state == "dead" and task.task_id not in replaced)
+        self.running = next((task.task_id for _, task in chain if task.state not in ENDED_STATES), None)
+        replaced = {task.requeued_from for _, task in chain}
+        dead = (task.task_id for _, task in chain if task.state == "dead" and task.task_id not in replaced)
         self.dead = next(dead, None)
         return Timeline(**structs.asdict(history), related=related, transcript=transcript)
 
@@ -320,7 +328,9 @@ class TimelineReader:
             for step in (step for step in page.steps if not step.inherited and step.kind != "internal"):
                 label = f"{step.kind} failed" if step.error else step.kind
                 entries.append(Entry(step.recorded_at, task_id, label, None, steps.step_summary(step)))
-        return structs.replace(history, entries=sorted(entries, key=lambda e: e.at), incomplete=incomplete)
+        return structs.replace(
+            history, entries=sorted(entries, key=lambda entry: entry.at), incomplete=incomplete
+        )
 
     def _waiting(self, landing: TaskView) -> Iterator[Entry]:
         """Yield a timeline entry that says what a pull request is waiting for.
@@ -406,7 +416,7 @@ class Printer:
         if entry.type == "exit":
             style = "dim" if entry.exit_code == 0 else "red"
         if block.continues or (entry.type in display.RESULTS and not block.about):
-            yield Text(f"{indent}{'permission ' * (entry.type == 'permission')}{text}", style)
+            yield Text(f"{indent}{'permission ' if entry.type == 'permission' else ''}{text}", style)
             return
         separator = f"\n{indent}" if entry.type == "output" else ": "
         yield Text.assemble(
@@ -424,7 +434,7 @@ def _timeline(timeline: Timeline) -> Renderable:
 
 def _heading(history: TaskHistory) -> Renderable:
     """Show a task's title, state and queue."""
-    retried = "retried, now " * any(entry.task_id != history.task_id for entry in history.entries)
+    retried = "retried, now " if any(entry.task_id != history.task_id for entry in history.entries) else ""
     state = shown_state(history.state, history.wait_reason)
     title = visible(f"{history.title or history.task_id} ({retried}{state}, queue {history.queue})")
     return Text(text_layout.flowed(title), "bold")

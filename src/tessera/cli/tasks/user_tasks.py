@@ -1,4 +1,8 @@
-"""Show a team's tasks as their user sees them: one row each, without their rounds and landings."""
+"""Show coding tasks as their user sees them: one row each, without their internal follow-up tasks.
+
+Those are rounds (further passes of an agent) and landings (which check and merge a branch). `teams` holds the
+names of the queues that have coding tasks.
+"""
 
 from __future__ import annotations
 
@@ -54,16 +58,16 @@ def table(store: Tessera, teams: Sequence[str], task_ids: Container[str]) -> tex
 
 def show_costs(store: Tessera, teams: Sequence[str], costs: models.Costs, *, by_task: bool) -> None:
     """Print costs that include those of `teams`, where a job is an agent's run with many model requests."""
-    has_only_runs = {each.name for each in costs.queues} <= {*teams, *helper_queues(teams)}
+    has_only_runs = {cost.name for cost in costs.queues} <= {*teams, *helper_queues(teams)}
     unit, column = ("agent run", "runs") if has_only_runs else ("model call", "calls or agent runs")
     text_layout.write(cost_tables(costs, unit, column))
     if by_task:
         text_layout.write(text_layout.Group(text_layout.Text(), _cost_table(store, teams)))
 
 
-def _cost_table(store: Tessera, teams: Sequence[str]) -> text_layout.Renderable:
-    """Return a table of the most expensive tasks in `teams`, each with all its rounds and reviews."""
-    tasks = [task for queue in teams for task in report.tasks_of(store, queue)]
+def _cost_table(store: Tessera, queues: Sequence[str]) -> text_layout.Renderable:
+    """Return a table of the most expensive tasks in `queues`, each with all its rounds and reviews."""
+    tasks = [task for queue in queues for task in report.tasks_of(store, queue)]
     titles = report.titles_of(store, tasks)
     costs = report.costs_of(store, tasks)
     totals = {task_id: sum(filter(None, runs)) for task_id, runs in costs.items() if runs}

@@ -1,4 +1,9 @@
-"""Views of tasks, leases and results."""
+"""Terminal output for tasks, leases and results.
+
+`@view` registers a function as the way to print its parameter's type. The API calls a task's input `brief`,
+and the states queued, running and failed `ready`, `leased` and `dead`. A park is a pause for a person's
+input, and a receipt is the proof of a submitted result.
+"""
 
 from __future__ import annotations
 
@@ -37,36 +42,36 @@ def shown_state(state: str, wait_reason: str | None) -> str:
 
 
 @view
-def _enqueued(answer: models.Enqueued) -> Renderable:
-    return Text(answer.task_id)
+def _enqueued(response: models.Enqueued) -> Renderable:
+    return Text(response.task_id)
 
 
 @view
-def _children(answer: models.Children) -> Renderable:
-    return Text("\n".join(answer.children))
+def _children(response: models.Children) -> Renderable:
+    return Text("\n".join(response.children))
 
 
 @view
-def _child_results(answer: models.ChildResults) -> Renderable:
+def _child_results(page: models.ChildResults) -> Renderable:
     rows = (
         (
             child.task_id,
             child.kind,
-            shown_state(child.state, (answer.suspended or {}).get(child.task_id)),
+            shown_state(child.state, (page.suspended or {}).get(child.task_id)),
             one_line(redact(child.error or "") or _output_text(child.output)),
         )
-        for child in answer.children
+        for child in page.children
     )
     return text_layout.table("task, kind, state, result*", rows, "No children.")
 
 
 @view
-def _tasks(answer: models.Tasks) -> Renderable:
+def _tasks(page: models.Tasks) -> Renderable:
     from tessera.core.error_causes import (
         error_summary,  # deferred: `claim` and `submit` also load this module
     )
 
-    titles = answer.titles if isinstance(answer, TitledTasks) else {}
+    titles = page.titles if isinstance(page, TitledTasks) else {}
     rows = (
         (
             task.task_id,
@@ -83,15 +88,15 @@ def _tasks(answer: models.Tasks) -> Renderable:
             moment(task.updated_at),
             one_line(error_summary(task.last_error)) if task.last_error and task.state != "done" else None,
         )
-        for task in answer.tasks
+        for task in page.tasks
     )
     columns = (
         "task, title*?, queue, kind-, state, waits for?, delayed until?, priority-, attempts-, "
         "failures-, worker-?, updated-, error*?"
     )
     table = text_layout.table(columns, rows, none="No matching tasks.")
-    if isinstance(answer, TitledTasks) and answer.team_table:
-        return text_layout.Group(answer.team_table, Text(), table) if answer.tasks else answer.team_table
+    if isinstance(page, TitledTasks) and page.team_table:
+        return text_layout.Group(page.team_table, Text(), table) if page.tasks else page.team_table
     return table
 
 
@@ -116,33 +121,33 @@ def _first_lines(lines: list[str], limit: int) -> str:
 
 
 @view
-def _task(answer: models.TaskView) -> Renderable:
-    words = text_tasks.words_of(answer.brief, answer.labels)
-    sender = task_addresses.sender_of(answer.labels)
-    given = redact(
-        text_layout.pretty(answer.brief) if words is None else task_addresses.without_warning(words, sender)
+def _task(task: models.TaskView) -> Renderable:
+    words = text_tasks.words_of(task.brief, task.labels)
+    sender = task_addresses.sender_of(task.labels)
+    input_text = redact(
+        text_layout.pretty(task.brief) if words is None else task_addresses.without_warning(words, sender)
     )
     facts = {
-        "queue": _queue_summary(answer),
-        "tried": text_layout.counted(attempt=answer.attempts, failure=answer.failures, park=answer.parks),
-        **_state_details(answer),
-        **task_addresses.addresses_of(answer.labels),
-        "labels": label_text.encode(task_addresses.shown_labels(answer.labels or {})),
-        "parent": answer.parent_id,
-        "children": _first_lines(answer.children, IDS_SHOWN),
-        "depends on": _first_lines(answer.depends_on, IDS_SHOWN),
-        "retry of": answer.requeued_from,
-        "last error": _with_plain_spaces(redact(answer.last_error or "", json_text(answer.brief))),
-        "details": answer.last_error and f"tessera logs {answer.task_id} shows any traceback",
-        "created": moment(answer.created_at),
-        "updated": moment(answer.updated_at),
-        "input": _first_lines(_with_plain_spaces(given).split("\n"), BRIEF_LINES),
-        "next": "\n".join(_next_steps(answer)),
+        "queue": _queue_summary(task),
+        "tried": text_layout.counted(attempt=task.attempts, failure=task.failures, park=task.parks),
+        **_state_details(task),
+        **task_addresses.addresses_of(task.labels),
+        "labels": label_text.encode(task_addresses.shown_labels(task.labels or {})),
+        "parent": task.parent_id,
+        "children": _first_lines(task.children, IDS_SHOWN),
+        "depends on": _first_lines(task.depends_on, IDS_SHOWN),
+        "retry of": task.requeued_from,
+        "last error": _with_plain_spaces(redact(task.last_error or "", json_text(task.brief))),
+        "details": task.last_error and f"tessera logs {task.task_id} shows any traceback",
+        "created": moment(task.created_at),
+        "updated": moment(task.updated_at),
+        "input": _first_lines(_with_plain_spaces(input_text).split("\n"), BRIEF_LINES),
+        "next": "\n".join(_next_steps(task)),
     }
     return text_layout.Facts(
-        f"{answer.task_id}: {shown_state(answer.state, answer.wait_reason)}",
+        f"{task.task_id}: {shown_state(task.state, task.wait_reason)}",
         facts,
-        "waiting" if answer.wait_reason else answer.state,
+        "waiting" if task.wait_reason else task.state,
     )
 
 
@@ -164,11 +169,11 @@ def _state_details(task: models.TaskView) -> dict[str, str | None]:
     }
     until = task.expires_at and moment(task.expires_at)
     held = f"{agent_name(task.worker, task.task_id, task.queue)}, token {task.fencing_token}, until {until}"
+    start_label = "wakes by" if task.state == "ready" and task.wait_reason else "not before"
     return {
         "waits for": waits.get(task.wait_reason or ""),
         "times out": task.resume_at and moment(task.resume_at),
-        "wakes by" if task.state == "ready" and task.wait_reason else "not before": task.not_before
-        and moment(task.not_before),
+        start_label: task.not_before and moment(task.not_before),
         "lease": held if task.worker else None,
         "cancelled": task.cancel_reason,
     }
@@ -201,23 +206,25 @@ def _next_steps(task: models.TaskView) -> list[str]:
 
 
 @view
-def _lease(answer: models.Lease) -> Renderable:
-    handle = f"{answer.task_id} {answer.fencing_token}"
+def _lease(lease: models.Lease) -> Renderable:
+    handle = f"{lease.task_id} {lease.fencing_token}"
     facts = {
-        "queue": _queue_summary(answer),
-        "worker": f"{answer.worker}, token {answer.fencing_token}, attempt {answer.attempts}",
-        "expires": f"{moment(answer.expires_at)} without a heartbeat "
-        f"every {answer.heartbeat_seconds} s; {moment(answer.hard_expires_at)} at the latest",
-        "parent": answer.parent_id,
-        "children": _outcomes(answer.children),
-        "dependencies": _outcomes(answer.dependencies),
-        "answers": "\n".join(f"park {i.park}: {text_layout.short(i.input)}" for i in answer.inputs),
-        **_handover_fields(answer),
-        "input": text_layout.pretty(answer.brief),
+        "queue": _queue_summary(lease),
+        "worker": f"{lease.worker}, token {lease.fencing_token}, attempt {lease.attempts}",
+        "expires": f"{moment(lease.expires_at)} without a heartbeat "
+        f"every {lease.heartbeat_seconds} s; {moment(lease.hard_expires_at)} at the latest",
+        "parent": lease.parent_id,
+        "children": _outcomes(lease.children),
+        "dependencies": _outcomes(lease.dependencies),
+        "answers": "\n".join(
+            f"park {entry.park}: {text_layout.short(entry.input)}" for entry in lease.inputs
+        ),
+        **_handover_fields(lease),
+        "input": text_layout.pretty(lease.brief),
         "next": f"tessera heartbeat {handle}\ntessera submit {handle} OUTPUT\n"
         f"tessera submit {handle} --failed --error TEXT",
     }
-    return text_layout.Facts(f"{answer.task_id}: running", facts, "leased")
+    return text_layout.Facts(f"{lease.task_id}: running", facts, "leased")
 
 
 def _handover_fields(lease: models.Lease) -> dict[str, str | None]:
@@ -233,47 +240,47 @@ def _handover_fields(lease: models.Lease) -> dict[str, str | None]:
 
 
 @view
-def _lease_text(answer: models.LeaseText) -> Renderable:
-    return Text(visible(answer.text))
+def _lease_text(response: models.LeaseText) -> Renderable:
+    return Text(visible(response.text))
 
 
 @view
-def _empty(answer: models.Empty) -> Renderable:
-    return Text(f"No task to claim. Try again in {answer.retry_after_seconds} s.")
+def _empty(response: models.Empty) -> Renderable:
+    return Text(f"No task to claim. Try again in {response.retry_after_seconds} s.")
 
 
 @view
-def _receipt(answer: models.Receipt) -> Renderable:
+def _receipt(receipt: models.Receipt) -> Renderable:
     facts = {
-        "outcome": "ok" if answer.ok else "failed",
-        "task is now": state_word(answer.state),
-        "token": str(answer.fencing_token),
-        "key": answer.idempotency_key,
-        "submitted": moment(answer.submitted_at),
+        "outcome": "ok" if receipt.ok else "failed",
+        "task is now": state_word(receipt.state),
+        "token": str(receipt.fencing_token),
+        "key": receipt.idempotency_key,
+        "submitted": moment(receipt.submitted_at),
         "replayed": "yes: this is the original receipt, and nothing new was stored"
-        if answer.replayed
+        if receipt.replayed
         else None,
-        "sha256": answer.sha256,
+        "sha256": receipt.sha256,
     }
-    return text_layout.Facts(f"Receipt for {answer.task_id}", facts, answer.state)
+    return text_layout.Facts(f"Receipt for {receipt.task_id}", facts, receipt.state)
 
 
 @view
-def _results(answer: models.Results) -> Renderable:
-    if not answer.results:
+def _results(response: models.Results) -> Renderable:
+    if not response.results:
         return Text("No results yet.")
-    return Group(*map(_result, answer.results))
+    return Group(*map(_result, response.results))
 
 
-def _result(answer: models.Result) -> Renderable:
-    author = agent_name(answer.worker, answer.task_id)
+def _result(result: models.Result) -> Renderable:
+    author = agent_name(result.worker, result.task_id)
     facts: dict[str, str | None] = {
-        "by": f"{author}, token {answer.fencing_token}, {moment(answer.submitted_at)}",
-        "error": redact(answer.error or ""),
+        "by": f"{author}, token {result.fencing_token}, {moment(result.submitted_at)}",
+        "error": redact(result.error or ""),
     }
-    outcome = "ok" if answer.ok else "failed"
-    summary = text_layout.Facts(f"{answer.result_id}: {outcome}", facts, "done" if answer.ok else "dead")
-    return summary if answer.output is None else Group(summary, section("Result", answer.output))
+    outcome = "ok" if result.ok else "failed"
+    summary = text_layout.Facts(f"{result.result_id}: {outcome}", facts, "done" if result.ok else "dead")
+    return summary if result.output is None else Group(summary, section("Result", result.output))
 
 
 def _queue_summary(task: models.TaskView | models.Lease) -> str:

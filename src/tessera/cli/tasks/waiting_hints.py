@@ -1,4 +1,9 @@
-"""Report why a task has not started or ended."""
+"""Report why a task has not started or ended.
+
+A task that `needs` another is blocked if that one fails, and the store then asks whether to run it anyway. A
+task can also have a recipient, the only agent that may claim it, and a sender, which may not. `ready` is the
+API's name for queued, `leased` for running, and `dead` for failed.
+"""
 
 from __future__ import annotations
 
@@ -69,14 +74,16 @@ def hint_at_kind(store: Tessera, queue: str, kind: str) -> bool:
 
 def hint_at_task(store: Tessera, task: TaskView) -> None:
     """Report what a queued or blocked task needs in order to start."""
-    if asked := blocking_question(store, task):
-        reason = describe_blockage(asked)
-        options.hint(reason.splitlines()[-1] if asked.task_id == task.task_id else reason)  # it shows its own
+    if question := blocking_question(store, task):
+        reason = describe_blockage(question)
+        # If the question is the task's own, it has been printed already. Add only the command.
+        options.hint(reason.splitlines()[-1] if question.task_id == task.task_id else reason)
     elif task.state == "ready" and not (task.wait_reason or recipient_of(task.labels) or task.kind == LITE):
         with suppress(TesseraError):  # the caller may be allowed to read only this task
             if needs.count(task.labels) and not task.parks:
                 hint_at_failure(
-                    store, [each for each in task.depends_on if needs.is_needed(task.labels or {}, [each])]
+                    store,
+                    [task_id for task_id in task.depends_on if needs.is_needed(task.labels or {}, [task_id])],
                 )
             if not hint_at_kind(store, task.queue, task.kind):
                 options.hint(f"If no worker is running, start one: {start_command(store, task.queue)}")
@@ -90,9 +97,9 @@ def blocking_question(store: Tessera, task: TaskView) -> Question | None:
         while todo:
             task = todo.pop()
             if task.wait_reason == "input" and needs.count(task.labels):
-                for asked in store.questions(task.task_id, open=True).questions:
-                    if asked.purpose == "dependency" and asked.asked_by is None:
-                        return asked
+                for question in store.questions(task.task_id, open=True).questions:
+                    if question.purpose == "dependency" and question.asked_by is None:
+                        return question
             elif task.wait_reason == "dependencies" and len(seen) < _SEARCHED_TASKS_MAX:
                 todo += (store.task(task_id) for task_id in task.depends_on if task_id not in seen)
                 seen.update(task.depends_on)
@@ -202,8 +209,8 @@ def _awaited_agent(store: Tessera, task: TaskView) -> str | None:
 def _current_sender(store: Tessera, task: TaskView) -> str | None:
     if sender_of(task.labels) is None:
         return None
-    listed = (each for page in all_pages(store.sent_tasks, limit=PAGE_MAX) for each in page.tasks)
-    return next((each.sender for each in listed if each.task_id == task.task_id), None)
+    listed = (sent for page in all_pages(store.sent_tasks, limit=PAGE_MAX) for sent in page.tasks)
+    return next((sent.sender for sent in listed if sent.task_id == task.task_id), None)
 
 
 def _why_unclaimed(store: Tessera, task: TaskView) -> str:

@@ -1,1 +1,1 @@
-"""`tessera team`, the set-up with which a lead starts agents."""
+"""`tessera team` and `tessera init`, which set a repository up for coding agents."""

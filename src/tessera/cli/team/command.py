@@ -1,4 +1,7 @@
-"""`tessera team`: let the user's agent start others in this repository."""
+"""`tessera team`: let the user's agent start others in this repository.
+
+This file has only the command's options. `set_up.py` does the work.
+"""
 
 from __future__ import annotations
 

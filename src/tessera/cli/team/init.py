@@ -1,4 +1,9 @@
-"""`tessera init`: create a `swarm.toml` that suits the repository."""
+"""`tessera init`: create a `swarm.toml` that suits the repository.
+
+That file configures the coding agents: their programs, the setup of their worktrees, the sandbox, and the
+check (usually the tests) that a branch must pass to land, that is, to be merged. A forge is a hosting service
+such as GitHub.
+"""
 
 from __future__ import annotations
 
@@ -111,7 +116,7 @@ def init(
     if command is not None and not agents and (models or live):
         raise click.UsageError("--model and --live do not apply to --command: name a program with --agent")
     programs = _with_models(agents or (draft.default_programs() if command is None else ()), models)
-    for program in (each for each in programs if each not in TESTED):
+    for program in (name for name in programs if name not in TESTED):
         click.echo(
             f"note: {program} must speak the Agent Client Protocol. For a plain script, use --command.",
             err=True,
@@ -121,21 +126,21 @@ def init(
             "the label is empty: name the issue label that the agents should work on", param_hint="--issues"
         )
     choices = draft.Choices(programs, count, live, setup, check, into, push, pull_requests, issues, command)
-    text, settings, detected, plan = draft.create(
+    text, settings, detected, sandbox_plan = draft.create(
         checkout, choices, use_sandbox, partial(click.echo, err=True)
     )
     if print_only:
         click.echo(text, nl=False)
     else:
         path.write_text(text, encoding="utf-8")
-        click.echo("\n".join([f"Created {path}", *_summary(settings, detected, plan, runtime)]))
+        click.echo("\n".join([f"Created {path}", *_summary(settings, detected, sandbox_plan, runtime)]))
         if gaps := detected.not_covered(settings.landing.tests):
             click.echo(
                 "\n  ".join(["The check may not cover these. Add those that matter to `check`:", *gaps])
             )
     for warning in _warnings(checkout, settings, detected):
         click.echo(f"warning: {warning}", err=True)
-    if note := _sandbox_note(plan):
+    if note := _sandbox_note(sandbox_plan):
         click.echo(note, err=True)
     if issues is not None and not print_only:
         click.echo(f"Next: add the label {issues} to an issue, and run `tessera up`")

@@ -1,5 +1,9 @@
 """Set up a repository for leads and the agents that they start, or undo that.
 
+A lead is the agent that the user talks to. It may start other agents only within the settings of `swarm.toml`
+that the user has agreed to, which are stored as the consent. A lead can propose other settings for the user
+to decide on. The supervisor is the background process that runs the started agents.
+
 The consent is written last, so an interrupted set-up allows nothing.
 """
 
@@ -60,26 +64,26 @@ def run(programs: list[str], url: str, key_file: str | None, answers: Answers) -
     """Show what leads would be allowed and ask for consent, or else show the state of a complete set-up."""
     runtime = real_runtime()
     records = Records(registration.current_repository(_NEEDS_REPOSITORY))
-    earlier = records.consent()
-    checkout = Checkout(_root(records, earlier), runtime)
-    clients = registration.choose_leads(records.repository, programs, is_set_up=earlier is not None)
+    old_consent = records.consent()
+    checkout = Checkout(_root(records, old_consent), runtime)
+    clients = registration.choose_leads(records.repository, programs, is_set_up=old_consent is not None)
 
     # Work out the settings: those of the file, with the edits from the flags and from the lead's proposal.
-    source = _find_settings(checkout, earlier, programs, no_sandbox=answers.no_sandbox)
+    source = _find_settings(checkout, old_consent, programs, no_sandbox=answers.no_sandbox)
     _require_agents(source.settings, programs)
     requested, safest = _requested_and_safest(checkout, source.settings, answers)
-    offered = _leads_proposal(records, source.settings, answers)
-    requested = {**offered, **requested}
+    proposed = _leads_proposal(records, source.settings, answers)
+    requested = {**proposed, **requested}
     chosen = {**requested, **safest.edits}
     settings = edits.applied(source.settings, chosen)
-    key_file = str(Path(key_file).absolute()) if key_file else (earlier.key_file if earlier else None)
+    key_file = str(Path(key_file).absolute()) if key_file else (old_consent.key_file if old_consent else None)
     pending = registration.pending_for_leads(records.repository, clients, url, key_file)
-    is_here = earlier is not None and earlier.root == str(checkout.root)
-    changed = agreed_settings.changes(earlier, settings) if earlier else []
+    is_same_checkout = old_consent is not None and old_consent.root == str(checkout.root)
+    changed = agreed_settings.changes(old_consent, settings) if old_consent else []
     rows = summary.settings(settings, checkout, is_own=bool(source.draft))
     rows["settings"] = _KEPT if source.is_from_consent else ""
     files = [*([source.path] if source.draft or settings != source.settings else []), *pending.files]
-    if is_here and not (files or changed or safest.needs_answer or records.refusal()):
+    if is_same_checkout and not (files or changed or safest.needs_answer or records.refusal()):
         _show_state(records, checkout, key_file, rows, runtime, answers)
         return
 
@@ -87,26 +91,26 @@ def run(programs: list[str], url: str, key_file: str | None, answers: Answers) -
     rows |= summary.consequences(settings, files, changed)
     summary.show(f"A lead will start agents in {checkout.root} without asking you:", rows)
     validation.warn_of_missing_access(settings, checkout, warn)
-    chosen = {**requested, **_ask_for_consent(records, safest, offered, answers)}
-    if earlier is None and _prefers_branches(checkout, settings, answers):
+    chosen = {**requested, **_ask_for_consent(records, safest, proposed, answers)}
+    if old_consent is None and _prefers_branches(checkout, settings, answers):
         chosen = {**chosen, _BRANCHES: True}
 
     # The user has agreed, so make the changes.
-    if earlier and not is_here:
+    if old_consent and not is_same_checkout:
         _end_supervisor_of_old_location(records)
     settings = edits.applied(source.settings, chosen)
-    created = source.save(chosen, earlier.created if earlier else "")
+    created = source.save(chosen, old_consent.created if old_consent else "")
     state_directory.confirm_settings(checkout)
     registration.install_leads(records.repository, clients, url, key_file)
     _prepare(checkout, settings, runtime)
-    consent = agreed_settings.renewed(earlier, checkout.root, settings)
+    consent = agreed_settings.renewed(old_consent, checkout.root, settings)
     added = list(dict.fromkeys([*consent.added_leads, *pending.new_clients]))
     with _opened(records, key_file) as store:
         supervisor.define_lead_queues(store)
         cancelled = _cancel_copied_tasks(records, checkout.root, store)
         records.save(replace(consent, key_file=key_file, created=created, added_leads=added))
         records.stopped.unlink(missing_ok=True)
-        if offered:
+        if proposed:
             records.discard_proposal()
         _resume(records, store)
     _warn(checkout, [*source.warnings, *cancelled, *pending.warnings])
@@ -126,12 +130,12 @@ def remove(url: str, key_file: str | None, *, yes: bool) -> None:
     supervisor.stop_started_agents(records.repository.root, signal.SIGTERM)
     registration.remove_leads(records.repository, consent.added_leads, url, key_file or consent.key_file)
     root = Path(consent.root)
-    is_own = consent.created and content_of(root / config.FILE) == consent.created.encode()
+    is_generated = consent.created and content_of(root / config.FILE) == consent.created.encode()
     is_in_use = locks.is_held(locks.up_lock(root))
     location = repository_store.default_location(records.repository)
     records.remove()
     runtime = real_runtime()
-    if is_own and records.belongs(root) and not is_in_use:
+    if is_generated and records.belongs(root) and not is_in_use:
         checkout = Checkout(root, runtime)
         if not checkout.git.succeeds("ls-files", "--error-unmatch", config.FILE):
             (root / config.FILE).unlink()
@@ -164,19 +168,19 @@ def _show_state(
 
 
 def _ask_for_consent(
-    records: Records, safest: confinement.Proposal, offered: dict[str, object], answers: Answers
+    records: Records, safest: confinement.Proposal, proposed: dict[str, object], answers: Answers
 ) -> edits.Edits:
     """Return the edits of the confinement that the user accepts. A refusal discards the lead's proposal."""
-    if offered:
+    if proposed:
         heading = f"This includes your lead's proposal for {config.FILE}:"
-        click.echo("\n  ".join([heading, *Proposal(offered).lines]))
+        click.echo("\n  ".join([heading, *Proposal(proposed).lines]))
     try:
         if safest.needs_answer:
             return safest.ask("Allow this")
         if not answers.yes:
             confirm("Allow this?")
     except click.Abort:
-        if offered:
+        if proposed:
             records.discard_proposal()
             click.echo("The proposal was discarded.", err=True)
         raise
@@ -222,11 +226,13 @@ def _verify(records: Records, checkout: Checkout, runtime: Runtime, answers: Ans
 
 
 def _root(records: Records, earlier: Consent | None) -> Path:
-    """Return the checkout whose `swarm.toml` applies. A linked worktree is the last choice, as it may go."""
+    """Return the checkout whose `swarm.toml` applies. A linked worktree comes last, as it may be deleted."""
     repository = records.repository
     known = [Path(earlier.root)] if earlier and records.belongs(Path(earlier.root)) else []
-    checkouts = [each for each in (*known, repository.main, repository.root) if (each / ".git").exists()]
-    return next((each for each in checkouts if (each / config.FILE).exists()), checkouts[0])
+    checkouts = [
+        directory for directory in (*known, repository.main, repository.root) if (directory / ".git").exists()
+    ]
+    return next((directory for directory in checkouts if (directory / config.FILE).exists()), checkouts[0])
 
 
 def _requested_and_safest(
@@ -241,14 +247,14 @@ def _requested_and_safest(
         requested[_BRANCHES] = answers.branch_per_change
     is_decided = answers.keep_settings or answers.no_sandbox  # without a sandbox, the rest protects nothing
     unsafe = [] if is_decided else confinement.unconfirmed(checkout, settings)
-    undecided = [each for each in unsafe if each.name not in requested]
+    undecided = [setting for setting in unsafe if setting.name not in requested]
     return requested, confinement.propose(edits.applied(settings, requested), undecided)
 
 
 def _resume(records: Records, store: Tessera) -> None:
     """Start the supervisor if work is unfinished. An agent does not, as it may be in a sandbox."""
     has_work = stalls.Situation(records).checkout or any(stalls.unfinished(records, store))
-    agreed_settings.approved(records)  # which remembers the file's lower limits
+    agreed_settings.approved(records)  # called for its side effect: it saves limits that the file has lowered
     if (
         has_work
         and not marker_in(os.environ)
@@ -293,8 +299,9 @@ def _warn(checkout: Checkout, warnings: list[str]) -> None:
 
 
 def _conclude(clients: list[str], consent: Consent) -> None:
+    """Print how to start using the team."""
     lead = clients[0]
-    other = next((each for each in consent.agents if each.program != lead), consent.agents[0])
+    other = next((agent for agent in consent.agents if agent.program != lead), consent.agents[0])
     command = mcp_config.start_command(lead, registration.SERVER, is_allowed=True)
     click.echo(f"Start or restart `{command}` here, and ask it: Have {other.program} review my changes.")
     click.echo(f"To watch the team in a browser: {summary.WEB_UI}")
@@ -347,7 +354,7 @@ def _drafted(checkout: Checkout, programs: list[str], *, no_sandbox: bool) -> _S
 
 
 def _end_supervisor_of_old_location(records: Records) -> None:
-    """Stop the supervisor that started before a move. A copy only forgets the original's."""
+    """Stop the supervisor that was started before the repository moved. In a copy, only delete its record."""
     running = records.running()
     if running is None or running.is_on_demand:
         locks.end(records.lock, signal.SIGTERM)  # a moved file is still locked, and a copied one is not

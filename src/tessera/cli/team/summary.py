@@ -1,4 +1,8 @@
-"""Describe what a lead may start, in about twelve lines."""
+"""Build the summary that `tessera team` shows before it asks for the user's consent.
+
+It describes what a lead (the agent that the user talks to) may start, one row per topic. A block is one
+`[[agents]]` table of `swarm.toml`, and a change lands when it is merged.
+"""
 
 from __future__ import annotations
 
@@ -106,25 +110,25 @@ def _changes(team_config: TeamConfig) -> str:
 def _budget(team_config: TeamConfig, blocks: list[Agents]) -> str:
     """Describe the lowest daily limits of the agents that a lead starts."""
     included = [is_subscription(block.executable, block.model) for block in blocks]
-    own = team_config.budgets[TEAM_QUEUE]
-    chosen = own.day_usd, own.day_tokens
+    queue_budget = team_config.budgets[TEAM_QUEUE]
+    chosen = queue_budget.day_usd, queue_budget.day_tokens
     daily_usd, daily_tokens = daily_limits(team_config.budget, *chosen, is_included=all(included))
     prices = ""
     if any(included):
         prices = (
             " at list prices"
-            if team_config.budget.day_usd or own.day_usd or own.usd
+            if team_config.budget.day_usd or queue_budget.day_usd or queue_budget.usd
             else " (not for subscriptions)"
         )
 
     def amounts(usd: Iterable[float | None], tokens: Iterable[int | None]) -> str:
-        texts = [f"${amount_text(each)}{prices}" for each in sorted(filter(None, usd))[:1]]
-        texts += [f"{each:,} tokens" for each in sorted(filter(None, tokens))[:1]]
+        texts = [f"${amount_text(amount)}{prices}" for amount in sorted(filter(None, usd))[:1]]
+        texts += [f"{amount:,} tokens" for amount in sorted(filter(None, tokens))[:1]]
         return " and ".join(texts)
 
     periods = {
-        "a day": amounts([daily_usd, own.day_usd], [daily_tokens, own.day_tokens]),
-        "in total": amounts([own.usd], [own.tokens]),
+        "a day": amounts([daily_usd, queue_budget.day_usd], [daily_tokens, queue_budget.day_tokens]),
+        "in total": amounts([queue_budget.usd], [queue_budget.tokens]),
     }
     return ", ".join(f"{text} {period}" for period, text in periods.items() if text)
 
@@ -138,7 +142,7 @@ def _logins(team_config: TeamConfig, blocks: list[Agents]) -> str:
     env = environment.extended(os.environ, team_config.workspace.env)
     logins = []
     for block in filter(None, (*blocks, team_config.review.agent)):
-        others = ((each.program or block.runs, each.model) for each in block.fallback)
+        others = ((fallback.program or block.runs, fallback.model) for fallback in block.fallback)
         for command, model in ((block.runs, block.model), *others):
             name = Path(command.split()[0]).name
             if text := login_of(name, env, model).text:
@@ -151,14 +155,14 @@ def _copies(team_config: TeamConfig, checkout: Checkout) -> str:
     """List the ignored files that agents will get, and the patterns that may select more."""
     selected = included_files.select(checkout, team_config.workspace)
     names = [
-        each
+        name
         for entry, files in group_by(sorted(selected), selected.__getitem__).items()
-        for each in (files if len(files) <= FILES_NAMED_MAX else [f"{len(files):,} files in {entry}"])
+        for name in (files if len(files) <= FILES_NAMED_MAX else [f"{len(files):,} files in {entry}"])
     ]
     patterns = included_files.patterns_of(checkout.root, team_config.workspace)
-    if others := [each for each in patterns if each.removeprefix("/") not in selected]:
+    if others := [pattern for pattern in patterns if pattern.removeprefix("/") not in selected]:
         names.append(f"any ignored file that matches {' '.join(others)}")
-    return ", ".join(names) and f"{', '.join(names)}; agents can read these"
+    return f"{', '.join(names)}; agents can read these" if names else ""
 
 
 def _check(team_config: TeamConfig) -> str:
@@ -186,17 +190,19 @@ def _network(team_config: TeamConfig, sandbox: Sandbox | None, checkout: Checkou
     asks = team_config.sandbox.network == "packages"
     detected = allowed_hosts.preview(checkout, team_config.workspace) if asks else ()
     names = dict.fromkeys(
-        each.removesuffix(":443") for each in (*detected, *team_config.sandbox.listed_hosts)
+        host.removesuffix(":443") for host in (*detected, *team_config.sandbox.listed_hosts)
     )
     local = () if sandbox.backend.isolates_ports() else ("all of your servers on localhost",)
-    return f"only {', '.join(['the models', *names, *local])}" + "; for others, you are asked" * asks
+    return f"only {', '.join(['the models', *names, *local])}" + (
+        "; for others, you are asked" if asks else ""
+    )
 
 
 def _further(team_config: TeamConfig, blocks: list[Agents]) -> Iterator[str]:
     """Yield the other settings that run a command, or that give agents more access."""
     sandbox = team_config.sandbox
-    found = {
-        "fallback": [each.program for block in blocks for each in block.fallback if each.program],
+    by_setting = {
+        "fallback": [fallback.program for block in blocks for fallback in block.fallback if fallback.program],
         "allow": [rule for block in blocks for rule in block.allow],
         "teardown": [team_config.workspace.teardown] if team_config.workspace.teardown else [],
         "token_command": [team_config.forge.token_command]
@@ -207,7 +213,7 @@ def _further(team_config: TeamConfig, blocks: list[Agents]) -> Iterator[str]:
         "write": sandbox.write,
         "wrapper": [shlex.join(sandbox.wrapper)] if sandbox.wrapper else [],
     }
-    return (f"{name} {', '.join(dict.fromkeys(values))}" for name, values in found.items() if values)
+    return (f"{name} {', '.join(dict.fromkeys(values))}" for name, values in by_setting.items() if values)
 
 
 def _short(path: Path) -> str:

@@ -1,4 +1,9 @@
-"""Verify a team's settings while the user watches, explain the outcome, and ask what follows from it."""
+"""Verify a team's settings while the user watches, explain the outcome, and ask what follows from it.
+
+A verification runs the repository's setup, check (usually its tests) and commit hooks once in a fresh
+worktree, before any agent works. If it `holds_changes`, no coding task starts. The user can agree to tests
+that already fail, so that changes are merged despite them.
+"""
 
 from __future__ import annotations
 
@@ -51,17 +56,17 @@ def run(
     elif last and not last.is_clean:
         _show(last.describe())
     if last is None or last.is_clean:
-        return last is not None or not again
-    state = state_directory.find(checkout)
-    assert state is not None
+        return last is not None or not again  # only a requested run fails for lack of an outcome
+    state_path = state_directory.find(checkout)
+    assert state_path is not None
     hosts = ", ".join(last.hosts)
     if hosts and asks and plan_prompt.agrees(f"May agents and commands connect to {hosts}?"):
-        allowed_hosts.decide(state, last.hosts, is_allowed=True)
+        allowed_hosts.decide(state_path, last.hosts, is_allowed=True)
         return run(records, checkout, runtime, again=True, accepts=accepts, asks=asks)
-    unagreed = set(last.failing) - results.read_known_failures(state).agreed
+    unagreed = set(last.failing) - results.read_known_failures(state_path).agreed
     if asks and not (accepts or last.comparison) and diagnosis.can_run_in_checkout(settings):
         last = _compare(records, checkout.root, settings, last)
-    _conclude(last, state, is_agreed=not unagreed, accepts=accepts, asks=asks)
+    _conclude(last, state_path, is_agreed=not unagreed, accepts=accepts, asks=asks)
     return not last.holds_changes
 
 
@@ -146,7 +151,7 @@ def _compare(records: Records, root: Path, settings: TeamConfig, last: Verificat
     return result
 
 
-def _conclude(last: Verification, state: Path, *, is_agreed: bool, accepts: bool, asks: bool) -> None:
+def _conclude(last: Verification, state_path: Path, *, is_agreed: bool, accepts: bool, asks: bool) -> None:
     if last.causes or last.obstacle or last.only_in_worktree:
         click.echo(_REPAIR)
     if last.holds_changes:
@@ -154,7 +159,7 @@ def _conclude(last: Verification, state: Path, *, is_agreed: bool, accepts: bool
         click.echo("To try again: tessera team --verify")
     elif last.failing and not (is_agreed or last.obstacle):
         if accepts or (asks and not last.only_in_worktree and plan_prompt.agrees(AGREEMENT)):
-            results.accept_failures(state, last.failing)
+            results.accept_failures(state_path, last.failing)
             click.echo("Changes land if no other test fails. The failing ones give no protection.")
         else:
             click.echo("You are asked before a change lands. To agree now: tessera team --accept-failures")

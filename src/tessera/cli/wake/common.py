@@ -1,4 +1,7 @@
-"""Options and output helpers shared by the `tessera wake` commands."""
+"""Options and output helpers shared by the `tessera wake` commands.
+
+Those commands talk to the wake service, a local process that delivers prompts to idle agents.
+"""
 
 from __future__ import annotations
 

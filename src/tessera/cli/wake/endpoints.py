@@ -1,4 +1,11 @@
-"""The `wake attach`, `alias`, `detach` and `run` commands, which register where wakes are sent."""
+"""The `wake attach`, `alias`, `detach` and `run` commands, which register where wakes are sent.
+
+A wake is a prompt for an idle agent. An endpoint is its destination: a terminal, a file or a command. A
+harness is the agent program that runs there.
+
+The decorators from `common` pass a command the wake service's `client`, and `emit(document, text)`, which
+prints the document with `--json` and otherwise the text.
+"""
 
 from __future__ import annotations
 
@@ -150,6 +157,7 @@ def attach(client: Client, emit: Any, **options: Any) -> None:
 
 
 def _target(options: dict[str, Any]) -> tuple[str, dict[str, Any], str]:
+    """Return the kind of endpoint that the options select, its target, and its default name."""
     if options["file"] is not None:
         path = Path(options["file"]).absolute()
         return "file", {"path": str(path)}, str(path)

@@ -1,4 +1,11 @@
-"""Commands that integrate with agent programs: `hook`, `install-hooks` and `mcp`."""
+"""Commands that integrate with agent programs: `hook`, `install-hooks` and `mcp`.
+
+An agent program (a `harness`) runs hooks at events such as the end of a turn. They tell the wake service,
+which delivers prompts to agents, when the agent is idle.
+
+The decorators from `common` pass a command the wake service's `client`, and `emit(document, text)`, which
+prints the document with `--json` and otherwise the text.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,11 @@
-"""The `tessera wake` commands that send, acknowledge and retry prompts, and show how their delivery went."""
+"""The `tessera wake` commands that send, acknowledge and retry prompts, and show how their delivery went.
+
+A wake is a prompt for an idle agent, which the service calls a message. An endpoint is a registered
+destination, such as an agent's terminal.
+
+The decorators from `common` pass a command the wake service's `client`, and `emit(document, text)`, which
+prints the document with `--json` and otherwise the text.
+"""
 
 from __future__ import annotations
 
@@ -20,6 +27,7 @@ from tessera.wake.errors import BodyTooLarge, NoService, UnknownRepo
 from tessera.wake.gita import user_registry
 from tessera.wake.limits import BODY_BYTES_MAX
 
+# For each value of `--wait`, the states that end the wait.
 REACHED: Final = {
     "written": ("awaiting_ack", "injected", "acknowledged", "failed"),
     "acked": ("acknowledged", "failed"),
@@ -116,9 +124,9 @@ def _send_to(client: Client, name: str, endpoint: str | None, **fields: Any) -> 
         )
     except UnknownRepo as error:
         may_be_agent = endpoint is None and error.extra.get("repo") == name
-        if not (found := may_be_agent and find_endpoint(client, agent_names.endpoint(client, name))):
+        if not (agent := may_be_agent and find_endpoint(client, agent_names.endpoint(client, name))):
             raise
-    return client.call("send", target_repo=found["repos"][0], endpoint_id=found["endpoint_id"], **fields)
+    return client.call("send", target_repo=agent["repos"][0], endpoint_id=agent["endpoint_id"], **fields)
 
 
 def _advice_for_agent(name: str, runtime: Runtime) -> str | None:

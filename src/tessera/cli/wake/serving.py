@@ -1,4 +1,11 @@
-"""The commands that run and diagnose the delivery of wake-up prompts: `wake serve`, `bridge` and `doctor`."""
+"""The commands that run and diagnose the delivery of wake-up prompts: `wake serve`, `bridge` and `doctor`.
+
+The wake service delivers prompts to idle agents. A bridge watches a store's queues, and sends such a prompt
+while they have tasks.
+
+The decorators from `common` pass a command the wake service's `client`, and `emit(document, text)`, which
+prints the document with `--json` and otherwise the text.
+"""
 
 from __future__ import annotations
 
@@ -69,8 +76,8 @@ def doctor(client: Any, emit: Any) -> None:
     """
     from tessera.wake.doctor import examine
 
-    is_on_demand, of_agents = _agents()
-    findings = [*examine(client, real_runtime(), is_on_demand=is_on_demand), *of_agents]
+    is_on_demand, agent_findings = _agents()
+    findings = [*examine(client, real_runtime(), is_on_demand=is_on_demand), *agent_findings]
     emit(
         {
             "findings": [
@@ -98,7 +105,9 @@ def _agents() -> tuple[bool, list[Finding]]:
             return False, []
     except TesseraError:
         return False, []
-    findings = [Finding("agents", not each.needs_user, str(each)) for each in agent_advice.findings(url)]
+    findings = [
+        Finding("agents", not reason.needs_user, str(reason)) for reason in agent_advice.findings(url)
+    ]
     return Agents(url).is_set_up, findings
 
 
@@ -114,6 +123,7 @@ def _waits_for_store(body: common.Body) -> common.Body:
         if not params["once"]:
             logging.basicConfig(format="%(levelname)s %(message)s")
             logging.getLogger("tessera.wake").setLevel(logging.INFO)
+            # `options.takes_store` opens the store through this function.
             params["retrying"] = functools.partial(when_available, real_runtime())
         body(*args, **params)
 

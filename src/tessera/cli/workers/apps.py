@@ -1,4 +1,7 @@
-"""Load the Python app that an address such as `MODULE:NAME` refers to, and run a worker for it."""
+"""Load the Python app that an address such as `MODULE:NAME` refers to, and run a worker for it.
+
+An app is a `tessera.App`: a set of durable task functions. Importing it may also set up a Django project.
+"""
 
 from __future__ import annotations
 
@@ -53,11 +56,11 @@ def work_on_app(address: str, queues: tuple[str, ...], runtime: Runtime) -> None
     """Load the Python app at `address` and run a worker for it, using the options of `tessera work`."""
     ctx = click.get_current_context()
     params = ctx.params
-    given = {name for name in params if ctx.get_parameter_source(name) is ParameterSource.COMMANDLINE}
+    typed = {name for name in params if ctx.get_parameter_source(name) is ParameterSource.COMMANDLINE}
     for param in ctx.command.params:
-        if param.name in given - _APPLICABLE:
+        if param.name in typed - _APPLICABLE:
             raise click.UsageError(f"{param.opts[0]} does not apply to a Python app")
-    url = params["url"] if "url" in given or ctx.find_root().params.get("store") else None
+    url = params["url"] if "url" in typed or ctx.find_root().params.get("store") else None
     if url is not None:  # for code that opens the default store itself
         os.environ["TESSERA_STORE"] = url
     with new_stores.reported(in_log=True):  # importing the app may open its store
@@ -67,7 +70,7 @@ def work_on_app(address: str, queues: tuple[str, ...], runtime: Runtime) -> None
         ctx.with_resource(monitoring.log_to_stderr())
     monitoring.start()
     served = queues or app.queues
-    parallel = params["parallel"] if "parallel" in given else PARALLEL_DEFAULT
+    parallel = params["parallel"] if "parallel" in typed else PARALLEL_DEFAULT
     key = params["key_file"] and options.read_key(params["key_file"])
     with new_stores.reported(in_log=True):
         outages.when_available(runtime, lambda: ctx.with_resource(app.using(url, key=key)))
@@ -95,6 +98,7 @@ def work_on_app(address: str, queues: tuple[str, ...], runtime: Runtime) -> None
             ", ".join(app.tasks),
             parallel,
         )
+    # Under `--processes`, `ctx.obj` is the number of this process.
     rules = Shutdown(is_bounded=True, is_supervised=bool(ctx.obj), on_stuck=_exit)
     run_worker(worker, rules, once=params["once"], drain=params["drain"])
     if reporter.result_lost:
@@ -122,7 +126,8 @@ def load(address: str) -> tuple[App, Task[..., Any] | None]:
     if not isinstance(app, App):
         apps = [other for other, value in vars(module).items() if isinstance(value, App)]
         tasks = [other for other, value in vars(module).items() if isinstance(value, Task)]
-        apps[:0] = difflib.get_close_matches(name, tasks, 1) if app is None else []
+        if app is None:  # a task with a similar name is the best suggestion
+            apps = [*difflib.get_close_matches(name, tasks, n=1), *apps]
         problem = f"{source} has no {name!r}" if app is None else f"{name} in {source} is not a tessera.App"
         advice = (
             f"Did you mean {source}:{apps[0]}?" if apps else "Add `app = tessera.App()` at its top level."
@@ -150,10 +155,10 @@ def _import_file(path: Path) -> ModuleType:
         parts = [root.name, *parts]
         root = root.parent
     module = _import(".".join(parts), str(root))
-    found = getattr(module, "__file__", None) or root
-    if not file.samefile(found):
+    loaded_file = getattr(module, "__file__", None) or root
+    if not file.samefile(loaded_file):
         raise click.UsageError(
-            f"cannot import {path}: Python loads {found} instead, which has the same module name. "
+            f"cannot import {path}: Python loads {loaded_file} instead, which has the same module name. "
             f"Rename {path}."
         )
     return module
@@ -240,10 +245,10 @@ def _django_settings(directories: Iterable[str]) -> str | None:
     if os.environ.get(_DJANGO_VARIABLE):
         return os.environ[_DJANGO_VARIABLE]
     scripts = filter(Path.is_file, (Path(directory, "manage.py") for directory in directories))
-    found = {
+    names = {
         name for script in scripts for name in _DJANGO_DEFAULT.findall(script.read_text("utf-8", "replace"))
     }
-    return found.pop() if len(found) == 1 else None
+    return names.pop() if len(names) == 1 else None
 
 
 def _set_up_django(settings: str) -> None:

@@ -1,4 +1,8 @@
-"""The part of `tessera work` that runs a plain command for each task."""
+"""The part of `tessera work` that runs a plain command for each task.
+
+If the command is an agent program, it also gets the task's notes and earlier results (a briefing), and the
+worker pauses at the account's usage limit. `is_watched` means that stderr is a terminal.
+"""
 
 from __future__ import annotations
 
@@ -95,6 +99,7 @@ def enforce_budgets(
     def open_queues() -> list[str]:
         return [queue for queue, budget in budgets.items() if approvals.may_spend(queue, budget)]
 
+    # Returns the queues to claim from or, if there are none, the seconds to wait.
     async def may_claim() -> float | list[str]:
         async with lock:
             return await asyncio.to_thread(open_queues) or poll_seconds

@@ -1,4 +1,8 @@
-"""Play the demo's story in a terminal, and prompt the user for a review."""
+"""Play the demo's story in a terminal, and prompt the user for a review.
+
+`Story` runs a team of scripted agents on a sample project, in a temporary place (`Scratch`). The lead is the
+agent that delegates the changes, and a change lands when it is merged.
+"""
 
 from __future__ import annotations
 
@@ -48,7 +52,7 @@ def run(directory: Path | None, *, auto: bool, fast: bool) -> bool:
         click.echo(_OPENING)
         with (
             suppress(KeyboardInterrupt),
-            Story(place, signals.stop, click.echo, PAUSE_SECONDS * is_paced) as story,
+            Story(place, signals.stop, click.echo, PAUSE_SECONDS if is_paced else 0.0) as story,
         ):
             story.set_up()
             if sys.stdout.isatty():  # anything else may be a log, which must not get a sign-in link
@@ -78,16 +82,16 @@ def _invite(place: Scratch, story: Story) -> None:
         click.echo(f"  {link}")
 
 
-def _decide(story: Story, asked: Question) -> None:
+def _decide(story: Story, question: Question) -> None:
     """Show the changed lines that are not blank, and record the user's verdict unless it comes elsewhere."""
     with suppress(InvalidState, NotFound):  # it has just been answered in the web UI
-        pending = pending_reviews.of_question(story.store, asked)
+        pending = pending_reviews.of_question(story.store, question)
         for file in pending.review.diff.files:
             click.echo(labelled("", file.path))
             for sign, code in re.findall(r"^([+-])(.+)", file.patch, re.MULTILINE):
                 click.secho(labelled("", f"{sign} {code}"), fg=_COLORS[sign])
         prompt = labelled("you", "Land this change? [yes/no]")
-        while (typed := _read(story, prompt, lambda: asked in story.questions())) is not None:
+        while (typed := _read(story, prompt, lambda: question in story.questions())) is not None:
             if typed in _DECISIONS:
                 pending.decide(story.store, Verdict(_DECISIONS[typed], "", ()), "you")
                 return

@@ -1,4 +1,8 @@
-"""`tessera land`: a merge queue for the branches that agents have finished."""
+"""`tessera land`: a merge queue for the branches that agents have finished.
+
+To land a branch is to merge it into the target branch once its check passes. `options.takes_store` passes the
+command the open `store`.
+"""
 
 from __future__ import annotations
 

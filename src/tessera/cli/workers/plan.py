@@ -1,4 +1,8 @@
-"""`tessera plan`: have an agent write a plan for `tessera up`."""
+"""`tessera plan`: have an agent write a plan for `tessera up`.
+
+A plan is a Markdown checklist of coding tasks. A block is one `[[agents]]` table of `swarm.toml`, the file
+with the agents' settings.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +21,7 @@ if TYPE_CHECKING:
     from tessera.repository.config import Agents, TeamConfig
     from tessera.repository.workspace.workspaces import Workspaces
 
-INTERRUPTED: Final = 130
+INTERRUPTED: Final = 130  # the shells' exit code for Ctrl-C
 
 
 @click.command()
@@ -112,7 +116,8 @@ def plan(
     elif block.command is not None:
         say("warning: without a sandbox, a plain command runs with all of your permissions")
     is_included = is_subscription(block.executable, block.model)
-    allowance = Allowance(Ledger(checkout.root, real_runtime()), team_config.budget, is_included, 2, None, {})
+    ledger = Ledger(checkout.root, real_runtime())
+    allowance = Allowance(ledger, team_config.budget, is_included, slots=2, store=None, by_queue={})
     draft = planning.Planner(
         block, allowance, workspaces, partial(planning.validate_draft, team_config), say
     ).run(goal, commit)

@@ -1,5 +1,9 @@
 """Read, preview and enqueue the plan file that is passed to `tessera up`, with or without `--apply`.
 
+A plan is a list of items, such as a Markdown checklist, and each item becomes a task. Reading it again
+matches its items with the stored tasks, so that only the differences are applied. The `target` is the branch
+into which the work is merged (lands), and `advice` formats the commands that messages suggest.
+
 The user can choose to run a plan in order, although its file does not say so. That choice is stored with the
 plan's tasks, so that later runs and other clones do not undo it.
 """
@@ -64,7 +68,7 @@ class PlanFile:
         """Read the plan at `path`. If it is invalid, raise `InvalidRequest` with the line number.
 
         `checkout` is the repository that the agents work on. The plan may be in a different one.
-        `open_store` is called only for a doubtful plan, to find out whether it is already stored. If it is
+        `open_store` is called only for an ambiguous plan, to find out whether it is already stored. If it is
         not, the user is asked how to read it, provided that `may_ask` is set.
         """
         self._path = path
@@ -149,15 +153,17 @@ class PlanFile:
         with plan_record.exclusive(target.checkout):
             counts = storing.store(store, self._plan, self.tasks, self._queue, reruns.history)
         kept = frozenset(task.task_id for task in self._removed(counts.unmatched, target))
-        late = self._unapplied(self.tasks, counts, target, advice)
-        self.version = structs.replace(self.version, kept=kept, refused=frozenset(counts.refused + late))
+        ineffective = self._unapplied(self.tasks, counts, target, advice)
+        self.version = structs.replace(
+            self.version, kept=kept, refused=frozenset(counts.refused + ineffective)
+        )
         with plan_record.updating(target.checkout) as record:
             record.plans[self.version.path] = self.version
             record.edits.pop(self.version.path, None)
         summary = preview.summary(str(self._path), self._plan, self.tasks, counts)
         if summary != self._shown_summary:
             say(summary)
-        warnings = [*preview.warnings(self._plan), *(f"warning: {text}" for text in late[:LINES_MAX])]
+        warnings = [*preview.warnings(self._plan), *(f"warning: {text}" for text in ineffective[:LINES_MAX])]
         for line in (*warnings, *reruns.notices(), *_unlisted(counts, advice)):
             say(line)
         return reruns.run(self.tasks, counts)
@@ -278,10 +284,10 @@ def apply(
         raise InvalidRequest("no agents have run here yet: omit --apply to start them")
     if record.store not in ("", plan_record.store_id(options.without_password(url))):
         raise InvalidRequest("the agents use another store: pass the --store with which you started them")
-    if before := record.plans.get(str(path.resolve())):
-        format = format or before.format
-        encoding = encoding or before.encoding
-        sequential |= before.sequential
+    if stored_plan := record.plans.get(str(path.resolve())):
+        format = format or stored_plan.format
+        encoding = encoding or stored_plan.encoding
+        sequential |= stored_plan.sequential
     with options.opened(url, key, makes=False) as store:
         plan = PlanFile(
             path,
@@ -296,7 +302,9 @@ def apply(
         validation.require_agents_for(plan.tasks, settings)
         edit = plan.edit(store, target, advice)
         click.echo("\n".join(preview.change_lines(edit.changes)) or _UNCHANGED)
-        if not (before or sequential) and any(preview.NEW_RULES in each.details for each in edit.changes):
+        if not (stored_plan or sequential) and any(
+            preview.NEW_RULES in change.details for change in edit.changes
+        ):
             raise InvalidRequest(
                 f"nothing was changed, because {path} may have been started with --sequential. If so, add"
                 " that flag. Otherwise stop the agents, and start them again with this plan"
@@ -354,8 +362,10 @@ def _stalled_items(plan: Plan, stored: matching.StoredTasks, history: History) -
         ):
             stalled.add(step)
         if task and not step.is_join and stored.unfinished(task.task_id):
-            before = {items.get(each.task_id) for each in map(stored.latest, task.depends_on) if each}
-            awaited |= before - {each.item for each in step.after}
+            stored_dependencies = {
+                items.get(other.task_id) for other in map(stored.latest, task.depends_on) if other
+            }
+            awaited |= stored_dependencies - {earlier.item for earlier in step.after}
     return frozenset(step.item for step in stalled if not step.is_join and step.item not in awaited)
 
 

@@ -1,4 +1,7 @@
-"""Ask the person at the terminal a question, such as whether to start a plan or to apply its edit."""
+"""Ask the person at the terminal a question, such as whether to start a plan or to apply its edit.
+
+A plan is a file that lists tasks.
+"""
 
 from __future__ import annotations
 
@@ -25,8 +28,8 @@ class Answer(NamedTuple):
     """What a key does."""
 
     label: str
-    orders: bool = False
-    drops: bool = False
+    orders: bool = False  # run the tasks one at a time, in order
+    drops: bool = False  # cancel the tasks of items that were removed from the plan
 
 
 START: Final = Answer("start")
@@ -102,7 +105,8 @@ class KeyOffer:
                     typed = os.read(sys.stdin.fileno(), _READ_BYTES).strip()
         if typed and self.on_answer:
             self.close()
-            self.on_answer(not typed.lower().strip(self._key))
+            is_only_key = not typed.lower().strip(self._key)  # possibly pressed several times
+            self.on_answer(is_only_key)
 
     def close(self) -> None:
         """Restore the terminal, unless the shell has taken it back."""

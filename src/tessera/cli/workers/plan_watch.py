@@ -1,6 +1,9 @@
 """Notice edits of plans while `tessera up` runs, and apply them when the user asks.
 
-An edit is never applied unasked: it may be half written, and a checkout or a landing changes the file too.
+A plan is a file that lists tasks, and its signature changes whenever the file does. The plan record keeps the
+version of each plan that was last stored. An offer lets the user apply an edit by pressing a key.
+
+An edit is never applied unasked: it may be half written, and a checkout or a merge changes the file too.
 """
 
 from __future__ import annotations
@@ -29,7 +32,9 @@ from tessera.team.supervisor.advice import LINES_MAX, Advice
 from tessera.team.supervisor.report import Run
 from tessera.team.supervisor.target_check import Target
 
-REST_FACTOR: Final = 4  # a long plan, which each landing may tick, takes at most a fifth of the time
+REST_FACTOR: Final = (
+    4  # after comparing, wait this many times as long, so that a long plan cannot hog the loop
+)
 KEY: Final = "a"
 
 
@@ -53,7 +58,7 @@ class WatchedPlans:
         self._new_watch = partial(_PlanWatch, settings, store, target, advice, say, self._offer)
         self._watches: dict[str, _PlanWatch] = {}  # by path
         self._known: dict[str, plan_record.StoredPlan] = {}
-        self._given = ""
+        self._main_path = ""
         self._poll_at_us = 0
 
     def start(self, given: PlanFile | None, url: str) -> None:
@@ -63,7 +68,7 @@ class WatchedPlans:
             record.edits.clear()  # the first poll finds those that still matter
         self._known = record.plans
         if given:
-            self._given = given.version.path
+            self._main_path = given.version.path
             self._watch(given.version)
         unwatched = []
         for file in self._unfinished_files():
@@ -100,7 +105,7 @@ class WatchedPlans:
 
     def updated(self, run: Run) -> Run:
         """Return `run` with what the applied edits of its own plan have changed about it."""
-        watch = self._watches.get(self._given)
+        watch = self._watches.get(self._main_path)
         if watch is None or (new := watch.applied) is None:
             return run
         listed = run.listed | new.listed
@@ -192,7 +197,7 @@ class _PlanWatch:
         affected = {change.task_id for change in self._shown if change.action != "add"} - self._started
         running = tasks_in(self._store, self._settings.queues[0], "leased") if affected else ()
         # A task that waits for a landing is claimed too, but gets no checkpoint.
-        for task in (each for each in running if each.task_id in affected):
+        for task in (leased for leased in running if leased.task_id in affected):
             if self._store.handover(task.task_id).checkpoint is not None:
                 self._started.add(task.task_id)
                 cancel = self._advice.command("tasks", "cancel", task.task_id)

@@ -29,7 +29,10 @@ POLL_SECONDS: Final = 0.1
 SILENT_SECONDS_MAX: Final = 30  # a process whose metrics are older than this counts as stuck
 # A deliberate exit has its own codes, because a task or a C library can end the process with 0 or 1 too.
 ENDED: Final = 110
-FAILED: Final = {111: 1, 112: 2}  # with the command's exit codes
+FAILED: Final = {
+    111: 1,
+    112: 2,
+}  # from a process's exit code, which is ENDED plus the command's, to the latter
 FROZEN_SECONDS_MAX: Final = 120  # for which C code may keep every other thread from running
 
 
@@ -90,10 +93,12 @@ class WorkerProcesses:
         for file in self._processes:
             with suppress(FileNotFoundError):  # the process is starting
                 is_silent = self._runtime.now_us() / SECOND_US - file.stat().st_mtime > SILENT_SECONDS_MAX
-                for each in parser.text_string_to_metric_families(file.read_text()):
-                    family = merged.setdefault(each.name, Metric(each.name, each.documentation, each.type))
-                    for sample in each.samples:
-                        value = 1 if is_silent and each.name == metrics.STUCK else sample.value
+                for parsed in parser.text_string_to_metric_families(file.read_text()):
+                    family = merged.setdefault(
+                        parsed.name, Metric(parsed.name, parsed.documentation, parsed.type)
+                    )
+                    for sample in parsed.samples:
+                        value = 1 if is_silent and parsed.name == metrics.STUCK else sample.value
                         family.add_sample(sample.name, sample.labels | {"process": file.name}, value)
         return list(merged.values())
 
@@ -101,13 +106,15 @@ class WorkerProcesses:
         if not (self._has_loaded or self.collect()):
             return "no worker process has started yet"
         samples = (
-            each for family in self.collect() if family.name == metrics.STUCK for each in family.samples
+            sample for family in self.collect() if family.name == metrics.STUCK for sample in family.samples
         )
         return next(
-            (f"worker process {each.labels['process']} is stuck" for each in samples if each.value), None
+            (f"worker process {sample.labels['process']} is stuck" for sample in samples if sample.value),
+            None,
         )
 
     def _forward(self, number: int) -> None:
+        """Pass a signal on. The first request to stop starts the grace period, and a second one ends it."""
         if number == signal.SIGHUP and self._kill_at_us:  # closing a terminal may send two
             return
         if number != FINISH:
@@ -138,6 +145,7 @@ def _run_worker_process(file: str, *arguments: str) -> None:
         target=_write_metrics_forever, args=(file, has_metrics, real_runtime()), daemon=True
     ).start()
     try:
+        # `obj` is this process's number, by which `tessera work` knows that it is supervised.
         main(arguments, prog_name="tessera", obj=Path(file).name)
     except SystemExit as ending:
         sys.exit(ENDED + ending.code if isinstance(ending.code, int) else ending.code)

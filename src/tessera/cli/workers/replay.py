@@ -1,4 +1,8 @@
-"""`tessera replay`: check a store's unfinished tasks against an app's code."""
+"""`tessera replay`: check a store's unfinished tasks against an app's code.
+
+A replay runs a durable task's function again while its recorded steps return their results. A problem is a
+task that would then stop or break, and a doubt is one that would continue, but possibly differently.
+"""
 
 from __future__ import annotations
 
@@ -66,9 +70,8 @@ def replay(
     from tessera.core.runtime import real_runtime
 
     ctx = click.get_current_context()
-    is_given = ctx.get_parameter_source("url") is ParameterSource.COMMANDLINE or ctx.find_root().params.get(
-        "store"
-    )
+    source = ctx.get_parameter_source("url")
+    is_given = source is ParameterSource.COMMANDLINE or ctx.find_root().params.get("store")
     if is_given:  # for code that opens the default store itself
         os.environ["TESSERA_STORE"] = url
     with redirect_stdout(sys.stderr):  # the app may print
@@ -87,11 +90,13 @@ def replay(
 
 @contextmanager
 def _read_only(where: Any, key: str | None, runtime: Runtime) -> Iterator[Tessera]:
+    """Open a store so that it rejects writes. `where` is an open store, a URL, or None for the default."""
     from tessera.core.locations.store_urls import is_d1, is_service, resolve_store_url
     from tessera.durable.deploying.dry_run import ReadOnlyTransport
     from tessera.library import Tessera
     from tessera.opening import existing, open_for_command
 
+    # Used as the runtime's crash point hook, which a migration calls once it has written its changes.
     def refuse_upgrade(point: str) -> None:
         if point == "migrate.written" and not is_d1(url):  # only D1 has committed by then
             raise click.ClickException(
@@ -122,7 +127,7 @@ def _check(app: App, queues: tuple[str, ...], timeout: float) -> tuple[int, list
     except (TypeError, Unfit) as error:
         raise click.ClickException(str(error)) from error
     tasks = unfinished(
-        app.store, queues or [each.name for each in app.store.queues() if each.name in app.queues]
+        app.store, queues or [queue.name for queue in app.store.queues() if queue.name in app.queues]
     )
     for kind, count in Counter(task.kind for task in tasks).items():
         if kind in app._declarations and (effect := _ON_CHANGE.get(app._declarations[kind].on_change)):
@@ -144,23 +149,23 @@ def _show(total: int, problems: list[Problem], doubts: list[Doubted]) -> None:
         _show_group(f"Doubt about {group[0].kind}", group)
     for broken in _grouped(problems):
         _show_group(broken[0].kind, broken, f"Next: {broken[0].next_step}")
-    unchecked = sum(each.code == "not_checked" for each in problems)
+    unchecked = sum(finding.code == "not_checked" for finding in problems)
     summary = f"{len(problems) - unchecked:,} of {total:,} unfinished tasks would break."
     if unchecked:
         summary += f" {unchecked:,} could not be checked."
-    if doubted := {each.task_id for each in doubts} - {each.task_id for each in problems}:
+    if doubted := {finding.task_id for finding in doubts} - {finding.task_id for finding in problems}:
         summary += f" {len(doubted):,} would continue with doubts."
     click.echo(summary)
 
 
 def _grouped(findings: list[Finding]) -> list[list[Finding]]:
-    return list(group_by(findings, lambda each: (each.kind, each.reason)).values())
+    return list(group_by(findings, lambda finding: (finding.kind, finding.reason)).values())
 
 
 def _show_group(subject: str, group: Sequence[Problem | Doubted], *advice: str) -> None:
     from tessera.cli.common.text_layout import Text, write
 
-    lines = [f"{each.title} ({each.task_id})" for each in group[:TASKS_SHOWN_PER_REASON_MAX]]
+    lines = [f"{finding.title} ({finding.task_id})" for finding in group[:TASKS_SHOWN_PER_REASON_MAX]]
     if more := len(group) - len(lines):
         lines.append(f"and {more:,} more, which --json lists")
     write(Text("\n  ".join([f"{subject}: {group[0].reason}", *lines, *advice]) + "\n"))

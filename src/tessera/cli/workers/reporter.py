@@ -1,4 +1,8 @@
-"""Progress lines that `tessera work` and `tessera land` print on stderr."""
+"""Progress lines that `tessera work` and `tessera land` print on stderr.
+
+The holder of a task is the command or agent that runs it. It can end the attempt itself, for example by
+asking a question, which the worker reports as "handed back".
+"""
 
 from __future__ import annotations
 

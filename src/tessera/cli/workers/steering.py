@@ -1,4 +1,7 @@
-"""Commands with which a person redoes or takes over a coding agent's task."""
+"""Commands with which a person redoes or takes over a coding agent's task.
+
+A round is one pass of an agent over a task. `options.takes_team_store` passes each command the open `store`.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ from tessera.library import Tessera
 
 
 def start_advice(store: Tessera, task_id: str) -> str:
-    """Return a sentence on starting a task's agents, or "" for a lead's task, whose agents start unasked."""
+    """Return a sentence on starting a task's agents, or "" if they start automatically."""
     from tessera.changes.names import TEAM_QUEUES
 
     return "" if store.task(task_id).queue in TEAM_QUEUES else " If no agents are running: tessera up"
@@ -112,7 +115,7 @@ def try_(store: Tessera, task_id: str) -> None:
     from tessera.core.runtime import real_runtime
     from tessera.team import trying
 
-    person()
+    person()  # raises if an agent runs this command
     try:
         current = Round.newest(store, task_id)
     except InvalidState:

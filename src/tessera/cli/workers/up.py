@@ -1,4 +1,8 @@
-"""`tessera up`, `down` and `open`: run the agents that `swarm.toml` describes."""
+"""`tessera up`, `down` and `open`: run the agents that `swarm.toml` describes.
+
+`up` enqueues a plan (a file that lists tasks), and runs the supervisor, which keeps the agents' workers and
+the merge queue running. `options.takes_url` passes a command the store's `url`, without opening the store.
+"""
 
 from __future__ import annotations
 
@@ -192,6 +196,7 @@ def up(
             supervisor.taken_over(checkout.root, env["TESSERA_STORE"], runtime) as lead_tasks,
             options.opened(env["TESSERA_STORE"], _service_key(url, key_file), makes=True) as store,
         ):
+            # Have the user confirm the plan, and repeat that if it was edited in the meantime.
             while tasks and plan:
                 target = Target.fetched(repository)
                 _confirm(partial(plan.confirm, store, target, advice, runtime), signals, drain=drain)
@@ -237,9 +242,9 @@ def _confirm(ask: Callable[[], bool], signals: Signals, *, drain: bool) -> None:
     raise click.exceptions.Exit(1 if drain else 0)
 
 
-def _app_workers(address: str | None, given: str | None, checkout: Checkout) -> AppWorkers | None:
+def _app_workers(address: str | None, input_json: str | None, checkout: Checkout) -> AppWorkers | None:
     """Import the app or task that `--app` names, and check the task's arguments."""
-    if address is None and given is None:
+    if address is None and input_json is None:
         return None
     import msgspec
 
@@ -247,10 +252,10 @@ def _app_workers(address: str | None, given: str | None, checkout: Checkout) -> 
     from tessera.team.supervisor.app_workers import AppWorkers
 
     app, task = load(address) if address else (None, None)
-    if address is None or app is None or (given and task is None):
+    if address is None or app is None or (input_json and task is None):
         raise click.UsageError("--input needs a task, as in --app migrate.py:migrate")
     try:
-        return AppWorkers(address, app, task, msgspec.json.decode(given or "{}", type=dict), checkout)
+        return AppWorkers(address, app, task, msgspec.json.decode(input_json or "{}", type=dict), checkout)
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--input") from None
 
@@ -316,9 +321,9 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
     key = _service_key(url, key_file)
     if finish:
         click.echo("waiting for running tasks: `tessera top` shows them, and `tessera down` stops them now")
-    number = FINISH if finish else signal.SIGTERM
-    was_running = supervisor.stop_started_agents(checkout.root, number)
-    was_running |= locks.end(locks.up_lock(checkout.root), number)
+    stop_signal = FINISH if finish else signal.SIGTERM
+    was_running = supervisor.stop_started_agents(checkout.root, stop_signal)
+    was_running |= locks.end(locks.up_lock(checkout.root), stop_signal)
     click.echo("the agents have stopped" if was_running else "no agents were running")
     workspace = config.Workspace()
     target = checkout.commit_of("HEAD")

@@ -1,4 +1,8 @@
-"""`tessera work`: run a Python app, a command or an agent for each task in a queue."""
+"""`tessera work`: run a Python app, a command or an agent for each task in a queue.
+
+`_or_app` handles Python apps and `--processes` before any store is opened. The function `work` handles the
+other two cases, and gets the open `store` from `options.takes_store`.
+"""
 
 from __future__ import annotations
 
@@ -40,6 +44,7 @@ def _is_app(params: dict[str, Any]) -> bool:
 
 
 def _is_watched() -> bool:
+    """Return True if stderr is a terminal."""
     return sys.stderr is not None and sys.stderr.isatty()
 
 
@@ -93,6 +98,7 @@ def _supervise(processes: int, params: dict[str, Any], runtime: Runtime) -> int:
 
 
 def _must_exist(ctx: click.Context, param: click.Parameter, command: tuple[str, ...]) -> tuple[str, ...]:
+    """Validate the COMMAND argument, which is required unless an app or `--agent` takes its place."""
     if not command:
         if ctx.params.get("agent") is None and not _is_app(ctx.params):
             took_program = command_lines.running().rest[-2:] == ["--", ctx.params.get("queue")]
@@ -302,7 +308,7 @@ def work(
     grace: float | None,
     timeout: float | None,
     wait: bool,
-    **agents: Any,
+    **agent_flags: Any,
 ) -> None:
     """Run a Python app, a command or an agent for each task in a queue.
 
@@ -331,7 +337,7 @@ def work(
     from tessera.worker.reports import log
     from tessera.worker.worker import Shutdown, default_name
 
-    if agents["live"] and (agents["agent"] is None or parallel > 1):
+    if agent_flags["live"] and (agent_flags["agent"] is None or parallel > 1):
         raise click.UsageError("--live needs --agent, and does not allow --parallel above 1")
     params = click.get_current_context().params
     reporter = TerminalReporter(quiet, log.log)
@@ -345,16 +351,18 @@ def work(
     )
     breaker = None if keep_going or once else CircuitBreaker()
     runtime = options.awake_runtime()
-    if agents["agent"] is None and not agents["worktree"]:
-        if agents["sandbox"]:
+    if agent_flags["agent"] is None and not agent_flags["worktree"]:
+        if agent_flags["sandbox"]:
             raise click.UsageError("--sandbox works only in a git worktree: add --worktree or --agent")
-        if agents["task_usd"] or agents["task_tokens"]:
+        if agent_flags["task_usd"] or agent_flags["task_tokens"]:
             raise click.UsageError(
                 "--task-usd and --task-tokens apply only with --worktree or --agent. To limit a plain"
                 " command's task, pass --budget-usd or --budget-tokens to `tessera enqueue`"
             )
-        has_budget = agents["day_usd"] or agents["day_tokens"] or agents["budget"]
-        polling: dict[str, Any] = {"wait_seconds": 0} if has_budget else {}  # a long poll could outlast it
+        has_budget = agent_flags["day_usd"] or agent_flags["day_tokens"] or agent_flags["budget"]
+        polling: dict[str, Any] = (
+            {"wait_seconds": 0} if has_budget else {}
+        )  # a long poll would skip its check
         runner = Worker(
             queues,
             store,
@@ -370,7 +378,7 @@ def work(
         )
         if has_budget:
             command_worker.enforce_budgets(
-                runner, store, queues, agents, worker or default_name(), poll_seconds, runtime
+                runner, store, queues, agent_flags, worker or default_name(), poll_seconds, runtime
             )
         command_worker.run(runner, params, shutdown, breaker, runtime, is_watched=_is_watched())
     elif context is False:
@@ -384,7 +392,7 @@ def work(
         from tessera.team.supervisor.workers import agent_worker
 
         spec = worker_spec.for_agents(
-            worker_spec.AgentFlags(**agents),
+            worker_spec.AgentFlags(**agent_flags),
             worker or default_name(),
             queues,
             command,

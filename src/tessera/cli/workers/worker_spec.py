@@ -1,4 +1,8 @@
-"""Convert the flags of `tessera work` and `tessera land` to a `WorkerSpec`."""
+"""Convert the flags of `tessera work` and `tessera land` to a `WorkerSpec`.
+
+A `WorkerSpec` holds all settings of one worker that runs coding agents or merges (lands) their branches.
+Flags override the repository's `swarm.toml`.
+"""
 
 from __future__ import annotations
 
