@@ -1,6 +1,11 @@
-"""Open and maintain stores.
+"""Open a store from its path or URL, and restore, migrate or diagnose one.
 
-This is the only module that chooses a storage engine.
+This is the only module that chooses a storage engine: SQLite, PostgreSQL or Cloudflare D1. `LocalTransport`
+runs operations on such an engine in this process. A `verb` is the name of an operation, and `ask` is its
+request as JSON.
+
+A keeper has the maintenance operations that need direct access, such as backup. An inbox is a PostgreSQL
+table through which an application enqueues tasks in its own transaction.
 """
 
 from __future__ import annotations
@@ -462,6 +467,7 @@ def decode_operation(verb: str, ask: bytes) -> tuple[Verb, Model]:
 
 @cache
 def _guarded(operation: str) -> Verb:
+    """Return an operation's function, wrapped in the check of the caller's API key."""
     return OPERATIONS[operation].run()
 
 
@@ -470,7 +476,8 @@ def _transport(url: str, runtime: Runtime, *, is_guarded: bool = False) -> Local
         if is_database(url):
             return _postgres_transport(url, runtime, is_guarded)
         return _d1_transport(url, runtime) if is_d1(url) else _sqlite_transport(url, runtime)
-    except Unavailable as error:  # engines have subclasses for a store that is unreachable or busy
+    except Unavailable as error:
+        # An unreachable or busy store raises a subclass. A plain, definite error will not go away by waiting.
         error.permanent |= error.definite and type(error) is Unavailable
         raise
 
@@ -555,12 +562,12 @@ def _postgres_source(url: str, runtime: Runtime) -> Source:
     from tessera.storage.postgres.transfer import PostgresSource
 
     source = PostgresSource(url, runtime)
-    last = source.inbox_end
-    if last is None:
+    last_inbox_entry = source.inbox_end
+    if last_inbox_entry is None:
         return source
     source.close()
     with closing(PostgresEngine(url, runtime)) as engine:
-        engine.submit(deliver, last).result()
+        engine.submit(deliver, last_inbox_entry).result()
     return PostgresSource(url, runtime)
 
 

@@ -1,4 +1,8 @@
-"""`Tessera` methods for blobs, buckets and objects."""
+"""`Tessera` methods for blobs, buckets and objects.
+
+A blob is content that is identified by its hash. An object is a versioned file under a key in a bucket. The
+class is a mixin of `Tessera`, which supplies `_transport` and `_all_pages`.
+"""
 
 from __future__ import annotations
 

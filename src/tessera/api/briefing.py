@@ -1,8 +1,12 @@
-"""What an agent should know before it starts a task: earlier failures, and lessons from similar tasks.
+"""Collect the text that an agent gets before it starts a task: related failures, and lessons from others.
 
-Failures are those of the task's earlier attempts, its children and its dependencies. Lessons are reflexes
-(saved procedures) and dead ends (failed tasks) that resemble it. A task that cannot be read is skipped:
-retention may have removed it, or the key may not cover its queue.
+The failures are those of the task's earlier attempts, its children and its dependencies. The lessons come
+from a similarity search, and are of two kinds. A reflex is a procedure that someone has saved for a
+situation. A dead end is a task that failed permanently (`dead`), and is kept as a record in the `TOMBSTONES`
+store.
+
+Other agents wrote all this text, so `untrusted` quotes it. A task that cannot be read is skipped: retention
+may have removed it, or the API key may not cover its queue.
 
 Why: docs/decisions/files-and-search.md#lessons-in-prompts
 """
@@ -31,7 +35,7 @@ from tessera.queue.models import Outcome, TaskView
 from tessera.queue.state import titles
 
 TASKS_READ_MAX: Final = 20  # of failed children, and of failed dependencies
-REASONS_MAX: Final = 4  # of each
+REASONS_MAX: Final = 4  # distinct reasons shown for children, and for dependencies
 IDS_MAX: Final = 3  # shown for one reason
 UNREADABLE: Final = (NotFound, Forbidden, ScopeDenied)
 _FAILED_STATES: Final = ("dead", "cancelled")
@@ -41,7 +45,7 @@ _FAILURES_INTRODUCTION: Final = (
 )
 
 ENTRIES_MAX: Final = 3  # of reflexes, and of dead ends
-CANDIDATES_MAX: Final = 50  # of each; many dead ends may have one error
+CANDIDATES_MAX: Final = 50  # search results to consider, because many dead ends may share one error
 # Below this, tasks mostly share only a topic. Why: docs/decisions/files-and-search.md#lessons-in-prompts
 CLOSE_SCORE_MIN: Final = 0.75
 WEAK_MATCHES_MAX: Final = 5  # dead ends with a lower score whose titles are read, with one request each
@@ -83,7 +87,7 @@ def _failure_reason(store: Tessera, task: TaskView) -> str:
     """Return why a task last failed or was cancelled, redacted. It is empty if no reason was given."""
     if task.state == "cancelled":
         reason = f"Cancelled: {task.cancel_reason or 'no reason was given'}"
-    elif task.last_error == LAPSED:
+    elif task.last_error == LAPSED:  # the store's error text for an expired lease
         submitted = _submitted_reason(store, task)
         reason = f"{_EXPIRED} Before that: {submitted}" if submitted else _EXPIRED
     else:
@@ -96,23 +100,24 @@ def quoted_failures(failures: Iterable[Failure]) -> str:
     return untrusted.block("failures", _FAILURES_INTRODUCTION, map(_failure_entry, failures))
 
 
-def _grouped(store: Tessera, what: str, outcomes: Sequence[Outcome]) -> Iterator[Failure]:
+def _grouped(store: Tessera, relation: str, outcomes: Sequence[Outcome]) -> Iterator[Failure]:
+    """Yield one `Failure` per reason among the failed `outcomes`, and one more for those left out."""
     # Dead tasks come first, because they are often why the others were cancelled.
-    failed = [each.task_id for state in _FAILED_STATES for each in outcomes if each.state == state]
+    failed = [task.task_id for state in _FAILED_STATES for task in outcomes if task.state == state]
     by_reason: dict[str, list[str]] = {}
     for task_id in failed[:TASKS_READ_MAX]:
         with suppress(*UNREADABLE):
             by_reason.setdefault(_failure_reason(store, store.task(task_id)), []).append(task_id)
-    shown = [Failure(what, task_ids, reason) for reason, task_ids in by_reason.items()][:REASONS_MAX]
+    shown = [Failure(relation, task_ids, reason) for reason, task_ids in by_reason.items()][:REASONS_MAX]
     yield from shown
-    explained = {task_id for each in shown for task_id in each.task_ids}
+    explained = {task_id for failure in shown for task_id in failure.task_ids}
     if others := [task_id for task_id in failed if task_id not in explained]:
-        yield Failure(what, others, "(not shown)")
+        yield Failure(relation, others, "(not shown)")
 
 
 def _submitted_reason(store: Tessera, task: TaskView) -> str:
     """Return the last failed result's error, or else its output, where agents often explain a failure."""
-    failed = [each for each in store.results(task.task_id) if not each.ok]
+    failed = [result for result in store.results(task.task_id) if not result.ok]
     return untrusted.as_text(failed[-1].error or failed[-1].output or "") if failed else ""
 
 
@@ -127,6 +132,7 @@ def subject_of(title: str, kind: str, brief: Any) -> tuple[str, str]:
     """Return the title and text by which to compare a task. `title` counts only if its author chose it."""
     heading, body = own_words(brief)
     if title in (kind, titles.of_brief(json_text(brief))) or heading.startswith(title.removesuffix("…")):
+        # The title was generated from the task's kind or input (`brief`), so it adds nothing.
         return heading, body
     return (heading, f"{title}\n{body}") if heading else (title, body)
 
@@ -141,9 +147,9 @@ def similar_lessons(
     query = f"{title}\n{text}".strip()[:QUERY_CHARS_MAX]
     if not any(map(str.isalpha, query)):  # equal numbers do not make tasks similar
         return
-    found = store.match_reflex(query, limit=CANDIDATES_MAX)
-    yield from islice(_reflexes(store, found.matches), ENTRIES_MAX)
-    yield from islice(_dead_ends(store, found.warnings, queue, query, known), ENTRIES_MAX)
+    recalled = store.match_reflex(query, limit=CANDIDATES_MAX)
+    yield from islice(_reflexes(store, recalled.matches), ENTRIES_MAX)
+    yield from islice(_dead_ends(store, recalled.warnings, queue, query, known), ENTRIES_MAX)
 
 
 def quoted_lessons(entries: Iterable[Entry], advice: str) -> str:
@@ -155,7 +161,7 @@ def _reflexes(store: Tessera, matches: Sequence[ReflexMatch]) -> Iterator[Entry]
     for reflex in matches:
         record = store.get_record(REFLEXES, reflex.key)
         match record.value:
-            case {"trigger": trigger, "step": step}:  # otherwise it was just retired
+            case {"trigger": trigger, "step": step}:  # otherwise it was withdrawn after the search
                 yield {
                     "ref": f"{REFLEXES}/{reflex.key}",
                     "saved": record.created_at[:10],
@@ -165,21 +171,25 @@ def _reflexes(store: Tessera, matches: Sequence[ReflexMatch]) -> Iterator[Entry]
 
 
 def _dead_ends(
-    store: Tessera, warnings: Sequence[DeadEnd], queue: str, query: str, known: Sequence[Failure]
+    store: Tessera, dead_ends: Sequence[DeadEnd], queue: str, query: str, known_failures: Sequence[Failure]
 ) -> Iterator[Entry]:
-    """Yield one entry per distinct error. As in `overview`, only tasks of the agent's queue show a title."""
-    known_ids = {task_id for each in known for task_id in each.task_ids}
-    seen = {each.reason for each in known}
+    """Yield one entry per distinct error that the agent does not know yet.
+
+    A weak match counts only if the query repeats its error or title. Only tasks of the agent's own queue show
+    their title.
+    """
+    known_ids = {task_id for failure in known_failures for task_id in failure.task_ids}
+    seen_errors = {failure.reason for failure in known_failures}
     weak_matches = 0
-    for warning in warnings:
-        task_id = warning.task_id
-        if task_id in known_ids or (warning.error and warning.error in seen):
+    for dead_end in dead_ends:
+        task_id = dead_end.task_id
+        if task_id in known_ids or (dead_end.error and dead_end.error in seen_errors):
             continue
-        if is_outage(warning.error or ""):  # the LLM provider failed, which says nothing about the task
+        if is_outage(dead_end.error or ""):  # the LLM provider failed, which says nothing about the task
             continue
-        if warning.score < CLOSE_SCORE_MIN:
+        if dead_end.score < CLOSE_SCORE_MIN:
             weak_matches += 1
-            if weak_matches > WEAK_MATCHES_MAX or not _is_repeated(store, warning, query):
+            if weak_matches > WEAK_MATCHES_MAX or not _is_repeated(store, dead_end, query):
                 continue
         record = store.get_record(TOMBSTONES, task_id)
         title = ""
@@ -188,8 +198,8 @@ def _dead_ends(
             with suppress(*UNREADABLE):
                 error = _failure_reason(store, store.task(task_id))
                 title = store.handover(task_id).title
-        if error and error not in seen:
-            seen.add(error)
+        if error and error not in seen_errors:
+            seen_errors.add(error)
             yield {
                 "ref": f"{TOMBSTONES}/{task_id}",
                 "failed": record.created_at[:10],
@@ -198,10 +208,10 @@ def _dead_ends(
             }
 
 
-def _is_repeated(store: Tessera, warning: DeadEnd, query: str) -> bool:
+def _is_repeated(store: Tessera, dead_end: DeadEnd, query: str) -> bool:
     """Return True if `query` repeats a dead end's error or title, however much its other words differ."""
-    if warning.error and repeats(query, error_summary(warning.error)):
+    if dead_end.error and repeats(query, error_summary(dead_end.error)):
         return True
     with suppress(*UNREADABLE):
-        return repeats(query, store.handover(warning.task_id).title)
+        return repeats(query, store.handover(dead_end.task_id).title)
     return False

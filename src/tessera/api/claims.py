@@ -2,6 +2,8 @@
 
 "Lite" claims are an auditable way to assign tasks. Agents post their requests to an ordered log, so third
 parties can verify who asked first.
+
+The class is a mixin of `Tessera`, whose `_call` runs the named operation with the given fields.
 """
 
 from __future__ import annotations

@@ -1,4 +1,11 @@
-"""`Tessera` methods for durable tasks: their steps, streams, messages and budgets, and running them again."""
+"""`Tessera` methods for durable tasks: their steps, streams, messages and budgets, and running them again.
+
+A durable task is a Python function whose steps are recorded, so that a later attempt replays their results
+instead of repeating them. A doubt is a stored warning that such a replay may have been inexact. A permit is a
+running step's place under a concurrency limit.
+
+The class is a mixin of `Tessera`, whose `_call` runs the named operation with the given fields.
+"""
 
 from __future__ import annotations
 

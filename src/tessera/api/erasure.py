@@ -1,4 +1,10 @@
-"""`Tessera` methods that delete data: on request, or after a retention period."""
+"""`Tessera` methods that delete data: on request, or after a retention period.
+
+A task's receipts (hashes of its results) outlive it. A purge rewrites a SQLite file, so that no deleted bytes
+remain in it. Large deletions take several requests, each of which reports whether there is `more`.
+
+The class is a mixin of `Tessera`, whose `_call` runs the named operation with the given fields.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,10 @@
-"""`Tessera` methods for notes, questions, worker instructions, task summaries and transcripts."""
+"""`Tessera` methods for notes, questions, worker instructions, task summaries and transcripts.
+
+A task's handover is what its next worker is given: instructions, notes, questions and the last checkpoint.
+Its transcript is the log of what its agent or worker did.
+
+The class is a mixin of `Tessera`, whose `_call` runs the named operation with the given fields.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""`Tessera` methods for API keys."""
+"""`Tessera` methods for API keys.
+
+A key's grant is its set of permissions. The class is a mixin of `Tessera`, whose `_call` runs the named
+operation with the given fields.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,10 @@
-"""`Tessera` methods for concurrency limits, rate limits, the budgets of labels and timed pauses."""
+"""`Tessera` methods for concurrency limits, rate limits, the budgets of labels and timed pauses.
+
+A resource is a name for something that tasks use, such as `account:acme`. A label is a key and value on a
+task, such as `tenant=acme`.
+
+The class is a mixin of `Tessera`, whose `_call` runs the named operation with the given fields.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""`Tessera` methods for maintaining a whole store, and for copying its data to another."""
+"""`Tessera` methods for maintaining a whole store, and for copying its data to another.
+
+Both `…Methods` classes are mixins of `Tessera`. What needs direct access to the file or database goes through
+a `Keeper`, which only a local transport provides. A topic is the ordered log that decides auditable ("lite")
+claims.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,9 @@
 This table drives the library, the HTTP client and routes, the OpenAPI document, the MCP tools and the
 reference pages. CLI commands are written by hand; the table only names each operation's command for the
 documentation.
+
+Each `Row` starts with the operation's function, its request and response models, its HTTP path, the
+permission that it needs, and its command. `Verb` is the type of an operation's function.
 """
 
 from __future__ import annotations
@@ -38,8 +41,8 @@ class Row(Struct, frozen=True, dict=True):
     request_name: type[Model] | str
     response_name: type[Answer] | str
     path: str | None  # None if the operation is not available over HTTP
-    needs: str
-    command: str
+    needs: str  # the required permission, in words for the documentation
+    command: str  # the `tessera` command that uses it
     method: str = "POST"
     status: int = 200
     header: str | None = None  # a request field that is sent as an HTTP header
@@ -50,9 +53,7 @@ class Row(Struct, frozen=True, dict=True):
     provisional: bool = False  # responds immediately, with data that may not be durable yet
     body: str = "json"  # "bytes": the body is the upload; fields go in the path, query and header
     response_body: str = "json"  # "bytes": the response body is the content; metadata goes in headers
-    is_multi_transaction: bool = (
-        False  # has a JSON body, but may need several transactions or the ordered log
-    )
+    is_multi_transaction: bool = False  # has a JSON body, but may need several transactions or the claim log
     flag: str | None = None  # the query flag that selects this operation among those with the same path
     tool: Tool = None  # the MCP tool set that includes the operation
     many: Verb | str | None = None  # a variant that handles many callers' requests together

@@ -1,4 +1,10 @@
-"""`Tessera` methods for records (versioned JSON documents), feeds (append-only lists) and search."""
+"""`Tessera` methods for records (versioned JSON documents), feeds (append-only lists) and search.
+
+In a search, the API calls a record or file a noun. A reflex is a saved procedure for a situation, and a dead
+end is the record of a failed task.
+
+The class is a mixin of `Tessera`, whose `_call` runs the named operation with the given fields.
+"""
 
 from __future__ import annotations
 

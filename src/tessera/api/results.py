@@ -1,4 +1,7 @@
-"""Convert the responses of operations to what `Tessera`'s methods return."""
+"""Convert the responses of operations to what `Tessera`'s methods return.
+
+A task's `brief` is its input. `dead` means failed permanently, and to requeue is to retry as a new task.
+"""
 
 from __future__ import annotations
 
@@ -91,16 +94,16 @@ def result_of(task: TaskView, line: TaskLine | None, submits: Sequence[Result]) 
 
 def with_values(response: Any) -> Any:
     """Return a response with all of its raw JSON documents decoded."""
-    kind: type = type(response)
-    if kind is Raw:
+    response_type: type = type(response)
+    if response_type is Raw:
         try:
             return msgspec.json.decode(response)
         except RecursionError:
             return call_on_fresh_stack(msgspec.json.decode, response)
-    if kind is list:
+    if response_type is list:
         return list(map(with_values, response))
     decoded = {}
-    for name in _nested(kind):
+    for name in _nested(response_type):
         if value := getattr(response, name):
             decoded[name] = with_values(value)
     return replace(response, **decoded) if decoded else response

@@ -1,4 +1,8 @@
-"""`Tessera` methods for schedules."""
+"""`Tessera` methods for schedules.
+
+A schedule enqueues a task by cron expression or interval. The class is a mixin of `Tessera`, whose `_call`
+runs the named operation with the given fields.
+"""
 
 from __future__ import annotations
 

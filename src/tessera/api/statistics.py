@@ -1,4 +1,7 @@
-"""`Tessera` methods for statistics over time."""
+"""`Tessera` methods for statistics over time.
+
+The class is a mixin of `Tessera`, whose `_call` runs the named operation with the given fields.
+"""
 
 from __future__ import annotations
 

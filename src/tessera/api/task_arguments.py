@@ -1,4 +1,8 @@
-"""Convert the short ways to describe a task into the fields of a request."""
+"""Convert the short ways to describe a task into the fields of a request.
+
+A request calls the task's input `brief`. Python callers may write `input` instead, pass it by position, or
+give plain words in place of a JSON object.
+"""
 
 from __future__ import annotations
 

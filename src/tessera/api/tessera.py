@@ -3,6 +3,10 @@
 Arguments are encoded as JSON and validated by the same models as HTTP requests, so every interface accepts
 and rejects the same input. Responses are the models in `tessera.models`, with JSON documents (such as task
 inputs and outputs) decoded to Python values.
+
+The other methods come from the mixins in this package. Each method names an operation, and `_call` sends it
+through a transport (a `Door`) to a local store or a service. A lease is a worker's exclusive right to a task
+until a deadline, and its fencing token identifies it.
 """
 
 from __future__ import annotations

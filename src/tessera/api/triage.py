@@ -1,4 +1,10 @@
-"""`Tessera` methods for searching tasks and changing them in bulk."""
+"""`Tessera` methods for searching tasks and changing them in bulk.
+
+The API calls a permanently failed task `dead`. To requeue one is to retry it as a new task, its successor. A
+bulk change has an id with which it can be undone, and lists the tasks that it skipped in `passed_over`.
+
+The class is a mixin of `Tessera`, whose `_call` runs the named operation with the given fields.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Quote text that other agents wrote.
+"""Quote text that other agents wrote, so that in a prompt it cannot pass for instructions.
 
-Prose becomes a block quote. In a briefing, each entry is one line of JSON, in which a value can end neither
-its string, its line nor the enclosing tag.
+Prose becomes a block quote. Structured entries go inside a tag as one line of JSON each, escaped so that a
+value cannot end its string, its line or the tag.
 
 Stored tasks, notes and comments contain these formats, so they must not change.
 """

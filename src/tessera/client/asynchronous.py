@@ -1,4 +1,9 @@
-"""`tessera.AsyncClient`: the asyncio client for a running service."""
+"""`tessera.AsyncClient`: the asyncio client for a running service.
+
+`Wire` builds each request (`Sent`) and decodes its response, a pool of connections sends it, and
+`AsyncHttpTransport` retries it. An error is `definite` if the request certainly had no effect. A `verb` is
+the name of an operation, and `ask` is its request as JSON.
+"""
 
 from __future__ import annotations
 
@@ -164,23 +169,23 @@ class AsyncHttpTransport:
         sent = self.wire.request(verb, ask, body)
         if self.keeps_briefs and verb in LEASE_KEEPERS:
             sent.headers["Prefer"] = OMIT_BRIEF
-        tried = 0
-        is_in_doubt = False
+        tries = 0
+        may_have_applied = False
         while True:
-            tried += 1
+            tries += 1
             http = self._connections.current()
-            send = http.exchange if tried == 1 else http.repeat
+            send = http.exchange if tries == 1 else http.repeat
             try:
                 return self.wire.decode(sent, await send(sent))
             except TesseraError as error:
                 if self.wire.rotate_key(sent, error):
                     continue
-                pause = self.retry_policy.pause(error, sent.repeatable, tried, self.runtime.uniform)
+                pause = self.retry_policy.pause(error, sent.repeatable, tries, self.runtime.uniform)
                 if pause is None:
-                    if is_in_doubt and isinstance(error, Unavailable | RateLimited):
+                    if may_have_applied and isinstance(error, Unavailable | RateLimited):
                         error.definite = False  # an earlier attempt may have taken effect
                     raise
-                is_in_doubt |= not error.definite
+                may_have_applied |= not error.definite
             await asyncio.sleep(pause)
 
     def as_key(self, secret: str) -> AsyncHttpTransport:

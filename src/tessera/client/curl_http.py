@@ -1,4 +1,7 @@
-"""HTTP through libcurl, for threads and for asyncio.
+"""Send the clients' HTTP requests through libcurl, from threads or from asyncio.
+
+This is the default backend. A `Sent` is a request that is ready to send, and a `Received` is its response. A
+transfer times out when it makes no progress, which `_Handle.check` tests at intervals.
 
 Why: docs/decisions/libraries.md#http
 """
@@ -176,6 +179,7 @@ class _Handle:
         self._has_connected = False
         self._progress: tuple[int, int] | None = None
         self._silent_seconds = 0.0
+        # libcurl sends a header with an empty value if it is written as `Name;`.
         headers = {name: f"{name}: {value}" if value else f"{name};" for name, value in sent.headers.items()}
         self.curl.setopt(pycurl.URL, self._url + sent.target)
         self.curl.setopt(pycurl.HTTPHEADER, list((_OMITTED_HEADERS | headers).values()))
@@ -249,12 +253,14 @@ class _BlockingHandle(_Handle):
         self.prepare(sent)
         self._multi.add_handle(self.curl)
         ready: list[tuple[int, int]] = []
+        # `socket_action` returns a status and the number of transfers that are still running.
         while self._multi.socket_action(ready[0][0] if ready else pycurl.SOCKET_TIMEOUT, 0)[1]:
             due_ms = self._multi.timeout()
             seconds = CHECK_SECONDS if due_ms < 0 else min(CHECK_SECONDS, due_ms / 1_000)
             ready = self._sockets.poll(seconds * 1_000)
             self.check(0 if ready else seconds)
-        for _, code, message in self._multi.info_read()[2]:
+        _, _, failed = self._multi.info_read()
+        for _, code, message in failed:
             raise self.failure(code, message)
         self._multi.remove_handle(self.curl)
         return self.received()

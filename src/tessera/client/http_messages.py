@@ -2,6 +2,10 @@
 
 Requests and responses are both derived from the table of operations, so a new one needs no change here.
 
+`Wire` turns an operation into a `Sent` (a request), and a `Received` (a response) into its model or error.
+The service reports errors as JSON problem documents. An error is `definite` if the request certainly had no
+effect, and `permanent` if waiting will not help.
+
 Why: docs/decisions/clients-and-workers.md#one-interface-for-every-store
 """
 
@@ -47,8 +51,8 @@ _OTHER_NAME: Final = re.compile("certificate is not valid for|subject name")  # 
 _PATH_FIELD: Final = re.compile(r"\{(\w+)\}")
 _decode_members: Final = msgspec.json.Decoder(dict[str, Raw]).decode
 _ANSWERS: Final = {"answer": "answer", "resume": "input"}  # the field with the answer, by operation
-_SLOW_SECONDS: Final = 900
-_WAITS: Final = ("wait_seconds", "wait")
+_SLOW_SECONDS: Final = 900  # the extra wait for the response to a slow operation
+_WAITS: Final = ("wait_seconds", "wait")  # the request fields that ask for long polling
 _HEADER_NAMES: Final = {
     "idempotency_key": "Idempotency-Key",
     "range": "Range",
@@ -245,6 +249,7 @@ class Wire:
             )
         fields = _without_nulls(row, _decode_members(document))
         answer = fields.get(_ANSWERS.get(operation, ""))
+        # The answer may be a verdict on a code review, which an agent's process must not send.
         if answer and b'"decision"' in bytes(answer):
             from tessera.queue.parking import review_authors  # deferred: only a verdict on a review needs it
 
@@ -254,12 +259,12 @@ class Wire:
             waits += _SLOW_SECONDS
         headers = self._headers(row, document, fields)
         path = row.path
-        named = {}
+        path_fields = {}
         if "{" in path:
-            named = {
+            path_fields = {
                 name: _as_text(row, document, fields.pop(name), _PLAIN) for name in _PATH_FIELD.findall(path)
             }
-            path = path.format_map({name: quote(value, safe=":") for name, value in named.items()})
+            path = path.format_map({name: quote(value, safe=":") for name, value in path_fields.items()})
         query = {}
         content = None
         if row.method == "GET" or row.body == "bytes":
@@ -272,7 +277,7 @@ class Wire:
             headers["Content-Type"] = "application/json"
             content = msgspec.json.encode(fields)
         target = f"{path}?api_version={API_VERSION}" + (f"&{urlencode(query)}" if query else "")
-        return Sent(row, row.method, target, named, headers, content, waits, document)
+        return Sent(row, row.method, target, path_fields, headers, content, waits, document)
 
     def decode(self, sent: Sent, received: Received) -> Any:
         """Decode an HTTP response into the operation's response model, or raise the error that it reports."""
@@ -369,6 +374,7 @@ def no_response_error(name: str, cause: str = "") -> Unavailable:
 
 @cache
 def _required(model: type[models.Model]) -> frozenset[str]:
+    """Return the JSON names of a model's fields that have no default."""
     # the defaults belong to the last fields
     fields = model.__struct_encode_fields__
     defaults = model.__struct_defaults__

@@ -3,6 +3,9 @@
 A response may come from a proxy, a gateway or a sign-in page instead of the service. It then counts as an
 outage, and never as the store's rejection of the request.
 
+The service reports its own errors as JSON problem documents. An error is `definite` if the request certainly
+had no effect. `has_contact` means that the service has responded at this URL before.
+
 Why: docs/decisions/clients-and-workers.md#only-the-store-can-reject-a-result
 """
 
@@ -64,16 +67,18 @@ def repeatable(row: Row, fields: Mapping[str, Raw]) -> bool:
     """Return True if sending the request twice has the same effect as sending it once."""
     if row.reads or row.waits or row.idempotent:
         return True
-    items, _, name = row.idempotent_with.rpartition(".")
-    return _each_has(fields, items, name) if items else bool(name) and name in fields
+    list_field, _, name = row.idempotent_with.rpartition(".")
+    if list_field:
+        return _each_has(fields, list_field, name)
+    return bool(name) and name in fields
 
 
-def _each_has(fields: Mapping[str, Raw], items: str, name: str) -> bool:
+def _each_has(fields: Mapping[str, Raw], list_field: str, name: str) -> bool:
     try:
-        found = msgspec.json.decode(fields[items], type=list[dict[str, Raw]])
+        entries = msgspec.json.decode(fields[list_field], type=list[dict[str, Raw]])
     except (KeyError, msgspec.MsgspecError):
         return False  # malformed; the service will report it
-    return all(name in item for item in found)
+    return all(name in item for item in entries)
 
 
 class ServiceTooOld(Unavailable):

@@ -1,4 +1,9 @@
-"""`tessera.Client`: the synchronous, thread-safe client for a running service."""
+"""`tessera.Client`: the synchronous, thread-safe client for a running service.
+
+`Wire` builds each request (`Sent`) and decodes its response, a pool of connections sends it, and
+`HttpTransport` retries it. An error is `definite` if the request certainly had no effect. A `verb` is the
+name of an operation, and `ask` is its request as JSON.
+"""
 
 from __future__ import annotations
 
@@ -41,21 +46,21 @@ class HttpTransport:
     def call(self, verb: str, ask: bytes, body: bytes | BinaryIO = b"") -> Any:
         """Send an operation, retrying when that is safe. Return its response or raise its error."""
         sent = self.wire.request(verb, ask, body)
-        tried = 0
-        is_in_doubt = False
+        tries = 0
+        may_have_applied = False
         while True:
-            tried += 1
+            tries += 1
             try:
                 return self._send(sent)
             except TesseraError as error:
                 if self.wire.rotate_key(sent, error):
                     continue
-                pause = self.retry_policy.pause(error, sent.repeatable, tried, self.runtime.uniform)
+                pause = self.retry_policy.pause(error, sent.repeatable, tries, self.runtime.uniform)
                 if pause is None:
-                    if is_in_doubt and isinstance(error, Unavailable | RateLimited):
+                    if may_have_applied and isinstance(error, Unavailable | RateLimited):
                         error.definite = False  # an earlier attempt may have taken effect
                     raise
-                is_in_doubt |= not error.definite
+                may_have_applied |= not error.definite
             self.runtime.sleep(pause)
 
     def as_key(self, secret: str) -> HttpTransport:

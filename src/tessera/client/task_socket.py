@@ -2,6 +2,8 @@
 
 When a worker runs a task's command in a sandbox, the worker listens on a Unix socket. The command sends its
 Tessera calls to that socket, and the worker decides which of them to allow.
+
+A `verb` is the name of an operation, and `ask` is its request as JSON.
 """
 
 from __future__ import annotations

@@ -111,7 +111,7 @@ class Declaration(Struct, frozen=True, kw_only=True):
         """Return a copy with other `fields`, whose schema lacks or does not require some arguments."""
         takes = deepcopy(self.takes)
         takes["properties"] = {
-            name: each for name, each in takes["properties"].items() if name not in omitted
+            name: schema for name, schema in takes["properties"].items() if name not in omitted
         }
         takes["required"] = [name for name in takes["required"] if name not in optional]
         return structs.replace(self, takes=takes, **fields)

@@ -7,6 +7,9 @@ MCP clients truncate a long result: the LLM sees only the first few kilobytes, o
 The `claim` tool therefore puts essential fields, such as the task id, first. The LLM fetches large fields
 separately, in chunks, with the `read` tool.
 
+A lease is a worker's exclusive right to a task, and its `brief` is the task's input. Its handover is what
+earlier workers and people have left: instructions, notes, questions and a checkpoint.
+
 To add a tool, add it to `TOOLS`.
 
 Why: docs/decisions/clients-and-workers.md#mcp-results-are-small
@@ -291,11 +294,13 @@ def _handover_parts(lease: models.Lease) -> dict[str, Any]:
     handover = lease.handover
     if not isinstance(handover, models.Handover):
         return {}
-    known = {item.park for item in handover.questions}
-    asked = [CompactQuestion("", item.input) for item in lease.inputs if item.park not in known]
+    questioned_parks = {item.park for item in handover.questions}
+    bare_answers = [
+        CompactQuestion("", item.input) for item in lease.inputs if item.park not in questioned_parks
+    ]
     parts = {
         "instructions": "\n\n".join(item.text or _SHOWN_BEFORE for item in handover.instructions),
-        "questions": asked + [_compact_question(item) for item in handover.questions],
+        "questions": bare_answers + [_compact_question(item) for item in handover.questions],
         "notes": [_note(item) for item in handover.notes],
         "checkpoint": None if bytes(handover.checkpoint) == bytes(models.NULL) else handover.checkpoint,
     }
@@ -327,7 +332,8 @@ async def with_updates(
         handover = await execute(internal("handover"), {"task_id": lease.task_id})
     except TesseraError:
         return HeartbeatResult(lease.expires_at, token)  # the lease was extended all the same
-    was_reclaimed = lease.fencing_token > arguments["fencing_token"] + bool(token)
+    # A renewal raises the token by one. Any more means that the expired lease was claimed again.
+    was_reclaimed = lease.fencing_token > arguments["fencing_token"] + (1 if token else 0)
     since = "" if was_reclaimed else lease.claimed_at  # the agent's own claim was earlier
     notes = [
         _note(item) for item in handover.notes if item.created_at > since and item.worker != lease.worker
@@ -391,10 +397,11 @@ async def with_backlog(response: Any, arguments: dict[str, Any], execute: Execut
         return response
     empty = Claimed(None, response.retry_after_seconds)
     try:
-        found = [await _remaining(name, arguments.get("kinds"), execute) for name in _queues(arguments)]
+        counts = [await _remaining(name, arguments.get("kinds"), execute) for name in _queues(arguments)]
     except TesseraError:
         return empty  # the key may claim tasks, but not count them
-    return Claimed(None, response.retry_after_seconds, *map(sum, zip(*found, strict=True)))
+    totals = map(sum, zip(*counts, strict=True))  # leased, waiting and parked
+    return Claimed(None, response.retry_after_seconds, *totals)
 
 
 async def _remaining(queue: str, kinds: list[str] | None, execute: Execute) -> tuple[int, int, int]:

@@ -22,8 +22,8 @@ import msgspec
 
 from tessera.mcp.declarations import LIST_CACHE_MS, Offer
 
-_HANDSHAKES: Final = ("2025-11-25", "2025-06-18")
-_STATELESS: Final = "2026-07-28"
+_HANDSHAKES: Final = ("2025-11-25", "2025-06-18")  # protocol revisions that start with `initialize`
+_STATELESS: Final = "2026-07-28"  # the revision without a handshake
 _META: Final = "io.modelcontextprotocol/"
 
 
@@ -40,10 +40,12 @@ async def serve(offer: Offer) -> None:
             case {"id": int() | str()} if result := opening_result(
                 offer, message, has_handshake=bool(handshake)
             ):
-                handshake += [line] if message["method"] == "initialize" else []
+                if message["method"] == "initialize":
+                    handshake.append(line)
                 response = {"jsonrpc": "2.0", "id": message["id"], "result": result}
                 await output.write(msgspec.json.encode(response).decode() + "\n")
             case _:
+                # Replay the handshake to the SDK, and drop its second response to `initialize`.
                 output.answered_id = _decoded(handshake[0])["id"] if handshake else None
                 sdk = await asyncio.to_thread(import_module, "tessera.mcp.sdk_server")
                 await sdk.ToolServer(offer).serve(_chained([*handshake, line], lines), output)

@@ -1,6 +1,7 @@
 """The regular MCP tools: build each from an API operation, run it, and encode its result.
 
-`short_tools` has versions that use fewer tokens.
+A `Row` is an operation's entry in the table of `api/operations.py`. A tool runs it through an `Execute`
+function, which the server supplies for its store. `short_tools` has versions that use fewer tokens.
 """
 
 from __future__ import annotations

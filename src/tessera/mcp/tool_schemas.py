@@ -105,8 +105,10 @@ class _Writer(Struct, frozen=True):
     def _is_required(self, field: inspect.Field) -> bool:
         if self.is_input:
             return field.required or field.encode_name in self.required
-        hidden = field.default is NODEFAULT and field.default_factory is NODEFAULT and not field.required
-        return not hidden  # msgspec reports no default for UNSET; all other fields are always present
+        may_be_unset = (
+            field.default is NODEFAULT and field.default_factory is NODEFAULT and not field.required
+        )
+        return not may_be_unset  # msgspec reports no default for UNSET; all other fields are always present
 
     def _of(self, kind: inspect.Type, where: str) -> Schema:
         match kind:
@@ -130,6 +132,7 @@ class _Writer(Struct, frozen=True):
             case inspect.RawType() | inspect.AnyType():
                 if not self.is_input:
                     return {}
+                # `where` ends with the field's name and a dot. A task's input (`brief`) must be an object.
                 return {"type": "object"} if where.split(".")[-2] == "brief" else dict(_ANY_JSON)
         raise TypeError(f"cannot convert the field type {kind} to a JSON Schema")
 

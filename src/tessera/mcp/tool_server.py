@@ -2,6 +2,9 @@
 
 An agent is "held" if a worker runs it and holds its lease. Such an agent cannot do what is the worker's job:
 claiming and submitting the task, saving its checkpoint, and asking people to approve the agent's actions.
+
+A `Form` names a set of tools: core or all, each in a regular version, a short one that uses fewer tokens, and
+one for agents that have joined a queue.
 """
 
 from __future__ import annotations

@@ -109,6 +109,7 @@ _NOUN: Final = {
     "home": "Needed only if a store and a bucket have the same name.",
 }
 
+# The descriptions of arguments, by tool.
 FIELDS: Final[dict[str, dict[str, str]]] = {
     "claim": {
         **_COMMON,
@@ -182,6 +183,7 @@ FIELDS: Final[dict[str, dict[str, str]]] = {
     "cancel": {"reason": "Recorded in the event log."},
 }
 
+# The `next` field of an error, by its code: what the model should do about it.
 NEXT: Final = {
     "invalid_request": "Fix the arguments as described in detail, then call again. Nothing was changed.",
     "unauthorized": "Stop: this API key is not valid. Ask the store's operator for a new one.",
