@@ -4,6 +4,8 @@
 is bounded in length and time, and fair across API keys. Heartbeats, submits, cancellations and key lookups
 bypass this queue, so they never wait behind claims.
 
+A claim is a worker's request for a task. A claim that is `parked` found no task and is long polling for one.
+
 Why: docs/decisions/service.md#adaptive-admission-control
 """
 
@@ -24,9 +26,9 @@ from tessera.storage.metrics import EngineMetrics
 
 _MINUTE = 60
 # Reasons for rejecting a claim.
-QUOTA = "quota"
-FULL = "full"
-LATE = "late"
+QUOTA = "quota"  # its API key is over the rate limit
+FULL = "full"  # too many requests are waiting
+LATE = "late"  # it waited too long for its turn
 
 
 class Permit(Struct):
@@ -156,7 +158,7 @@ class AdmissionQueue:
         now_us = self._now_us()
         took_us = now_us - permit.since_us
         if leased:
-            self._limit.record(now_us, took_us, self._meter.sync_us, self.queued > 0)
+            self._limit.record(now_us, took_us, self._meter.sync_us, crowded=self.queued > 0)
         self._admit_queued(now_us)
         return took_us
 
@@ -217,8 +219,8 @@ class AdmissionQueue:
                 )
                 self._reject(entry, late)
         if self._by_deadline:
-            after = (self._by_deadline[0].until_us - now_us) / SECOND_US
-            self._timer = asyncio.get_running_loop().call_later(after, self._expire)
+            delay_seconds = (self._by_deadline[0].until_us - now_us) / SECOND_US
+            self._timer = asyncio.get_running_loop().call_later(delay_seconds, self._expire)
 
     def _reject(self, entry: QueueEntry, error: TesseraError) -> None:
         if not entry.removed:

@@ -94,8 +94,8 @@ class Edge:
         """Raise `Forbidden` if a secret is configured and the request does not carry it."""
         if self._secret is None:
             return
-        given = request.headers.single(b"x-edge-auth") or b""
-        if not hmac.compare_digest(given, self._secret):
+        presented = request.headers.single(b"x-edge-auth") or b""
+        if not hmac.compare_digest(presented, self._secret):
             raise Forbidden(
                 "this service only accepts requests through its reverse proxy: use the proxy's URL"
             )

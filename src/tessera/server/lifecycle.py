@@ -199,10 +199,10 @@ def _listen(listener: socket.socket) -> socket.socket:
     return listener
 
 
-def _listener(host: str, port: int, prefix: str = "") -> socket.socket:
+def _listener(host: str, port: int, error_prefix: str = "") -> socket.socket:
     """Return a socket that is bound but not yet listening.
 
-    Raises `InvalidRequest`, with `prefix` before the message, if the address cannot be bound.
+    Raises `InvalidRequest`, with `error_prefix` before the message, if the address cannot be bound.
     """
     try:
         family, kind, proto, _, address = socket.getaddrinfo(
@@ -218,9 +218,11 @@ def _listener(host: str, port: int, prefix: str = "") -> socket.socket:
     except OSError as error:
         reason = os.strerror(error.errno) if error.errno and error.errno > 0 else str(error)
         advice = (
-            ". To use a free port, pass --port 0" if error.errno == errno.EADDRINUSE and not prefix else ""
+            ". To use a free port, pass --port 0"
+            if error.errno == errno.EADDRINUSE and not error_prefix
+            else ""
         )
-        raise InvalidRequest(f"{prefix}cannot listen on {host}:{port}: {reason}{advice}") from error
+        raise InvalidRequest(f"{error_prefix}cannot listen on {host}:{port}: {reason}{advice}") from error
     return listener
 
 

@@ -1,4 +1,8 @@
-"""Long polling for claims, task completion and feed items.
+"""Long polling: keep a request open until a task can be claimed, a task ends, or a feed has new items.
+
+To claim a task is to get a lease on it: the exclusive right to work on it until a deadline. `LongPolling`
+handles the requests, `WaitingClaims` retries the claims that found no task, and `OpenClaims` lets a worker
+withdraw one.
 
 A waiting request holds no thread and no transaction. If a client disconnects before it receives its lease,
 the lease is released. A lease claimed with an idempotency key is kept instead, because the client can retry
@@ -61,7 +65,7 @@ WAITER_GROUPS_PER_TICK: Final = 64  # groups of identical waiting claims that ar
 
 log = get_logger("tessera.service")
 AttemptClaim = Callable[[], Awaitable[Any]]
-# Queues, kinds, effect classes, addresses and runner.
+# Identifies the claims that accept the same tasks: (queues, kinds, effect classes, addresses, runner).
 Group = tuple[
     tuple[str, ...], tuple[object, ...] | None, tuple[object, ...] | None, tuple[str, ...], str | None
 ]
@@ -95,7 +99,7 @@ class LongPolling:
             settings.claims_per_minute,
         )
         self._submits = 0  # the results in the `submit_and_claim` requests that are running
-        self._lite = asyncio.Semaphore(CONCURRENT_LITE_CLAIMS)
+        self._lite_claim_slots = asyncio.Semaphore(CONCURRENT_LITE_CLAIMS)
         self._seconds_max = settings.claim_deadline_seconds
         # On D1 every poll is a billed request.
         tick_seconds = D1_CHANGE_POLL_SECONDS if is_d1(settings.store) else WAITERS_TICK_SECONDS
@@ -208,7 +212,7 @@ class LongPolling:
         try:
             self.admission.check_rate_limit(caller.key_id)
             async with asyncio.timeout(self._seconds_max):
-                await self._lite.acquire()
+                await self._lite_claim_slots.acquire()
         except RateLimited as error:
             return Rejected("rate_limited", retryable=True, retry_after_seconds=error.retry_after or 1)
         except TimeoutError:
@@ -219,7 +223,7 @@ class LongPolling:
             operation = target.row.start(caller, params, self._ordered_log)
             return await run_steps_async(operation, self._engine, caller)
         finally:
-            self._lite.release()
+            self._lite_claim_slots.release()
 
     async def read(
         self, target: RoutedOperation, caller: Caller, params: Model, wait_for_disconnect: WaitForDisconnect
@@ -266,13 +270,13 @@ class LongPolling:
         while True:
             with self._notifier.listening(channel) as changed:
                 result = await self._engine.read(target.run, caller, params)
-                left = (until_us - self._runtime.elapsed_us()) / SECOND_US
-                if long_polling.ends_wait(result) or left <= 0 or self._stopping:
+                seconds_left = (until_us - self._runtime.elapsed_us()) / SECOND_US
+                if long_polling.ends_wait(result) or seconds_left <= 0 or self._stopping:
                     return result
                 if isinstance(params, AskTask) and channel != task_channel(result.task_id):
-                    channel = task_channel(result.task_id)  # the request follows a requeue
+                    channel = task_channel(result.task_id)  # the task was retried under a new id
                 else:
-                    await until_changed(changed, left)
+                    await until_changed(changed, seconds_left)
 
     def has_waiters(self, queue: str) -> bool:
         """Return True if any long-polling request is waiting for a task from `queue`."""
@@ -343,8 +347,8 @@ class WaitingClaims:
         self._by_queue: dict[str, set[Group]] = {}
         self._trying: Counter[Group] = Counter()
         self._needs_retry: set[Group] = set()  # groups notified during an attempt, which must try again
-        self._notifications: Counter[str] = Counter()
-        self._broadcasts = 0
+        self._notifications: Counter[str] = Counter()  # per queue, the commits that made a task ready
+        self._broadcasts = 0  # the commits that concerned every queue
         self._tasks: set[asyncio.Task[None]] = set()
         self._ticking: asyncio.TimerHandle | None = None
 
@@ -375,7 +379,7 @@ class WaitingClaims:
         deadline = loop.call_later(params.wait_seconds, self._on_deadline, group, waiter)
         try:
             if self.mark(params) != mark:  # a notification arrived since the first attempt
-                self._offer(group)
+                self._retry_group(group)
             return await waiter.future
         except asyncio.CancelledError:
             if waiter.future.done() and not waiter.future.cancelled() and not waiter.future.exception():
@@ -389,12 +393,12 @@ class WaitingClaims:
         """After a database commit, retry the waiting claim requests that may now find a task."""
         if commit.may_revoke_keys:
             self._broadcasts += 1
-            self._offer_all(len(self._groups))
+            self._retry_groups(len(self._groups))
             return
         for queue in commit.ready:
             self._notifications[queue] += 1
             for group in tuple(self._by_queue.get(queue, ())):
-                self._offer(group)
+                self._retry_group(group)
 
     def stop(self) -> None:
         """Fail every waiting claim with `Unavailable`, because the service is stopping."""
@@ -431,14 +435,14 @@ class WaitingClaims:
         self._ticking = None
         if self._groups:
             self._ticking = asyncio.get_running_loop().call_later(self._tick_seconds, self._tick)
-            self._offer_all(WAITER_GROUPS_PER_TICK)
+            self._retry_groups(WAITER_GROUPS_PER_TICK)
 
-    def _offer_all(self, groups_max: int) -> None:
+    def _retry_groups(self, groups_max: int) -> None:
         for group in list(islice(self._groups, groups_max)):
             self._groups.move_to_end(group)
-            self._offer(group)
+            self._retry_group(group)
 
-    def _offer(self, group: Group) -> None:
+    def _retry_group(self, group: Group) -> None:
         """Let one of the waiting requests in `group` try again to claim a task.
 
         If too many of the group's requests are already trying, the retry is postponed until one finishes.
@@ -480,13 +484,13 @@ class WaitingClaims:
             del self._trying[group]
         if isinstance(result, Empty | RateLimited | Unavailable) and not waiter.timed_out:  # keep waiting
             if group in self._needs_retry:
-                self._offer(group)
+                self._retry_group(group)
             return
         if waiter.future.done():
             self._release_unseen(waiter.caller, waiter.params, result)
         else:
             resolve(waiter.future, result)
-        self._offer(group)  # there may be more tasks
+        self._retry_group(group)  # there may be more tasks
 
 
 def _queues(params: Claim) -> tuple[str, ...]:

@@ -1,4 +1,4 @@
-"""In-process notifications that wake waiting requests after a commit."""
+"""In-process notifications that wake long polls and event streams after a database commit."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from tessera.core.names import ENDING_EVENTS
 from tessera.core.system.asyncio_waits import wait_until_set
 from tessera.storage.port import CommitSummary
 
-LOG: Final = "log"
-FEEDS: Final = "feeds"
+LOG: Final = "log"  # the channel for new events in the store's event log
+FEEDS: Final = "feeds"  # the channel for new items in any feed
 # Waiters poll this often even without a notification, because another process may have written.
 _POLL_SECONDS: Final = 1.0
 
@@ -52,7 +52,7 @@ class Notifier:
         """After a commit, wake the requests that wait for new events, feed items or finished tasks."""
         if not self._waiting:
             return
-        if commit.foreign:
+        if commit.foreign:  # another process has written, so anything may have changed
             self.notify_all()
             return
         if commit.events:

@@ -1,4 +1,8 @@
-"""The life of the service under any server: opening the store, the background timers, and closing."""
+"""Start and stop the service under any HTTP server: open the store, run the background timers, and close it.
+
+The timers enqueue scheduled tasks, process expired leases and due retries (the `reap` operation), finish
+interrupted claims, update the statistics and the search index, and send alerts.
+"""
 
 from __future__ import annotations
 
@@ -82,7 +86,7 @@ async def running_service(parts: ServiceParts, engine: AsyncEngine, spans: Any) 
 
 def _timers(parts: ServiceParts, engine: AsyncEngine, service: Service) -> Iterator[Timer]:
     is_billed = is_d1(parts.settings.store)
-    rest_seconds = BILLED_SCHEDULE_POLL_SECONDS if is_billed else SCHEDULE_POLL_SECONDS
+    poll_seconds = BILLED_SCHEDULE_POLL_SECONDS if is_billed else SCHEDULE_POLL_SECONDS
     reap = OPERATIONS["reap"].run()
 
     def finish_interrupted_lite_claims() -> Awaitable[Any]:
@@ -93,7 +97,7 @@ def _timers(parts: ServiceParts, engine: AsyncEngine, service: Service) -> Itera
     def index_for_search() -> Awaitable[None]:
         return run_steps_async(indexing.catch_up_if_due(INDEX_PAUSE_SECONDS), engine, OWNER)
 
-    yield _run_schedule_timer(engine, parts.runtime, service, rest_seconds)
+    yield _run_schedule_timer(engine, parts.runtime, service, poll_seconds)
     yield every(parts.settings.reap_seconds, lambda: engine.submit(reap, OWNER, Nothing()))
     yield every(parts.settings.reap_seconds, finish_interrupted_lite_claims)
     yield run_rollup_timer(engine, is_billed=is_billed)
@@ -128,7 +132,7 @@ async def every(seconds: float, action: Callable[[], Awaitable[Any]], *, immedia
 
 
 async def _run_schedule_timer(
-    engine: AsyncEngine, runtime: Runtime, service: Service, rest_seconds: float
+    engine: AsyncEngine, runtime: Runtime, service: Service, poll_seconds: float
 ) -> None:
     """Enqueue each schedule's task whenever the schedule is due, until this coroutine is cancelled.
 
@@ -140,33 +144,33 @@ async def _run_schedule_timer(
     with service.listening() as changed:
         while True:
             changed.clear()
-            clock = SlotClock(None, None)
+            clock = SlotClock(None, None)  # if the read fails, no schedule counts as due
             try:
                 clock = await engine.read(slot_clock.next_of_all)
                 if slot_clock.is_due(clock, runtime.now_us()):
                     await engine.submit(reap, OWNER, Nothing())
-                    clock = SlotClock(runtime.now_us(), None)  # read again right away, to find the next slot
+                    clock = SlotClock(runtime.now_us(), None)  # read again right away, for the next due time
             except TesseraError as error:
                 schedule_log.warning(
                     "processing schedules failed and will be retried: %s: %s", error.code, error
                 )
             except Exception:
                 schedule_log.exception("processing schedules failed and will be retried")
-            await _sleep_until_due(clock, runtime, changed, rest_seconds)
+            await _sleep_until_due(clock, runtime, changed, poll_seconds)
 
 
 async def _sleep_until_due(
-    clock: SlotClock, runtime: Runtime, changed: asyncio.Event, rest_seconds: float
+    clock: SlotClock, runtime: Runtime, changed: asyncio.Event, poll_seconds: float
 ) -> None:
     """Sleep until the next schedule is due, or until the schedules may have changed."""
-    since = runtime.elapsed_us()
+    since_us = runtime.elapsed_us()
     while True:
-        left = CLOCK_SECONDS
+        pause = CLOCK_SECONDS
         if clock.next_at is not None:
-            left = min(left, (clock.next_at - runtime.now_us()) / SECOND_US)
-        await asyncio.sleep(max(left, 0.01))
-        slept = (runtime.elapsed_us() - since) / SECOND_US
-        if slot_clock.is_due(clock, runtime.now_us()) or slept >= rest_seconds:
+            pause = min(pause, (clock.next_at - runtime.now_us()) / SECOND_US)
+        await asyncio.sleep(max(pause, 0.01))
+        slept = (runtime.elapsed_us() - since_us) / SECOND_US
+        if slot_clock.is_due(clock, runtime.now_us()) or slept >= poll_seconds:
             return
         if changed.is_set() and slept >= SCHEDULE_POLL_SECONDS:
             return
@@ -179,13 +183,13 @@ async def run_rollup_timer(engine: AsyncEngine, *, is_billed: bool) -> None:
     """
     update = OPERATIONS["update_statistics"].run()
     clock = asyncio.get_running_loop().time
-    rest, idle = (
+    usual_pause, idle_pause = (
         (BILLED_ROLLUP_SECONDS, BILLED_IDLE_SECONDS) if is_billed else (ROLLUP_SECONDS, ROLLUP_SECONDS)
     )
-    pause: float = rest
+    pause: float = usual_pause
     while True:
         await asyncio.sleep(pause)
-        pause = rest
+        pause = usual_pause
         started = clock()
         try:
             updated = await engine.submit(update, OWNER, Nothing())
@@ -195,6 +199,6 @@ async def run_rollup_timer(engine: AsyncEngine, *, is_billed: bool) -> None:
             log.exception("could not update the statistics, and will retry")
         else:
             if updated.more:  # catching up takes at most half of the writer's time
-                pause = min(rest, clock() - started)
+                pause = min(usual_pause, clock() - started)
             elif not updated.counted:
-                pause = idle
+                pause = idle_pause

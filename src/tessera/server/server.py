@@ -3,6 +3,9 @@
 uvicorn's httptools protocol bounds neither headers nor pipelined requests, and has no timeout for a slow
 request head or for a client that stops reading. `_Connection` adds those limits.
 
+A request's *head* is its request line and headers. A closing connection *lingers* by discarding further input
+for a moment, so that the client gets the last response instead of a connection reset.
+
 Why: docs/decisions/libraries.md#http
 """
 
@@ -116,6 +119,7 @@ class _Connection(HttpToolsProtocol):
     def connection_made(self, transport: Any) -> None:
         super().connection_made(transport)
         transport.set_write_buffer_limits(2 * WRITE_BYTES)  # the default for TLS is much higher
+        # uvicorn writes responses to this wrapper, so that it closes the connection through `_close`.
         self._for_responses: Any = SimpleNamespace(
             write=transport.write, is_closing=transport.is_closing, close=self._close
         )
@@ -259,7 +263,7 @@ class _Connection(HttpToolsProtocol):
         self._close()
 
     def _close(self) -> None:
-        """Close the connection. If input is unread, that would reset it, and the response could be lost."""
+        """Close the connection, lingering first if the client may still be sending."""
         has_input = self._is_in_body or self._error is not None
         if not has_input or self.transport.is_closing() or not self.transport.can_write_eof():
             self.transport.close()
@@ -282,6 +286,7 @@ def _check_head(method: bytes, version: str, target: bytes, headers: Pairs) -> N
         raise TargetTooLong(f"the request target exceeds the limit of {TARGET_BYTES_MAX} bytes")
     if len(headers) > HEADERS_MAX:
         raise HeadersTooLarge(f"the request has more than {HEADERS_MAX} headers")
+    # Each header line also has ": " and a line break, which are 4 bytes.
     if len(target) + sum([len(name) + len(value) + 4 for name, value in headers]) > HEAD_BYTES_MAX:
         raise HeadersTooLarge(_HEAD_TOO_LARGE)
     names = [name for name, _ in headers]

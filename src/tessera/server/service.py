@@ -3,6 +3,8 @@
 Checks run in this order: the reverse proxy's secret, path and method, API key, body size and content. The
 operation checks everything else inside its transaction.
 
+An operation is one call of the API, such as `claim`. Its entry in the table of operations is `target.row`.
+
 Why: docs/decisions/service.md#one-table-driven-dispatcher
 """
 
@@ -119,8 +121,8 @@ class Service:
         self.exporter = PrometheusExporter(
             engine, self._metrics, self._polling.admission, lambda: self._streams.count, parts.gauge_sources
         )
-        calls = mcp.ToolCalls(self._routes, self._run_operation, self._metrics.record_outcome, spans)
-        self._mcp = mcp.Mcp(calls, settings, self._authenticate, self._body)
+        tool_calls = mcp.ToolCalls(self._routes, self._run_operation, self._metrics.record_outcome, spans)
+        self._mcp = mcp.Mcp(tool_calls, settings, self._authenticate, self._body)
         self._batches = asyncio.Semaphore(CONCURRENT_BATCHES)
         self.reject_malformed = self._tracker.reject_malformed
         self.sample = self._pages.sample  # samples queue activity for the status board
@@ -182,8 +184,8 @@ class Service:
                 return self._cors.preflight(mcp.ALLOW)
             return await self._mcp.post(request)
         request.query = without_api_version(request.query)
-        found = self._routes.find(path)
-        if found is None:
+        matched = self._routes.find(path)
+        if matched is None:
             page = self._pages.find(path)
             if page is not None:
                 request.route = page[0].template
@@ -191,7 +193,7 @@ class Service:
                 return await self._pages.handle(request, *page, address)
             check_no_key_in_query(request.query)
             raise NotFound("the service has no such path; check its URL, or see /docs for the routes")
-        route, path_params = found
+        route, path_params = matched
         request.route = route.template
         if request.method == "OPTIONS":
             return self._cors.preflight(route.allow)

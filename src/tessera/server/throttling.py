@@ -1,6 +1,7 @@
 """The algorithms that limit load: an adaptive concurrency limit, a fair queue and token buckets.
 
-They do no I/O: callers pass in times and latencies. `admission.py` applies them to claims.
+They do no I/O: callers pass in times and latencies. `admission.py` applies them to claims, which are workers'
+requests for tasks.
 
 Why: docs/decisions/service.md#adaptive-admission-control
 """
@@ -67,7 +68,7 @@ class AdmissionLimit:
         `sync_us` is the recent duration of a disk sync, or 0 if unknown. `crowded` is True if other claims
         were waiting for their turn.
         """
-        self.limit(now_us)
+        self.limit(now_us)  # resets the limit if the last sample is old
         self._last_us = now_us
         self._has_samples = True
         if now_us - took_us < self._since_us:
@@ -75,11 +76,14 @@ class AdmissionLimit:
         self._count += 1
         self._sum_us += took_us
         self._crowded = self._crowded or crowded
-        took = self._sum_us / self._count
-        if self._count >= max(SAMPLES_MIN, int(self._limit)) and now_us - self._since_us >= ROUNDS_MIN * took:
-            self.took_us = took
+        average_us = self._sum_us / self._count
+        if (
+            self._count >= max(SAMPLES_MIN, int(self._limit))
+            and now_us - self._since_us >= ROUNDS_MIN * average_us
+        ):
+            self.took_us = average_us
             if sync_us and self._crowded:  # without waiting claims, the samples say nothing about the limit
-                self._adjust(max(TARGET_MIN_US, SYNCS * sync_us + SLACK_US) / took)
+                self._adjust(max(TARGET_MIN_US, SYNCS * sync_us + SLACK_US) / average_us)
             self._begin_window(now_us)
 
     def wait_seconds(self, claims: int) -> int:

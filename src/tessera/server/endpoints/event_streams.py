@@ -33,7 +33,7 @@ STREAM_PAGE: Final = 500  # events read per poll of a stream
 STREAM_POLL_SECONDS: Final = 0.05  # between polls, so that bursts of events are sent in batches
 _HEADERS: Final = [(name.encode(), value.encode()) for name, value in stream_format.HEADERS.items()]
 _SEQ: Final = re.compile(rb"[0-9]{1,16}")
-_IDLE_POLL_SECONDS: Final = 0.25  # of a task's stream, whose chunks cause no notification
+_IDLE_POLL_SECONDS: Final = 0.25  # the longest pause in polling a task's output, which sends no notification
 
 log = get_logger("tessera.service")
 Followed = ListEvents | ReadStream
@@ -140,7 +140,7 @@ class _Stream:
                 idle_seconds += pause
             else:
                 await until_changed(changed, STREAM_KEEPALIVE_SECONDS)
-                idle_seconds += 1.0
+                idle_seconds += 1.0  # the longest that `until_changed` waits
             if idle_seconds >= STREAM_KEEPALIVE_SECONDS:
                 idle_seconds = 0.0
                 await self._exchange.write(stream_format.KEEPALIVE)

@@ -55,7 +55,6 @@ _MCP_HEADERS: Final = (b"mcp-protocol-version", b"mcp-method", b"mcp-name")  # t
 _ERROR_CODES: Final = {200: None, 202: None, 404: NotFound.code}  # for the request log
 _NOT_JSON: Final = (-32700, "the body is not valid JSON")
 _NOT_A_MESSAGE: Final = (-32600, "the body must be one JSON-RPC request or notification")
-# imported lazily, on the first tool call
 
 log = get_logger("tessera.service")
 RunOperation = Callable[
@@ -68,7 +67,10 @@ class _Params(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class _Message(msgspec.Struct, frozen=True):
-    """The envelope of a message. The SDK ignores a cancellation without a session, and quotes a bad body."""
+    """The envelope of a JSON-RPC message.
+
+    It is parsed here because the SDK ignores a cancellation without a session, and echoes an invalid body.
+    """
 
     jsonrpc: Literal["2.0"]
     method: str
@@ -89,8 +91,11 @@ class Mcp:
         self._calls = calls
         self._authenticate = authenticate
         self._body = body
-        wide = settings.mcp_tools == "all"
-        self._forms = {path: tool_server.form(wide=wide, short=path == MCP_SHORT) for path in PATHS.values()}
+        has_all_tools = settings.mcp_tools == "all"
+        # A form is the variant of the tool list that a path offers.
+        self._forms = {
+            path: tool_server.form(wide=has_all_tools, short=path == MCP_SHORT) for path in PATHS.values()
+        }
         self._host_policy = HostPolicy(settings)
         self._server_class: type[ToolServer] | None = None
 

@@ -161,8 +161,8 @@ def _operation_metrics(metrics: Metrics) -> Iterator[Any]:
     calls = {**dict.fromkeys(ALERTING, 0), **metrics.outcomes}
     yield _counter("tessera_verbs", "Operations called, by outcome.", ["verb", "outcome"], calls)
     help_text = "Time an operation spent in the engine, including the disk sync."
-    took = {(verb,): histogram for verb, histogram in list(metrics.latencies.items())}
-    yield _histogram("tessera_verb_seconds", help_text, ["verb"], took, SECOND_US)
+    latencies = {(verb,): histogram for verb, histogram in list(metrics.latencies.items())}
+    yield _histogram("tessera_verb_seconds", help_text, ["verb"], latencies, SECOND_US)
     help_text = "HTTP responses by status; 0 is a disconnect or a stream."
     statuses = {(str(status),): number for status, number in list(metrics.statuses.items())}
     yield _counter("tessera_http_answers", help_text, ["status"], statuses)
@@ -181,8 +181,12 @@ def _admission_metrics(admission: AdmissionQueue, limit: int) -> Iterator[Any]:
 
 
 def _engine_metrics(meter: EngineMetrics) -> Iterator[Any]:
-    yield _histogram("tessera_commit_verbs", "Operations per commit.", [], {(): meter.batches}, 1)
-    yield _histogram("tessera_sync_seconds", "Duration of disk syncs.", [], {(): meter.syncs}, SECOND_US)
+    yield _histogram(
+        "tessera_commit_verbs", "Operations per commit.", labels=[], series={(): meter.batches}, unit=1
+    )
+    yield _histogram(
+        "tessera_sync_seconds", "Duration of disk syncs.", labels=[], series={(): meter.syncs}, unit=SECOND_US
+    )
 
 
 def _store_metrics(snapshot: Snapshot, files: FileFigures | None) -> Iterator[Any]:
@@ -224,10 +228,10 @@ def _key_metrics(keys: list[ExpiringKey]) -> Iterator[Any]:
 
 
 def _extra_metric(gauge: Gauge) -> Any:
-    labels = sorted({label for given, _ in gauge.values for label in given})
+    labels = sorted({label for label_values, _ in gauge.values for label in label_values})
     family = _gauges(gauge.name, gauge.help_text, labels)
-    for given, value in gauge.values:
-        family.add_metric([given[label] for label in labels], value)
+    for label_values, value in gauge.values:
+        family.add_metric([label_values[label] for label in labels], value)
     return family
 
 

@@ -51,8 +51,8 @@ class Request:
         self.exchange = exchange
         self.id = ""
         self.started_us = 0
-        self.route = "-"
-        self.verb: str | None = None
+        self.route = "-"  # the path's template, once one has matched
+        self.verb: str | None = None  # the operation's name
         self.caller: Caller | None = None
 
     @property
@@ -168,6 +168,7 @@ class Exchange:
         if not self._has_started:
             self.reply(_CLIENT_CLOSED_REQUEST, [], b"")
         if self._unsent_reply is not None:
+            # Hold back the last piece, so that it can also end the response.
             await self.write(self._unsent_reply[:-WRITE_BYTES])
             await self._send_body(self._unsent_reply[-WRITE_BYTES:], more_body=False)
 
@@ -227,7 +228,7 @@ def _encoded(path: str, raw_path: bytes) -> str:
 def _minimum_body_size(scope: Scope) -> int:
     """Return the size below which a body cannot be trusted to be complete.
 
-    An empty body is a valid request for an unrestricted key, so a dropped body must never pass for one.
+    A dropped body must never pass for an empty one, which is a valid request for an unrestricted API key.
     """
     headers = {name.lower(): value for name, value in scope["headers"]}
     if b"transfer-encoding" in headers:

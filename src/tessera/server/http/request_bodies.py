@@ -75,7 +75,7 @@ class BodyReader:
                 if len(body) > JSON_BODY_BYTES_MAX:
                     raise _too_large(JSON_BODY_BYTES_MAX)
                 if exchange.has_unread_body:
-                    self.check_budget(0)
+                    self.check_budget(size=0)  # this piece is already counted
         finally:
             self._held -= len(body)
         return bytes(body)

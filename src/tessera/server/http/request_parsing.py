@@ -1,6 +1,8 @@
 """Convert a request's query, headers and body to an operation's parameters.
 
 Every input has a size limit, and errors never echo the values that were sent.
+
+A `Row` is an operation's entry in the table of operations. Its `request` is the model of the parameters.
 """
 
 from __future__ import annotations
@@ -60,7 +62,7 @@ class Headers:
             elif name in _SEPARATORS:
                 values[name] = (values[name] or b"") + _SEPARATORS[name] + value
             else:
-                values[name] = None
+                values[name] = None  # marks a header that must not be repeated, but was
         self._values = values
 
     def get(self, name: bytes) -> bytes | None:
@@ -91,13 +93,13 @@ def check_no_key_in_query(query: bytes) -> None:
 
 def without_api_version(query: bytes) -> bytes:
     """Remove `api_version` from a query. Raise `InvalidRequest` if the client needs a later version."""
-    found = _API_VERSION.match(query)
-    if found and int(found[1]) > API_VERSION:
+    match = _API_VERSION.match(query)
+    if match and int(match[1]) > API_VERSION:
         raise InvalidRequest(
             f"the service is too old: it has API version {API_VERSION} (Tessera {VERSION}), and the client "
-            f"needs API version {int(found[1])}. Upgrade the service first"
+            f"needs API version {int(match[1])}. Upgrade the service first"
         )
-    return query[found.end() :] if found else query
+    return query[match.end() :] if match else query
 
 
 def check_no_key_in_body(headers: Headers, body: bytes) -> None:

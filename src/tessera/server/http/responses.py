@@ -1,4 +1,8 @@
-"""HTTP responses: JSON documents, problem documents and empty responses, with their standard headers."""
+"""HTTP responses: JSON documents, problem documents and empty responses, with their standard headers.
+
+A problem document is the JSON form of an error (RFC 9457). A `Row` is an operation's entry in the table of
+operations, and a task's `brief` is its input.
+"""
 
 from __future__ import annotations
 
@@ -71,6 +75,7 @@ def from_result(row: Row, result: Any) -> Response:
         return Response(HTTPStatus.NO_CONTENT, [NO_STORE, _retry_after(result.retry_after_seconds)])
     status = HTTPStatus.OK if isinstance(result, REPLAYED_RESULTS) else row.status
     headers = PLAIN
+    # The "Elsewise" results mean that a task id already exists with another input. A header lists which.
     if isinstance(result, models.EnqueuedElsewise):
         headers = [*PLAIN, (OTHER_BRIEFS.encode(), b"0")]
     elif isinstance(result, models.EnqueuedBatchElsewise):

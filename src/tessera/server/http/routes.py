@@ -2,6 +2,8 @@
 
 The built-in routes serve health checks, documentation, metrics and MCP. `BUILTIN_ROUTES` describes them for
 the OpenAPI document.
+
+A `Row` is an operation's entry in the table of operations, and a *verb* is an operation's name.
 """
 
 from __future__ import annotations
@@ -35,7 +37,7 @@ GUIDE: Final = "/guide"
 METRICS: Final = "/metrics"
 MCP: Final = "/mcp"
 MCP_SHORT: Final = "/mcp/short"
-OPEN_PATHS: Final = frozenset({HEALTHZ, READYZ, "/v1/health"})  # served without the edge secret
+OPEN_PATHS: Final = frozenset({HEALTHZ, READYZ, "/v1/health"})  # need no secret from the reverse proxy
 
 
 class RoutedOperation(Struct, frozen=True):
@@ -140,15 +142,15 @@ class Routes:
 
 def matched(names: list[str], parts: list[str]) -> dict[str, str] | None:
     """Match path segments against a template of the same length. Return the parameters, or None."""
-    found = {}
+    encoded = {}
     for name, part in zip(names, parts, strict=True):
         if name.startswith("{"):
             if not part:
                 return None
-            found[name[1:-1]] = part
+            encoded[name[1:-1]] = part
         elif name != part:
             return None
-    return {name: _decoded(part) for name, part in found.items()}
+    return {name: _decoded(part) for name, part in encoded.items()}
 
 
 def _decoded(part: str) -> str:

@@ -1,4 +1,7 @@
-"""Build the OpenAPI document from the HTTP operations and the built-in routes."""
+"""Build the OpenAPI document from the HTTP operations and the built-in routes.
+
+A `Row` is an operation's entry in the table of operations: its path, method, request and response models.
+"""
 
 from __future__ import annotations
 
@@ -123,15 +126,15 @@ def _builtin_operation(builtin: BuiltinRoute, responses: Responses) -> dict[str,
     if builtin.body is not None:
         operation["requestBody"] = {"required": True, "content": _content(builtin.body)}
     errors = responses.for_errors(COMMON_ERRORS | set(builtin.errors))
-    found: dict[str, Any] = {}
+    by_status: dict[str, Any] = {}
     for status, body in builtin.responses.items():
         response = {"description": body.text, "headers": headers(), "content": _content(body)}
-        # this status can have either kind of body
+        # If an error has this status too, the response can also be a problem document.
         problem = errors.pop(str(status), None)
         if problem is not None:
             response["content"] |= responses.shared[problem["$ref"].rsplit("/", 1)[-1]]["content"]
-        found[str(status)] = response
-    return {**operation, "responses": {**found, **errors}}
+        by_status[str(status)] = response
+    return {**operation, "responses": {**by_status, **errors}}
 
 
 def _content(body: BuiltinBody) -> dict[str, Any]:
@@ -169,29 +172,29 @@ class Operations:
     def _parameters(self, rows: list[Row]) -> list[dict[str, Any]]:
         row = rows[0]
         fields = {field.encode_name: field for field in structs.fields(row.request)}
-        found = [self._parameter(row, "path", fields[name], required=True) for name in _path_params(row)]
+        parameters = [self._parameter(row, "path", fields[name], required=True) for name in _path_params(row)]
         described = set(_path_params(row))
         for variant in rows:
             if variant.flag is not None:
                 text = f"Instead: {_lower(_summary(variant))}."
-                found.append({"name": variant.flag, "in": "query", "description": text, "schema": _FLAG})
+                parameters.append({"name": variant.flag, "in": "query", "description": text, "schema": _FLAG})
             is_in_url = variant.method == "GET" or variant.body == "bytes"
             for field in structs.fields(variant.request) if is_in_url else ():
                 if field.encode_name not in {*described, variant.header}:
                     described.add(field.encode_name)
-                    found.append(self._parameter(variant, "query", field, field.required))
-        return found + self._headers(row, fields)
+                    parameters.append(self._parameter(variant, "query", field, field.required))
+        return parameters + self._headers(row, fields)
 
     def _headers(self, row: Row, fields: dict[str, structs.FieldInfo]) -> list[dict[str, Any]]:
-        found = []
+        parameters = []
         # for raw bytes the header is Content-Type, which the body describes
         if row.header is not None and row.body != "bytes":
-            found.append(self._parameter(row, "header", fields[row.header], row.needs_header))
+            parameters.append(self._parameter(row, "header", fields[row.header], row.needs_header))
         if row.response_body == "bytes":
-            found += [_header(name, text) for name, text in _CONDITIONS.items()]
+            parameters += [_header(name, text) for name, text in _CONDITIONS.items()]
         if issubclass(row.request, Followed):
-            found.append(_header("Last-Event-ID", _LAST_EVENT))
-        return found
+            parameters.append(_header("Last-Event-ID", _LAST_EVENT))
+        return parameters
 
     def _parameter(self, row: Row, location: str, field: structs.FieldInfo, required: bool) -> dict[str, Any]:
         name = field.encode_name
@@ -244,8 +247,11 @@ def _not_null(schema: Schema) -> Schema:
     Clients omit a parameter instead of sending null.
     """
     if "anyOf" in schema:
-        more = {name: value for name, value in schema.items() if name != "anyOf"}
-        return {**next(option for option in schema["anyOf"] if option.get("type") != "null"), **more}
+        other_keywords = {name: value for name, value in schema.items() if name != "anyOf"}
+        return {
+            **next(option for option in schema["anyOf"] if option.get("type") != "null"),
+            **other_keywords,
+        }
     if isinstance(schema.get("type"), list):
         return {**schema, "type": schema["type"][0]}
     return dict(schema)

@@ -314,11 +314,11 @@ def text_of(model: type[Struct], field: str) -> str:
 @cache
 def _docstrings(module: str) -> dict[tuple[str, str], str]:
     """Return a module's field docstrings, by class and field. Python keeps them only in the source."""
-    found = {}
+    texts = {}
     for model in ast.parse(inspect.getsource(sys.modules[module])).body:
         if isinstance(model, ast.ClassDef):
             for statements in pairwise(model.body):
                 match statements:
                     case ast.AnnAssign(ast.Name(field)), ast.Expr(ast.Constant(str(text))):
-                        found[model.name, field] = " ".join(text.split())
-    return found
+                        texts[model.name, field] = " ".join(text.split())
+    return texts

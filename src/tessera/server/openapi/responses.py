@@ -1,4 +1,8 @@
-"""OpenAPI response objects: results with their headers, and a problem document for each error status."""
+"""OpenAPI response objects: results with their headers, and a problem document for each error status.
+
+A problem document is the JSON form of an error (RFC 9457). A `Row` is an operation's entry in the table of
+operations.
+"""
 
 from __future__ import annotations
 
@@ -68,8 +72,8 @@ COMMON_ERRORS: Final[frozenset[ErrorClass]] = frozenset(
 
 def http_errors(row: Row) -> frozenset[ErrorClass]:
     """Return every error class that a request for the operation can fail with."""
-    own = (getattr(errors, name) for name in OPERATION_ERRORS.get(row.name, "").split())
-    classes = {*COMMON_ERRORS, errors.Unavailable, *own}
+    operation_errors = (getattr(errors, name) for name in OPERATION_ERRORS.get(row.name, "").split())
+    classes = {*COMMON_ERRORS, errors.Unavailable, *operation_errors}
     if row.path not in OPEN_PATHS:
         classes.add(errors.Forbidden)  # wrong or missing edge secret
     if row.needs != "nothing":
@@ -94,7 +98,7 @@ def header_components() -> dict[str, Any]:
 
 def problem_schema() -> Schema:
     """Return the schema shared by all error responses."""
-    texts = {
+    required = {
         "type": {"type": "string", "const": "about:blank"},
         "title": {"type": "string", "description": "A short summary of the error type."},
         "status": {"type": "integer", "description": "The HTTP status code."},
@@ -109,7 +113,7 @@ def problem_schema() -> Schema:
             "description": "True if the request certainly changed nothing, so it is safe to retry.",
         },
     }
-    more = {
+    optional = {
         "current_version": {
             "type": ["integer", "null"],
             "description": "With `version_conflict`: the current version.",
@@ -119,8 +123,8 @@ def problem_schema() -> Schema:
     return {
         "type": "object",
         "description": "An error, as an RFC 9457 problem document.",
-        "properties": {**texts, **more},
-        "required": list(texts),
+        "properties": {**required, **optional},
+        "required": list(required),
     }
 
 
@@ -133,22 +137,22 @@ class Responses:
 
     def of(self, rows: list[Row]) -> dict[str, Any]:
         """Return the OpenAPI responses for one path and method, keyed by HTTP status."""
-        found: dict[str, Any] = {}
+        by_status: dict[str, Any] = {}
         for row in rows:
             for status, response in self._successes(row).items():
-                _merge(found.setdefault(str(int(status)), response), response)
-        kinds = set().union(*map(http_errors, rows))
-        return {**found, **self.for_errors(kinds)}
+                _merge(by_status.setdefault(str(int(status)), response), response)
+        error_classes = set().union(*map(http_errors, rows))
+        return {**by_status, **self.for_errors(error_classes)}
 
     def for_errors(self, kinds: Iterable[ErrorClass]) -> dict[str, Any]:
         """Return references to the OpenAPI responses for the given error classes, keyed by HTTP status."""
-        found = {}
+        by_status = {}
         for status, group in groupby(sorted(kinds, key=_sort_key), key=lambda kind: kind.status):
             errors = list(group)
             name = "Or".join("Internal" if kind is TesseraError else kind.__name__ for kind in errors)
             self.shared.setdefault(name, _problem(errors))
-            found[str(status)] = {"$ref": f"#/components/responses/{name}"}
-        return found
+            by_status[str(status)] = {"$ref": f"#/components/responses/{name}"}
+        return by_status
 
     def _successes(self, row: Row) -> dict[HTTPStatus, dict[str, Any]]:
         if row.response is Content:
@@ -161,17 +165,21 @@ class Responses:
         if row.request in _EVENT_STREAMS:
             description, events = _EVENT_STREAMS[row.request]
             content[EVENTS] = {"schema": {"type": "string", "description": description}, "example": events}
-        found = {HTTPStatus(row.status): {"description": text, "headers": headers(), "content": content}}
+        by_status = {HTTPStatus(row.status): {"description": text, "headers": headers(), "content": content}}
         for kind in REPLAYED_RESULTS:
             if issubclass(kind, row.response) and row.status != HTTPStatus.OK:
-                found[HTTPStatus.OK] = {"description": prose(kind), "headers": headers(), "content": content}
+                by_status[HTTPStatus.OK] = {
+                    "description": prose(kind),
+                    "headers": headers(),
+                    "content": content,
+                }
         if row.request is ReadStream:
             description = "With `follow`: the client has already received the `end` event."
-            found[HTTPStatus.NO_CONTENT] = {"description": description, "headers": headers()}
+            by_status[HTTPStatus.NO_CONTENT] = {"description": description, "headers": headers()}
         if issubclass(row.request, Claim):
             description = "No task is available. Retry after the delay in `Retry-After`."
-            found[HTTPStatus.NO_CONTENT] = {"description": description, "headers": headers("Retry-After")}
-        return found
+            by_status[HTTPStatus.NO_CONTENT] = {"description": description, "headers": headers("Retry-After")}
+        return by_status
 
 
 def _result_models(row: Row) -> list[type[Any]]:
@@ -259,9 +267,9 @@ def _problem(kinds: list[ErrorClass]) -> dict[str, Any]:
 
 
 def _example(kind: ErrorClass) -> dict[str, object]:
-    more: dict[str, Any] = {}
+    details: dict[str, Any] = {}
     if kind is VersionConflict:
-        more["current_version"] = 2
+        details["current_version"] = 2
     if kind is RangeNotSatisfiable:
-        more["size"] = 4
-    return kind(**more).problem()
+        details["size"] = 4
+    return kind(**details).problem()

@@ -82,6 +82,7 @@ class Schemas:
 
     def _named(self, model: type[Any], is_request: bool) -> Schema:
         if (model, is_request) not in self._names:
+            # If a model is used both ways, its second schema needs another name.
             name = (
                 model.__name__ if (model, not is_request) not in self._names else f"{model.__name__}Request"
             )
@@ -125,7 +126,7 @@ class Schemas:
         return schema
 
     def _of_annotation(self, annotation: Any, is_request: bool) -> Schema:
-        (item,) = get_args(annotation) if get_origin(annotation) is list else (None,)
+        item = get_args(annotation)[0] if get_origin(annotation) is list else None
         if isinstance(item, UnionType) and any(get_origin(member) is dict for member in get_args(item)):
             result, _ = get_args(item)  # a result or a problem document; msgspec cannot inspect this union
             return {"type": "array", "items": {"anyOf": [self._named(result, is_request), pointer(PROBLEM)]}}

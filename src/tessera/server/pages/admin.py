@@ -1,6 +1,7 @@
-"""The API keys page, and the actions on a task or a queue.
+"""The web UI's page of API keys, and its forms that act on one task or one queue.
 
-Every action runs the same operation as the HTTP API.
+Every action runs the same operation as the HTTP API. The query parameter `did` tells the next page which
+confirmation to show. To requeue a task is to retry it as a new task.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ class Admin(RetryHandlers):
         """Add a note for the task's next worker. A coding agent receives it as a message."""
         text = request.form_value("text").strip() or "?"
         task_id = request.task_id()
+        # For a coding task, the note is sent as a message under the user's name.
         worker = await with_store(
             self._actions,
             request,
@@ -44,14 +46,14 @@ class Admin(RetryHandlers):
         check_query(request.fields, "did", "after")
         after = request.fields.get("after") or ""
         params = models.convert({"limit": str(KEYS_SHOWN_MAX), "after": after}, ListNames)
-        found: models.Keys = await self._actions.read(request, "keys", params)
-        now: models.Counts = await self._actions.read(request, "counts", models.AskCounts())
-        next_page = None if found.next is None else path_of("admin", "keys", after=found.next)
+        page: models.Keys = await self._actions.read(request, "keys", params)
+        counts: models.Counts = await self._actions.read(request, "counts", models.AskCounts())
+        next_page = None if page.next is None else path_of("admin", "keys", after=page.next)
         return await self._attention.page(
             request,
             "keys.html",
-            keys=found.keys,
-            now=now.as_of,
+            keys=page.keys,
+            now=counts.as_of,
             next_page=next_page,
             back=path_of(after=after).removeprefix("/"),
             did=request.fields.get("did"),
@@ -73,20 +75,20 @@ class Admin(RetryHandlers):
         task: models.TaskView = await self._actions.read(request, "task", models.AskTask(task_id=task_id))
         if choice := await self._retry_choice(request, [task_id], downstream=downstream):
             return choice
-        start = chosen_start(request)
+        retry_options = chosen_start(request)
         if task.state == "cancelled" or downstream:
-            params = models.RequeueTasks(task_ids=[task_id], downstream=downstream, **start)
+            params = models.RequeueTasks(task_ids=[task_id], downstream=downstream, **retry_options)
             result: models.Requeued = await self._actions.write(request, "requeue_tasks", params)
             if not result.requeued:
                 raise InvalidState(result.passed_over[task_id])
             new_id = next(iter(result.requeued.values()))
             warnings = result.warnings
         else:
-            new: models.Successor = await self._actions.write(
-                request, "requeue", models.Requeue(task_id=task_id, **start)
+            successor: models.Successor = await self._actions.write(
+                request, "requeue", models.Requeue(task_id=task_id, **retry_options)
             )
-            new_id = new.task_id
-            warnings = new.warnings
+            new_id = successor.task_id
+            warnings = successor.warnings
         self._attention.invalidate(request)
         return redirect(path_of("admin", "tasks", new_id, did="requeued-partly" if warnings else "requeued"))
 
@@ -118,5 +120,7 @@ def _return_path(request: PageRequest) -> str:
     """
     if re.fullmatch(r"/admin/queues\?[a-z0-9=&-]+", request.form_value("next")):
         return request.form_value("next")
-    own = path_of("admin", "queues", request.path_params["queue"])
-    return next((path for path in ("/admin", own) if request.form_value("next") == path), "/admin/queues")
+    queue_path = path_of("admin", "queues", request.path_params["queue"])
+    return next(
+        (path for path in ("/admin", queue_path) if request.form_value("next") == path), "/admin/queues"
+    )

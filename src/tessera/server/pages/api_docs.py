@@ -98,7 +98,8 @@ def _operations() -> PublicPage:
 def _models() -> PublicPage:
     schemas = document()["components"]["schemas"]
     models = {
-        name: (schema.get("description", ""), list(_fields(schema, ""))) for name, schema in schemas.items()
+        name: (schema.get("description", ""), list(_fields(schema, place="")))
+        for name, schema in schemas.items()
     }
     return PublicPage("models.html", models=models)
 
@@ -141,7 +142,7 @@ def _bytes(media_type: str, operation: dict[str, Any]) -> Field:
     body = operation["requestBody"]
     text = body.get("description", "")
     kind = "bytes of any type" if media_type == "*/*" else media_type
-    return Field("(raw body)", "body", kind, None, body["required"], text)
+    return Field("(raw body)", "body", kind, model=None, required=body["required"], text=text)
 
 
 def _fields(schema: Schema, place: str) -> Iterator[Field]:

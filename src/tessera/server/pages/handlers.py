@@ -1,4 +1,4 @@
-"""The base class for the handlers of pages that require a session."""
+"""The base class for the handlers of web UI pages that require a signed-in user."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ class Handlers:
     def __init__(
         self, actions: PageActions, attention_cache: AttentionCache, changes: Changes, palette: Palette
     ) -> None:
-        self._actions = actions
-        self._attention = attention_cache
-        self._changes = changes
-        self._palette = palette
+        self._actions = actions  # runs the store's operations as the user
+        self._attention = attention_cache  # renders pages, with a summary of what needs attention
+        self._changes = changes  # runs bulk changes of tasks
+        self._palette = palette  # the colours of charts

@@ -49,8 +49,8 @@ class LiveUpdates:
         self._snapshot: Snapshot | None = None
         self._committed = True
         self._updated = asyncio.Event()
-        self._waits: Counter[str] = Counter()
-        self._asked_us = 0
+        self._waits: Counter[str] = Counter()  # open polls, by browser
+        self._asked_us = 0  # when a page last polled
         self._watcher: asyncio.Task[None] | None = None
         self._stopping = False
 
@@ -70,13 +70,13 @@ class LiveUpdates:
     def _newest_version(self, caller: Caller | None, known: str) -> str:
         """Return the current version, or `known` if it comes from a process that has seen as much."""
         version = self.version(caller)
-        own = _VERSION.fullmatch(version)
-        other = _VERSION.fullmatch(known)
-        if other is None:
+        current = _VERSION.fullmatch(version)
+        client = _VERSION.fullmatch(known)
+        if client is None:
             return version
-        if own is None:  # the watcher has yet to read the store
+        if current is None:  # the watcher has yet to read the store
             return known
-        is_newer = int(own["seq"]) > int(other["seq"]) or own["reports"] != other["reports"]
+        is_newer = int(current["seq"]) > int(client["seq"]) or current["reports"] != client["reports"]
         return version if is_newer else known
 
     def on_commit(self) -> None:
@@ -131,7 +131,7 @@ class LiveUpdates:
         last_mark = None
         while self._waits or elapsed_us() - self._asked_us < _LINGER_US:
             began_us = elapsed_us()
-            mark = engine.commit_mark()
+            mark = engine.commit_mark()  # reveals other processes' commits; None if the engine cannot
             # Workers report progress only under a lease, so only then can an unannounced commit matter.
             running = self._snapshot is not None and bool(self._snapshot.running)
             if self._committed or mark != last_mark or (mark is None and running):
@@ -142,16 +142,16 @@ class LiveUpdates:
                 except TesseraError:
                     self._committed = True
                     await asyncio.sleep(1)
-            rest = _CHECK_SECONDS * (2 if mark is None else 1)
-            await asyncio.sleep(max(rest, _REST_FACTOR * (elapsed_us() - began_us) / SECOND_US))
+            pause_seconds = _CHECK_SECONDS * (2 if mark is None else 1)
+            await asyncio.sleep(max(pause_seconds, _REST_FACTOR * (elapsed_us() - began_us) / SECOND_US))
 
-    def _record(self, found: Snapshot) -> None:
-        self._snapshot = found
-        if found.changed is None:
-            self._reset_at = found.seq
+    def _record(self, latest: Snapshot) -> None:
+        self._snapshot = latest
+        if latest.changed is None:
+            self._reset_at = latest.seq
             self._changed_at.clear()
-        elif found.changed:
-            self._changed_at.update(dict.fromkeys(found.changed, found.seq))
+        elif latest.changed:
+            self._changed_at.update(dict.fromkeys(latest.changed, latest.seq))
         else:
             return
         updated, self._updated = self._updated, asyncio.Event()

@@ -1,6 +1,9 @@
 """Recognise the user who runs the service, so that only that user sees their mail in the web UI.
 
-Mail is in that user's files, so no grant of the store covers it. Why: docs/decisions/web-ui.md#mail
+Mail is the messages that agents and the user send each other. It is kept in that user's files, not in the
+store, so the permissions of API keys do not cover it.
+
+Why: docs/decisions/web-ui.md#mail
 """
 
 from __future__ import annotations
@@ -25,12 +28,13 @@ def peer_uids(client_port: int, server_port: int) -> frozenset[int]:
     """
     client = f":{client_port:04X}"
     server = f":{server_port:04X}"
-    found: set[int] = set()
+    uids: set[int] = set()
     for table in ("tcp", "tcp6"):
         with suppress(OSError):
             rows = map(str.split, Path("/proc/net", table).read_text().splitlines())
-            found.update(int(row[7]) for row in rows if row[1].endswith(client) and row[2].endswith(server))
-    return frozenset(found)
+            # Columns 1 and 2 are the local and remote addresses, and column 7 is the owner.
+            uids.update(int(row[7]) for row in rows if row[1].endswith(client) and row[2].endswith(server))
+    return frozenset(uids)
 
 
 def may_be_owner(request: PageRequest) -> bool:

@@ -1,4 +1,9 @@
-"""A request to the web UI, and how a page reads its form, runs operations and responds."""
+"""A request to the web UI, and how a page reads its form, runs operations and responds.
+
+`PageRequest` holds the parsed request. `PageActions` runs the store's operations with the permissions of the
+signed-in user. A browser's session needs both a cookie and a secret *prefix* in the URL path (see
+`sessions.py`).
+"""
 
 from __future__ import annotations
 
@@ -81,14 +86,14 @@ class PageRequest:
     ) -> None:
         self.http = http
         self.cookies = cookies
-        self.area = area
+        self.area = area  # the section of the web UI, such as `/admin`
         self.prefix, self.path = split_prefix(http.path)
         self.lacks_prefix = False  # the cookie is valid, but the path does not have the session's prefix
         self.path_params = path_params
         self.address = address
-        self.fields: dict[str, str] = {}
+        self.fields: dict[str, str] = {}  # the query parameters
         self.form: dict[str, list[str]] = {}
-        self.secret: str | None = None
+        self.secret: str | None = None  # the value of the session's cookie
         self.session: Session | None = None
         self.version = ""  # the live update version, taken before the page reads the store
 
@@ -144,7 +149,7 @@ class PageActions:
     async def load_session(self, request: PageRequest) -> None:
         """Load the session named by the request's cookie and path prefix, if any."""
         sessions = await self.sessions.find(request.cookies.from_any_node("session"))
-        request.session = next((each for each in sessions if each.has_prefix(request.prefix)), None)
+        request.session = next((session for session in sessions if session.has_prefix(request.prefix)), None)
         request.lacks_prefix = bool(sessions) and request.session is None
         if request.session is not None:
             request.secret = request.session.secret
@@ -200,6 +205,7 @@ async def with_store(actions: PageActions, request: PageRequest, action: Callabl
         ).result()
 
     name = (request.session.key_name if request.session else None) or "a user of the web UI"
+    # `Door` is the transport of a `Tessera`. This one has only `call`.
     return await asyncio.to_thread(action, Tessera(cast(Door, SimpleNamespace(call=call))), name)
 
 
@@ -249,7 +255,7 @@ class PublicPage:
 
     def __init__(self, template: str, **context: Any) -> None:
         self._plain = page(template, **context)
-        self._gzipped = gzip.compress(self._plain, 6, mtime=0)
+        self._gzipped = gzip.compress(self._plain, compresslevel=6, mtime=0)
 
     def response(self, request: PageRequest, policy: tuple[bytes, bytes]) -> Response:
         """Return the page with a content security policy header.

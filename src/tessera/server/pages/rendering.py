@@ -193,7 +193,8 @@ def figure(value: float | None, unit: str, unpriced: int = 0) -> str:
         return "<0.1%" if 0 < value < 0.001 else f"{value:.1%}"
     if unit == "seconds":
         name, size = next(((name, size) for name, size in UNITS if value >= size), ("ms", 0.001))
-        return f"{value / size:.{int(size >= 1 and value < 10 * size)}f} {name}"
+        decimals = 1 if size >= 1 and value < 10 * size else 0
+        return f"{value / size:.{decimals}f} {name}"
     return f"{value:,.0f}"
 
 
@@ -224,7 +225,7 @@ def compact(raw: msgspec.Raw) -> str:
 def marked(content: str) -> Markup:
     """Escape text and render `backticks` as code."""
     parts = content.split("`")
-    if not len(parts) % 2:
+    if len(parts) % 2 == 0:  # a backtick is unmatched
         return escape(content)
     return Markup("").join(
         Markup("<code>{}</code>").format(part) if number % 2 else escape(part)
@@ -271,7 +272,7 @@ def readable_title(title: str) -> str:
 
     def rewrite(token: re.Match[str]) -> str:
         if token[1] is not None:
-            return token[1]
+            return token[1]  # a string, without its quotes
         return "" if token[0] in "{}" else f"{token[0][0]} "
 
     return _JSON_TOKEN.sub(rewrite, title) if title.startswith('{"') else title

@@ -1,4 +1,8 @@
-"""The web UI's routes, and the sign-in and CSRF checks that run before each page."""
+"""The web UI's routes, and the sign-in and CSRF checks that run before each page.
+
+A signed-in browser's paths start with a secret prefix (see `sessions.py`). It is removed before routing, and
+added to the links of each response.
+"""
 
 from __future__ import annotations
 
@@ -321,13 +325,13 @@ async def _not_found(request: PageRequest) -> Response:
 
 def _error_page(request: PageRequest, error: TesseraError) -> Response:
     """Render an error as a page."""
-    more: Pairs = []
+    headers: Pairs = []
     problem = error.problem()
     if isinstance(error, RateLimited | Unavailable):
-        more.append((b"retry-after", str(problem.get("retry_after_seconds", 1)).encode()))
+        headers.append((b"retry-after", str(problem.get("retry_after_seconds", 1)).encode()))
     if isinstance(error, MethodNotAllowed):
-        more.append((b"allow", str(problem["allow"]).encode()))
-    response = render(request, "problem.html", error.status, more, problem=problem)
+        headers.append((b"allow", str(problem["allow"]).encode()))
+    response = render(request, "problem.html", error.status, headers, problem=problem)
     response.code = error.code
     return response
 
@@ -349,13 +353,13 @@ def _with_base_path(request: Request, response: Response, session_prefix: str) -
     attributes match.
     """
     prefix = (request.base_path + session_prefix).encode()
-    known = dict(response.headers)
+    by_name = dict(response.headers)
     body = response.body
-    if not prefix or b"content-disposition" in known:  # a download has no links, and may be streamed
+    if not prefix or b"content-disposition" in by_name:  # a download has no links, and may be streamed
         return response
-    if known.get(b"content-type", b"").startswith(b"text/html"):
-        is_gzipped = b"content-encoding" in known
+    if by_name.get(b"content-type", b"").startswith(b"text/html"):
+        is_gzipped = b"content-encoding" in by_name
         body = _LINK.sub(lambda link: link[0] + prefix, gzip.decompress(body) if is_gzipped else body)
-        body = gzip.compress(body, 1) if is_gzipped else body
+        body = gzip.compress(body, compresslevel=1) if is_gzipped else body
     headers = [(name, prefix + value if name == b"location" else value) for name, value in response.headers]
     return Response(response.status, headers, body, response.code)

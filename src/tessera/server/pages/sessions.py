@@ -138,11 +138,11 @@ class Cookies:
 
     def _valid(self) -> dict[str, str]:
         header = (self._request.headers.single(b"cookie") or b"").decode("latin-1")
-        found: dict[str, str] = {}
+        cookies: dict[str, str] = {}
         for part in header.split(";"):
             key, _, value = map(str.strip, part.partition("="))
-            found[key] = "" if key in found else value  # a repeated cookie is invalid
-        return {key: value for key, value in found.items() if _COOKIE_VALUE.fullmatch(value)}
+            cookies[key] = "" if key in cookies else value  # a repeated cookie is invalid
+        return {key: value for key, value in cookies.items() if _COOKIE_VALUE.fullmatch(value)}
 
     def header(self, name: str, value: str, seconds: int) -> tuple[bytes, bytes]:
         """Return a header that sets an HttpOnly, SameSite=Strict cookie. Zero `seconds` deletes it."""
@@ -171,8 +171,8 @@ def _session_of(row: UiSessionRow, secret: str) -> Session:
 
 def split_prefix(path: str) -> tuple[str, str]:
     """Split a path into a session's prefix, which may be empty, and the page's own path."""
-    found = _PREFIX.match(path)
-    return (found[0], path[found.end() :]) if found else ("", path)
+    match = _PREFIX.match(path)
+    return (match[0], path[match.end() :]) if match else ("", path)
 
 
 def tokens_equal(given: str, expected: str) -> bool:

@@ -1,4 +1,8 @@
-"""Signing in to the web UI with an API key or a link, and signing out."""
+"""Signing in to the web UI with an API key or a link, and signing out.
+
+A sign-in link comes from `tessera serve` or `tessera sign-in`, and works once. Before signing in, a visitor
+gets a *guest* cookie, from which the form's CSRF token is derived.
+"""
 
 from __future__ import annotations
 
@@ -48,27 +52,28 @@ class SignIn:
     ) -> Response:
         """Show the sign-in form, optionally with an error message."""
         secret = request.cookies.get(_GUEST) or self._actions.runtime.token()
-        more: Pairs = [request.cookies.header(_GUEST, secret, SESSION_SECONDS)]
+        headers: Pairs = [request.cookies.header(_GUEST, secret, SESSION_SECONDS)]
         if status == HTTPStatus.UNAUTHORIZED:
-            more.append(_BEARER)
+            headers.append(_BEARER)
         request.session = None
         request.prefix = ""
-        wanted = request.path if request.http.method == "GET" else request.form_value("next")
-        if from_link := status == HTTPStatus.OK:
-            wanted = request.fields.get("next", "/")
+        next_path = request.path if request.http.method == "GET" else request.form_value("next")
+        from_link = status == HTTPStatus.OK  # only `show_link` passes this status
+        if from_link:
+            next_path = request.fields.get("next", "/")
         may_resume = request.lacks_prefix and request.http.method == "GET" and not from_link
         return render(
             request,
             "sign_in.html",
             status,
-            more,
+            headers,
             scripts=from_link or may_resume,
             resumed_path=request.path if may_resume else "",
             from_link=from_link,
             form_error=form_error,
             guest_token=form_token(secret),
             needs_store=self._needs_store,
-            wanted=wanted if sign_in.is_page(wanted) else "",
+            wanted=next_path if sign_in.is_page(next_path) else "",
         )
 
     async def show_link(self, request: PageRequest) -> Response:
@@ -107,12 +112,12 @@ class SignIn:
         session = await self._actions.sessions.start(caller, prefix)
         request.prefix = prefix
         request.http.caller = caller
-        wanted = request.form_value("next")
+        next_path = request.form_value("next")
         return redirect(
-            wanted if sign_in.is_page(wanted) else request.area,
+            next_path if sign_in.is_page(next_path) else request.area,
             [
                 request.cookies.header("session", session, SESSION_SECONDS),
-                request.cookies.header(_GUEST, "", 0),
+                request.cookies.header(_GUEST, "", seconds=0),
             ],
         )
 
@@ -144,4 +149,4 @@ class SignIn:
         """End the browser's sessions on this store, and clear the cookie."""
         await self._actions.sessions.end(*request.cookies.from_any_node("session"))
         request.prefix = ""
-        return redirect(request.area, [request.cookies.header("session", "", 0)])
+        return redirect(request.area, [request.cookies.header("session", "", seconds=0)])

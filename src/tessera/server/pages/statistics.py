@@ -1,4 +1,4 @@
-"""Read the statistics that a page's query asks for: their time period and sort order."""
+"""Read the statistics for a page, over the time period and in the sort order that its URL asks for."""
 
 from __future__ import annotations
 

@@ -30,17 +30,17 @@ class LimitPages(Handlers):
         """Show a queue's limits, how much of each is in use, any pauses, and how many tasks are held back."""
         check_query(request.fields, "after")
         params = request.path_params | request.fields
-        found: models.Limits = await self._actions.read(
+        limits: models.Limits = await self._actions.read(
             request, "limits", models.convert(params, models.AskLimits)
         )
-        shared = found.shared
+        shared = limits.shared
         if request.caller.admin and request.caller.queues is None:  # include those that no task uses yet
             everywhere = await self._actions.read(request, "shared_limits", models.AskSharedLimits(limit=1))
             shared = everywhere.limits
-        path = ("admin", "queues", found.queue, "limits")
-        next_page = None if found.next is None else path_of(*path, after=found.next)
+        path = ("admin", "queues", limits.queue, "limits")
+        next_page = None if limits.next is None else path_of(*path, after=limits.next)
         return await self._attention.page(
-            request, "limits.html", found=found, shared=shared, next_page=next_page, this=path_of(*path)
+            request, "limits.html", found=limits, shared=shared, next_page=next_page, this=path_of(*path)
         )
 
     async def define(self, request: PageRequest) -> Response:
@@ -113,14 +113,13 @@ class SchedulePages(Handlers):
         """Show a page of schedules and the form for adding one."""
         check_query(request.fields, "after")
         params = {"limit": str(SCHEDULES_SHOWN_MAX), "after": request.fields.get("after") or ""}
-        found: models.Schedules = await self._actions.read(
+        page: models.Schedules = await self._actions.read(
             request, "schedules", models.convert(params, models.ListNames)
         )
         rows = [
-            (schedule, described(schedule), msgspec.json.decode(schedule.task))
-            for schedule in found.schedules
+            (schedule, described(schedule), msgspec.json.decode(schedule.task)) for schedule in page.schedules
         ]
-        next_page = None if found.next is None else path_of("admin", "schedules", after=found.next)
+        next_page = None if page.next is None else path_of("admin", "schedules", after=page.next)
         return await self._attention.page(
             request,
             "schedules.html",

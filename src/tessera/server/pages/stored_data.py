@@ -99,17 +99,17 @@ class StorePages(Handlers):
         read = self._actions.read
         text = request.fields.get("text", "").strip()
         search = models.Search(text, HITS_MAX)
-        found: models.SearchHits = await read(request, "search", search)
-        named = await read(request, FILES_NAMED, json_text(text)) if found.store_searched else []
+        results: models.SearchHits = await read(request, "search", search)
+        named_files = await read(request, FILES_NAMED, json_text(text)) if results.store_searched else []
         return await self._page(
             request,
             "search.html",
             query=text,
             query_chars_max=QUERY_CHARS_MAX,
             searched=_searched_words(text),
-            hits=[(hit, _path_of_hit(hit)) for hit in found.hits],
-            is_cut=len(found.hits) == HITS_MAX,
-            blobs=[file for file in named if not file.bucket],
+            hits=[(hit, _path_of_hit(hit)) for hit in results.hits],
+            is_cut=len(results.hits) == HITS_MAX,
+            blobs=[file for file in named_files if not file.bucket],
         )
 
     async def download_file(self, request: PageRequest) -> Response:
@@ -141,10 +141,10 @@ class StorePages(Handlers):
         """Show one page of what a listing operation returns."""
         check_query(request.fields, "after", *filters)
         params = models.convert({**request.path_params, **request.fields, "limit": str(LISTED_MAX)}, model)
-        found = await self._actions.read(request, operation, params)
-        links = _page_links(request, "after", found.next)
+        page = await self._actions.read(request, operation, params)
+        links = _page_links(request, "after", page.next)
         return await self._page(
-            request, template, found=found, prefix=request.fields.get("prefix", ""), **links
+            request, template, found=page, prefix=request.fields.get("prefix", ""), **links
         )
 
     async def _older(

@@ -44,14 +44,17 @@ class TimeAxis:
                 gaps.append((end, begin))
             end = max(end, until)
         end = max(end, start + 1)
-        shortened, rest = _shortened(gaps, end - start)
-        width = rest * min(_BREAK_SHARE, _BREAKS_SHARE_MAX / max(1, len(shortened)))
+        shortened, time_to_scale = _shortened(gaps, end - start)
+        width = time_to_scale * min(_BREAK_SHARE, _BREAKS_SHARE_MAX / max(1, len(shortened)))
         self._times = sorted({start, end, *(time for gap in shortened for time in gap)})
         places = [0.0]
         for period in pairwise(self._times):
             places.append(places[-1] + (width if period in shortened else period[1] - period[0]))
         self._places = [100 * place / places[-1] for place in places]
-        self.breaks = [(self.place(a), round(self.place(b) - self.place(a), 1)) for a, b in sorted(shortened)]
+        self.breaks = [
+            (self.place(gap_start), round(self.place(gap_end) - self.place(gap_start), 1))
+            for gap_start, gap_end in sorted(shortened)
+        ]
         self.ticks = self._ticks(shortened, places[-1] / SECOND_US)
 
     def place(self, time: int) -> float:
@@ -68,6 +71,7 @@ class TimeAxis:
         ticks = [(0.0, "0")]
         for begin, end in pairwise(self._times):
             if (begin, end) not in shortened:
+                # The times in this period that are a whole number of steps after the start.
                 rounded = range(begin + (start - begin) % step, end + 1, step)
                 for time in rounded or [begin]:
                     if ticks[-1][0] + _TICKS_APART - 0.2 <= (place := self.place(time)) <= _LAST_TICK:

@@ -30,8 +30,8 @@ _CONTROLS: Final = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")
 _COLOURS: Final = re.compile(r"\x1b\[[0-9;]*m")
 _STRING: Final = re.compile(r'"((?:[^"\\]++|\\u\w{4}|\\[^u])*+)("?)')  # it may be cut off
 
-# For Markdown.
-MARKS_MAX: Final = 10_000  # of the characters that make the parser work
+# Limits on the work of parsing Markdown, which is estimated by counting markup characters ("marks").
+MARKS_MAX: Final = 10_000  # per text
 PAGE_MARKS_MAX: Final = 60_000
 LEVELS_MAX: Final = 16  # the parser drops whatever is nested more deeply
 _MARKS: Final = re.compile(r"[-\n!#$%&*+:<=>@\\\]^_`{|}~]|\d[.)]")
@@ -100,7 +100,7 @@ def _parts(json: str) -> list[Part]:
     if len(fields) <= FIELDS_MAX:
         parts = [_field(name, bytes(value)) for name, value in fields.items()]
         texts = [part.content for part in parts if part.is_text]
-        if any(len(parts) == 1 or "\n" in each or len(each) > LINE_CHARS_MAX for each in texts):
+        if any(len(parts) == 1 or "\n" in content or len(content) > LINE_CHARS_MAX for content in texts):
             return parts
     return [Part(_unfolded(json, redacted=True), is_text=False)]
 
@@ -190,7 +190,9 @@ def _rendered(source: str) -> Markup | None:
     """Return the HTML of `source`, or None if all of it should be shown as it is."""
     parser = _parser()
     tokens = parser.parse(source)
-    if any(each.level >= LEVELS_MAX or (each.children and _PATCH.search(each.content)) for each in tokens):
+    if any(
+        block.level >= LEVELS_MAX or (block.children and _PATCH.search(block.content)) for block in tokens
+    ):
         return None
     lines = source.split("\n")
     for index, token in enumerate(tokens):

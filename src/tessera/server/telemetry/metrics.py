@@ -2,6 +2,8 @@
 
 Recording costs a few hundred nanoseconds per operation. Formatting is deferred until metrics are scraped (see
 `prometheus.py`).
+
+A *verb* is the name of an operation, such as `claim`.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ from tessera.storage.metrics import Histogram
 # Outcomes other than error codes.
 OK = "ok"
 EMPTY = "empty"
-GONE = "gone"
+GONE = "gone"  # the client disconnected
 VERB_BOUNDS_US: Final = tuple(
     int(seconds * SECOND_US)
     for seconds in (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10)

@@ -43,6 +43,7 @@ class RequestTracker:
         self._metrics = metrics
         self._log = requests
         self._spans = spans
+        # Ids are a random prefix for this process, and a counter in hexadecimal.
         self._ids: Iterator[str] = map(f"{runtime.new_id('q_')[-12:]}-%x".__mod__, count(1))
 
     def begin(self, request: Request) -> None:
@@ -63,7 +64,9 @@ class RequestTracker:
         response = responses.from_error(error)
         response.headers.append((b"x-request-id", request_id.encode()))
         self._metrics.record_status(response.status)
-        self._log.record(request_id, "-", "-", response.status, 0, None, response.code)
+        self._log.record(
+            request_id, method="-", route="-", status=response.status, ms=0, key_id=None, code=response.code
+        )
         return response
 
     def headers(self, request: Request) -> Pairs:

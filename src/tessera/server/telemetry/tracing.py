@@ -47,10 +47,10 @@ async def annotate_span(
     spans: Any, engine: AsyncEngine, target: RoutedOperation, params: Model, result: Any
 ) -> None:
     """Add an operation's queue and task id to the current span, and link the span to the tasks' traces."""
-    found: list[str] = spans.traces_in(result)
+    task_traces: list[str] = spans.traces_in(result)
     task_id = getattr(params, "task_id", None)
-    if not found and task_id is not None and not target.row.reads:
+    if not task_traces and task_id is not None and not target.row.reads:
         with suppress(TesseraError):  # the operation succeeded, so a failure here must only cost the link
             trace = await engine.read(briefs.trace_of, task_id)
-            found = [] if trace is None else [trace]
-    spans.about(params, result, found)
+            task_traces = [] if trace is None else [trace]
+    spans.about(params, result, task_traces)

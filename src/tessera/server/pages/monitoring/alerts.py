@@ -31,13 +31,17 @@ class AlertPages:
         grants.require_admin(request.caller)
         after = request.fields.get("after")
         params = convert({"after": after} if after else {}, ListAlerts)
-        found: Alerts = await self._actions.read(request, "alerts", params)
+        alerts: Alerts = await self._actions.read(request, "alerts", params)
         attempts = list(self._notifier.attempts) if self._notifier else []
-        tests = [each for each in attempts if each.is_test and each.channel == request.fields.get("tested")]
+        tests = [
+            attempt
+            for attempt in attempts
+            if attempt.is_test and attempt.channel == request.fields.get("tested")
+        ]
         return await self._attention.page(
             request,
             "alerts.html",
-            found=found,
+            found=alerts,
             rules=self._notifier.rules if self._notifier else None,
             channels=self._notifier.channel_states() if self._notifier else {},
             attempts=attempts,

@@ -1,4 +1,8 @@
-"""What needs attention in the signed-in user's queues. Its totals appear in every page's navigation bar."""
+"""What needs attention in the signed-in user's queues. Its totals appear in every page's navigation bar.
+
+A *parked* task has stopped until a person answers its question, and `parks` counts how often it has done so.
+A *dead* task has failed permanently. `Guarded` wraps a query in the check of the caller's API key.
+"""
 
 from __future__ import annotations
 
@@ -75,9 +79,9 @@ class Attention(attention.Report, frozen=True):
     @property
     def stalled_queues(self) -> list[attention.Finding]:
         """The stalled queues, longest wait first. Tasks that wait for a particular agent are in `team`."""
-        found = (each for each in self.of("stalled") if each.subject)
+        findings = (finding for finding in self.of("stalled") if finding.subject)
         return sorted(
-            found, key=lambda each: -(self.health.queues[each.subject].oldest_ready_age_seconds or 0)
+            findings, key=lambda finding: -(self.health.queues[finding.subject].oldest_ready_age_seconds or 0)
         )
 
     @property
@@ -142,13 +146,13 @@ class AttentionCache:
         at_us, version, cached = self._cache.get(request.caller.key_id, (0, "", None))
         refresh = refresh or version != request.version
         if cached is not None and not refresh and now_us - at_us < ATTENTION_CACHE_SECONDS * SECOND_US:
-            await self._actions.read(request, self._actions.key_name_query, None)
+            await self._actions.read(request, self._actions.key_name_query, None)  # rejects a revoked key
             return cached
-        found = await self._load(request)
+        loaded = await self._load(request)
         if len(self._cache) >= CALLERS_MAX:
             self._cache.clear()
-        self._cache[request.caller.key_id] = now_us, request.version, found
-        return found
+        self._cache[request.caller.key_id] = now_us, request.version, loaded
+        return loaded
 
     async def suggest_queue(self, request: PageRequest, error: TesseraError) -> TesseraError:
         """Improve a `NotFound` error for a misspelled queue by suggesting a similar queue name.
@@ -167,20 +171,20 @@ class AttentionCache:
         read_stalls = self._read_stalls if grants.sees_queue(request.caller, TEAM_QUEUE) else None
         stalls = await self._actions.engine.compute(read_stalls) if read_stalls else ()
         failures: models.FailureGroups = await self._actions.read(request, "failures", models.AskFailures())
-        parked, known, running = await read_questions(self._actions, request)
+        parked, all_questions, non_blocking = await read_questions(self._actions, request)
         parks = {(task.task_id, task.parks) for task in parked.tasks}
-        stopped = [each for each in known if (each.task_id, each.park) in parks]
+        blocking = [question for question in all_questions if (question.task_id, question.park) in parks]
         workers: models.Workers = await self._actions.read(request, "workers", models.AskWorkers())
         health: models.Health = await self._actions.read(request, "health", Nothing())
         queues: list[models.QueueConfig] = await self._actions.read(request, QUEUES, Nothing())
         handled: Handled = await self._actions.read(request, HANDLED, None)
-        covered = {
+        visible_queues = {
             name: queue
             for name, queue in shown_counts(health.queues, handled).items()
             if grants.sees_queue(request.caller, name)
         }
-        paused = {queue.name for queue in queues if queue.paused and queue.name in covered}
-        shown = replace(health, queues=covered)
+        paused = {queue.name for queue in queues if queue.paused and queue.name in visible_queues}
+        shown_health = replace(health, queues=visible_queues)
         agents = await read_agents(self._actions, request)
         report = await with_store(
             self._actions,
@@ -188,9 +192,9 @@ class AttentionCache:
             lambda store, _: attention.read(
                 store,
                 AgentReasons(agents),
-                shown,
+                shown_health,
                 paused,
-                questions=stopped + running,
+                questions=blocking + non_blocking,
                 failures=failures.failures,
                 workers=workers,
             ),
@@ -200,17 +204,17 @@ class AttentionCache:
             failures=failures.failures,
             more_failures=failures.next is not None,
             questions=parked,
-            open_questions=running,
-            askers={each.task_id: each.asked_by for each in stopped},
-            unlisted_parks=len(parks) - len(stopped),
+            open_questions=non_blocking,
+            askers={question.task_id: question.asked_by for question in blocking},
+            unlisted_parks=len(parks) - len(blocking),
             paused=paused,
             busy_workers=[worker for worker in workers.workers if worker.tasks],
-            health=shown,
+            health=shown_health,
             agents=agents,
-            dismissed={name: handled.dismissed[name] for name in covered},
+            dismissed={name: handled.dismissed[name] for name in visible_queues},
             destinations=await self._actions.read(request, DESTINATIONS, None),
             as_of=failures.as_of,
-            teams=tuple(with_landings(covered)),
+            teams=tuple(with_landings(visible_queues)),
             stalls=stalls,
         )
 
@@ -225,16 +229,16 @@ async def read_questions(
     """
     parked = await actions.read(request, PARKED, dashboard_queries.AskParked(queue))
     params = models.ListQuestions(queue=queue, open=True, limit=PARKED_SHOWN_MAX)
-    found: models.Questions = await actions.read(request, "questions", params)
+    page: models.Questions = await actions.read(request, "questions", params)
     shown = {(task.task_id, task.parks) for task in parked.tasks}
     others = [
         candidate
-        for candidate in found.questions
+        for candidate in page.questions
         if (candidate.park is None or candidate.awaited)
         and (candidate.task_id, candidate.park) not in shown
         and _may_answer(request, candidate)
     ]
-    return parked, found.questions, others
+    return parked, page.questions, others
 
 
 def shown_counts(queues: dict[str, models.QueueHealth], handled: Handled) -> dict[str, models.QueueHealth]:
@@ -270,9 +274,9 @@ def _may_answer(request: PageRequest, question: models.Question) -> bool:
 
 async def read_agents(actions: PageActions, request: PageRequest) -> AgentList:
     """List the agents. Those that ran on the service's own system count as gone as soon as they exit."""
-    found: models.JoinedAgents = await actions.read(request, "joined_agents", Nothing())
+    joined: models.JoinedAgents = await actions.read(request, "joined_agents", Nothing())
     agents = (
         replace(agent, state=GONE) if has_exited(agent.machine, agent.pid) else agent
-        for agent in found.agents
+        for agent in joined.agents
     )
-    return AgentList(agents, workers=found.workers or ())
+    return AgentList(agents, workers=joined.workers or ())

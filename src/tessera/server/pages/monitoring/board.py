@@ -82,7 +82,7 @@ class Board:
             rows=sorted(queue_health.items(), key=lambda row: (-row[1].dead, row[0] not in paused, row[0])),
             sums=totals_by_state(queue_health),
             hour={name: sum(done) for name, done in minutes.items()},
-            since=None if self._activity.since is None else rfc3339(self._activity.since)[11:16],
+            since=None if self._activity.since is None else rfc3339(self._activity.since)[11:16],  # HH:MM
             charts=[Chart(name, bars(done), sum(done), max(done)) for name, done in busy.items()],
             chart_width=CHART_WIDTH,
             chart_height=CHART_HEIGHT,

@@ -1,4 +1,7 @@
-"""The pages that chart statistics over time, at `/admin/charts` and `/admin/costs`."""
+"""The pages that chart statistics over time, at `/admin/charts` and `/admin/costs`.
+
+A *view* is the query parameters that filter the charts, or split them by queue, worker or model.
+"""
 
 from __future__ import annotations
 
@@ -56,12 +59,12 @@ class ChartsPage(Handlers):
         if "worker" in view:
             view["worker"] = (await read_agents(self._actions, request)).full_name(view["worker"])
         order = "cost" if _is_about_models(view) else "attempts"
-        found = await read_statistics(self._actions, request, period, **{"order": order, **view})
+        statistics = await read_statistics(self._actions, request, period, **{"order": order, **view})
         return await self._attention.page(
             request,
             "charts.html",
-            charts=charts(found, period, view, self._palette),
-            found=found,
+            charts=charts(statistics, period, view, self._palette),
+            found=statistics,
             period=period,
             view=view,
             order=view.get("order", order),
@@ -82,7 +85,7 @@ class CostsPage(Handlers):
             )
             for by in ("queue", "model", "worker")
         }
-        found = await read_counters(self._actions, request, period, by="model", order="cost")
+        statistics = await read_counters(self._actions, request, period, by="model", order="cost")
 
         def open_day(index: int, start: int) -> Link | None:
             path = path_of("admin", "costs", day=stamp(start)[:10])
@@ -92,31 +95,35 @@ class CostsPage(Handlers):
             return path_of("admin", "charts", model=name, **period.fields)
 
         by_label = budgets = None
-        if chosen := {name: value for name in ("by_label", "labels") if (value := request.fields.get(name))}:
+        if label_fields := {
+            name: value for name in ("by_label", "labels") if (value := request.fields.get(name))
+        }:
             times = {"since": stamp(period.since), "until": stamp(period.until)}
             by_label = await self._actions.read(
-                request, "costs", models.convert(chosen | times, models.AskCosts)
+                request, "costs", models.convert(label_fields | times, models.AskCosts)
             )
         if request.caller.admin and request.caller.queues is None:
             page = models.convert({"after": request.fields.get("after", "")}, models.AskBudgets)
             budgets = await self._actions.read(request, "budgets", page)
-        colours = self._palette.colours("model", [series.name for series in found.series])
+        colours = self._palette.colours("model", [series.name for series in statistics.series])
         return await self._attention.page(
             request,
             "costs.html",
-            chart=chart("cost", found, buckets(found, period, open_day), Split(colours, open_model)),
-            found=found,
+            chart=chart(
+                "cost", statistics, buckets(statistics, period, open_day), Split(colours, open_model)
+            ),
+            found=statistics,
             groups=groups,
             worker_titles=worker_titles(
-                [each.name for each in groups["worker"].series],
-                (each.name for each in groups["queue"].series),
+                [entry.name for entry in groups["worker"].series],
+                (entry.name for entry in groups["queue"].series),
             ),
             original_id=original_id,
             runs=await self._actions.read(
                 request, _RUNS, (period.since * SECOND_US, period.until * SECOND_US)
             ),
             jobs_max=JOBS_SCANNED_MAX,
-            chosen=chosen,
+            chosen=label_fields,
             by_label=by_label,
             budgets=budgets,
             period=period,

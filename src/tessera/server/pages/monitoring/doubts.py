@@ -1,4 +1,8 @@
-"""The list of tasks with doubts, and their dismissal."""
+"""The page that lists the tasks with doubts, and the form that dismisses those doubts.
+
+A doubt is a stored warning that a durable task might behave differently after it has resumed. Doubts of the
+same origin share a `cause` id.
+"""
 
 from __future__ import annotations
 

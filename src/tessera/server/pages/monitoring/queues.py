@@ -1,4 +1,9 @@
-"""The pages that show queues: the overview, the table at `/admin/queues`, and the page for each queue."""
+"""The pages that show queues: the overview, the table at `/admin/queues`, and the page for each queue.
+
+A *team* is a queue of coding agents' tasks. It has helper queues, for example for the *landings* (the tasks
+that merge the agents' branches), which the overview leaves out of its counts. A *dead* task has failed
+permanently.
+"""
 
 from __future__ import annotations
 
@@ -51,7 +56,7 @@ class Overview(Handlers):
         check_query(request.fields, "change")
         attention = await self._attention.summary(request, refresh=True)
         period = requested_period({}, self._actions.runtime.now_us())
-        found = await read_statistics(self._actions, request, period)
+        statistics = await read_statistics(self._actions, request, period)
         hours_today = (period.until - period.now // DAY * DAY) // period.bucket
         polling = {name + POLLING_QUEUE_SUFFIX for name in attention.teams}
         running = [
@@ -62,28 +67,28 @@ class Overview(Handlers):
         ]
         board = await team_board.summary(self._actions, request) if attention.teams else None
         # A team counts as the user's tasks, without their landings and rework tasks.
-        counted = board.states if board and board.is_complete else Counter[str]()
-        hidden = helper_queues(attention.teams) | set(attention.teams if counted else ())
-        plain = totals_by_state(
-            {name: each for name, each in attention.health.queues.items() if name not in hidden}
+        team_counts = board.states if board and board.is_complete else Counter[str]()
+        hidden = helper_queues(attention.teams) | set(attention.teams if team_counts else ())
+        other_counts = totals_by_state(
+            {name: health for name, health in attention.health.queues.items() if name not in hidden}
         )
-        asking = [task.task_id for task in attention.questions.tasks]
-        asking += [question.task_id for question in attention.open_questions]
+        asking_task_ids = [task.task_id for task in attention.questions.tasks]
+        asking_task_ids += [question.task_id for question in attention.open_questions]
         return await self._attention.page(
             request,
             "overview.html",
-            sums={state: count + counted[state] for state, count in plain.items()},
-            plain=plain,
-            labels=await self._actions.read(request, LABELS, asking),
+            sums={state: count + team_counts[state] for state, count in other_counts.items()},
+            plain=other_counts,
+            labels=await self._actions.read(request, LABELS, asking_task_ids),
             causes=await self._actions.read(request, ROOT_CAUSES, attention.failures),
             key_remedy=REMEDY,
             team=board,
             jobs=(await self._actions.read(request, "team_jobs", ListTeamJobs(limit=1))).jobs,
-            statistics=found,
-            charts=overview_charts(found, period),
+            statistics=statistics,
+            charts=overview_charts(statistics, period),
             today=stamp(period.now)[:10],
-            spent_today=sum(found.total.cost_usd[-hours_today:]),
-            unpriced_today=sum(found.total.unpriced[-hours_today:]),
+            spent_today=sum(statistics.total.cost_usd[-hours_today:]),
+            unpriced_today=sum(statistics.total.unpriced[-hours_today:]),
             causes_max=CAUSES_SHOWN_MAX,
             running=sorted(running, key=lambda held: held[1].claimed_at),
             latest=await self._changes.latest(request),
@@ -101,11 +106,11 @@ class QueuesPage(Handlers):
         period = requested_period(request.fields, self._actions.runtime.now_us()).coarse()
         sorting = Sorting(request.fields, *_PRESENT)
         attention = await self._attention.summary(request, refresh=True)
-        found = await read_table(
+        statistics = await read_table(
             self._actions, request, period, by="queue", order=sorting.order, limit=ROWS_MAX
         )
         health = attention.health.queues
-        series = {item.name: item for item in found.series}
+        series = {item.name: item for item in statistics.series}
 
         names = sorted(health, key=lambda name: (-health[name].dead, name not in attention.paused, name))
         if sorting.column == "name":
@@ -119,7 +124,7 @@ class QueuesPage(Handlers):
             "queues.html",
             queues={name: health[name] for name in names},
             series=series,
-            found=found,
+            found=statistics,
             period=period,
             sorting=sorting,
         )
@@ -133,7 +138,7 @@ class QueuePage(Handlers):
         check_query(request.fields, "within")
         period = requested_period(request.fields, self._actions.runtime.now_us())
         params = models.convert(request.path_params, models.AskInstructions)
-        found: models.QueueInstructions = await self._actions.read(request, "instructions", params)
+        instructions: models.QueueInstructions = await self._actions.read(request, "instructions", params)
         notes: list[models.Note] = await self._actions.read(request, _NOTES, params)
         attention = await self._attention.summary(request, refresh=True)
         view = {"queue": params.queue}
@@ -152,7 +157,7 @@ class QueuePage(Handlers):
             name=params.queue,
             queue=attention.health.queues[params.queue],
             is_paused=params.queue in attention.paused,
-            instructions=found.instructions,
+            instructions=instructions.instructions,
             notes=notes,
             period=period,
             charts=charts(statistics, period, view, self._palette),

@@ -1,4 +1,7 @@
-"""The table of workers at `/admin/workers`, which highlights slow and failing ones."""
+"""The table of workers at `/admin/workers`, which highlights slow and failing ones.
+
+The table also lists the *joined agents*: agent sessions that are woken for a queue's tasks.
+"""
 
 from __future__ import annotations
 
@@ -49,30 +52,32 @@ class WorkersPage(Handlers):
         check_query(request.fields, "beyond", "within", "sort")
         period = requested_period(request.fields, self._actions.runtime.now_us()).coarse()
         sorting = Sorting(request.fields)
-        beyond = request.fields.get("beyond", "")
-        params = models.convert({"beyond": beyond} if beyond else {}, models.AskWorkers)
+        cursor = request.fields.get("beyond", "")
+        params = models.convert({"beyond": cursor} if cursor else {}, models.AskWorkers)
         present: models.Workers = await self._actions.read(request, "workers", params)
-        found = await read_table(
+        statistics = await read_table(
             self._actions, request, period, by="worker", order=sorting.order, limit=ROWS_MAX
         )
         # Comparing reads every queue separately, which would be too slow for weeks of short-lived workers.
         compared = period if period.bucket <= HOUR else requested_period({}, self._actions.runtime.now_us())
         slow, uncompared = await self._slow(request, compared)
 
-        series = {item.name: item for item in found.series if item.name}
+        series = {item.name: item for item in statistics.series if item.name}
         views = {view.worker: view for view in present.workers}
         now = rfc3339(self._actions.runtime.now_us())
         working = {name for name, view in views.items() if any(task.expires_at > now for task in view.tasks)}
         agents = await read_agents(self._actions, request)
         joined = {agent.name: agent for agent in agents.running}
         known = [*views, *(agent.name for agent in agents.known)]
+        # Later entries win: an announcement overrides the default, and a lease or a running agent overrides
+        # both.
         alive = dict.fromkeys(known, False) | (present.alive or {}) | dict.fromkeys([*working, *joined], True)
         rows = [
             WorkerRow(
                 name, series.get(name), views.get(name), slow.get(name, []), alive.get(name), joined.get(name)
             )
             for name in sorted({*series, *views, *slow, *filter(alive.get, alive)})
-            if name > beyond and (present.next is None or name <= present.next)
+            if name > cursor and (present.next is None or name <= present.next)
         ]
         if sorting.column:
             by_name = sorting.column == "name"
@@ -86,8 +91,8 @@ class WorkersPage(Handlers):
             agents=agents,
             working=len(working),
             present=present,
-            found=found,
-            high_rate=high_failure_rate(found.series),
+            found=statistics,
+            high_rate=high_failure_rate(statistics.series),
             slow=sorted(slow.values(), key=lambda queues: -queues[0].factor),
             compared=compared,
             uncompared=uncompared,
@@ -155,7 +160,8 @@ def slow_workers(queue: str, workers: Sequence[Series]) -> Iterator[SlowWorker]:
         if seconds < _OUTLIER_FACTOR * fastest:
             continue
         rate_max = rates[name] + _FAILURE_RATE_MARGIN
-        if others := [value for other, value in medians.items() if other != name and rates[other] < rate_max]:
+        others = [value for other, value in medians.items() if other != name and rates[other] < rate_max]
+        if others:
             usual = median(others)
             if seconds >= max(_OUTLIER_FACTOR * usual, usual + _DIFFERENCE_SECONDS_MIN):
                 yield SlowWorker(name, queue, seconds, usual)

@@ -1,4 +1,7 @@
-"""Conversion of a submitted form to the JSON that its schema describes."""
+"""Convert a submitted form to the JSON answer that a question's schema describes.
+
+`schema_form.py` generates the form's `Field`s from that schema.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +27,7 @@ _PATTERNS: Final = {
     "number": (_NUMBER, "must be a number"),
     "decimal": (r"[+-]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)", "must be a number, such as 19.90"),
 }
-_PLAINER: Final = {  # the validator's messages about bounds
+_PLAINER: Final = {  # simpler wordings of the validator's messages about bounds
     "is less than or equal to the minimum of": "must be greater than",
     "is greater than or equal to the maximum of": "must be less than",
     "is less than the minimum of": "must be at least",
@@ -41,7 +44,8 @@ class Answer:
 
     def __init__(self, fields: Sequence[Field], given: Form) -> None:
         self.errors: dict[str, tuple[str, str]] = {}
-        self._given = given
+        self._form = given
+        # A field without a name is the whole answer, not a property of an object.
         self.json = self._object(fields) if fields[0].name is not None else self._read(fields[0]) or b"null"
 
     def checked(self) -> bytes:
@@ -73,7 +77,7 @@ class Answer:
             return None
 
     def _texts(self, field: Field) -> list[str]:
-        return [text.replace("\r\n", "\n") for text in self._given.get(field.input, []) if text]
+        return [text.replace("\r\n", "\n") for text in self._form.get(field.input, []) if text]
 
     def _is_untouched(self, field: Field) -> bool:
         """Return True if the user left `field` blank or at its prefilled value.
@@ -92,7 +96,8 @@ class Answer:
         because omitting the field would bring the default back. Raises `InvalidRequest` if a value is
         required.
         """
-        was_shown = field.input in self._given or (field.widget == "choices" and "complete" in self._given)
+        # Browsers omit unchecked boxes, so the hidden field `complete` shows that the form had them.
+        was_shown = field.input in self._form or (field.widget == "choices" and "complete" in self._form)
         if not field.required and not (field.default and was_shown):
             return None
         if field.nullable:

@@ -1,6 +1,7 @@
 """The pages under `/work`, where people answer workers' questions.
 
-A question is either blocking (its task is parked until the answer arrives) or non-blocking.
+A question is either non-blocking, or blocking: its task is then *parked*, which means that it has stopped
+until the answer arrives. A task's parks are numbered, so that an answer cannot reach a later question.
 """
 
 from __future__ import annotations
@@ -42,14 +43,16 @@ class Work(Handlers):
         """Show the list of unanswered questions that the signed-in user may answer."""
         check_query(request.fields, "queue", "resumed", "answered", "question")
         queue = request.fields.get("queue") or None
-        found, known, running = await read_questions(self._actions, request, queue)
-        rows = await self._actions.engine.compute(partial(_question_rows, found, running, known))
+        parked, all_questions, non_blocking = await read_questions(self._actions, request, queue)
+        rows = await self._actions.engine.compute(
+            partial(_question_rows, parked, non_blocking, all_questions)
+        )
         answered = request.fields.get("resumed") or request.fields.get("answered") or ""
         answered = answered if answered.isprintable() else ""
         return await self._attention.page(
             request,
             "work.html",
-            found=found,
+            found=parked,
             rows=rows,
             titles=await self._actions.read(request, TITLES, [answered, *(row.task_id for row in rows)]),
             labels=await self._actions.read(request, LABELS, [row.task_id for row in rows]),
@@ -68,27 +71,27 @@ class Work(Handlers):
             raise InvalidRequest("the parameter `as` must be fields, text or json")
         if request.caller.is_viewer:  # the task's page has the question without the form
             return redirect(path_of("admin", "tasks", request.task_id()))
-        return await self._parked_page(request, await self._load_task(request), mode, None)
+        return await self._parked_page(request, await self._load_task(request), mode, error=None)
 
     async def resume(self, request: PageRequest) -> Response:
         """Handle the answer form of a task that is waiting for input, and resume the task.
 
         Raises `InvalidState` if the task has asked another question since the page was loaded.
         """
-        found = await self._load_task(request)
+        parked = await self._load_task(request)
         park = _park(request)
-        if park != found.view.parks:
+        if park != parked.view.parks:
             raise InvalidState(
                 "the task has asked a new question, so your answer was not sent; reload the page"
             )
-        question = await self._question_of(request, found.view)
+        question = await self._question_of(request, parked.view)
         question_id = question.question_id if question else None
         try:
-            answer = await self._actions.engine.compute(partial(_answer_json, request, found.schema))
-            params = Resume(task_id=found.view.task_id, input=Raw(answer), park=park)
+            answer = await self._actions.engine.compute(partial(_answer_json, request, parked.schema))
+            params = Resume(task_id=parked.view.task_id, input=Raw(answer), park=park)
             await self._actions.write(request, "resume", params)
         except InvalidRequest as error:
-            return await self._parked_page(request, found, request.form_value("mode"), error.detail)
+            return await self._parked_page(request, parked, request.form_value("mode"), error.detail)
         self._attention.invalidate(request)
         queue = request.form_value("queue")
         return redirect(path_of("work", resumed=params.task_id, queue=queue, question=question_id))
@@ -97,7 +100,7 @@ class Work(Handlers):
         """Show the answer form for a question that a worker asked without pausing its task."""
         check_query(request.fields, "as")
         question = await self._load_question(request)
-        return await self._question_page(request, question, request.fields.get("as"), None)
+        return await self._question_page(request, question, request.fields.get("as"), form_error=None)
 
     async def answer(self, request: PageRequest) -> Response:
         """Store the submitted answer to a question, where the task's worker can read it."""
@@ -132,8 +135,8 @@ class Work(Handlers):
 
     async def _question_of(self, request: PageRequest, task: models.TaskView) -> models.Question | None:
         unanswered = models.ListQuestions(task_id=task.task_id, open=True)
-        asked: models.Questions = await self._actions.read(request, "questions", unanswered)
-        return next((each for each in asked.questions if each.park == task.parks), None)
+        page: models.Questions = await self._actions.read(request, "questions", unanswered)
+        return next((question for question in page.questions if question.park == task.parks), None)
 
     async def _load_question(self, request: PageRequest) -> models.Question:
         params = models.convert(request.path_params, models.QuestionRef)
@@ -147,20 +150,28 @@ class Work(Handlers):
     ) -> Response:
         if path := reviews.path_for(question):
             return redirect(path)
-        asked = question.task_id, question.question, schema_of(question)
-        return await self._form(request, "question.html", *asked, mode, form_error, question=question)
+        subject = question.task_id, question.question, schema_of(question)
+        return await self._form(request, "question.html", *subject, mode, form_error, question=question)
 
     async def _parked_page(
-        self, request: PageRequest, found: dashboard_queries.ParkedTask, mode: str | None, error: str | None
+        self, request: PageRequest, parked: dashboard_queries.ParkedTask, mode: str | None, error: str | None
     ) -> Response:
-        if path := await reviews.path_for_task(self._actions, request, found.view):
+        if path := await reviews.path_for_task(self._actions, request, parked.view):
             return redirect(path)
-        task = found.view
-        left = None if found.due is None else seconds_between(found.due, found.now)
-        asked = task.task_id, task.park_reason or "", found.schema
+        task = parked.view
+        seconds_left = None if parked.due is None else seconds_between(parked.due, parked.now)
+        subject = task.task_id, task.park_reason or "", parked.schema
         question = await self._question_of(request, task)
         return await self._form(
-            request, "parked.html", *asked, mode, error, found=found, task=task, left=left, question=question
+            request,
+            "parked.html",
+            *subject,
+            mode,
+            error,
+            found=parked,
+            task=task,
+            left=seconds_left,
+            question=question,
         )
 
     async def _form(
@@ -266,30 +277,30 @@ class QuestionRow(Struct, frozen=True):
 
 
 def _question_rows(
-    parked: ParkedTasks, running: list[models.Question], known: list[models.Question]
+    parked: ParkedTasks, non_blocking: list[models.Question], all_questions: list[models.Question]
 ) -> list[QuestionRow]:
     """Build a row for each open question, starting with those whose tasks have stopped to wait.
 
     Args:
         parked: The tasks that have stopped to wait for an answer. Each gets a row.
-        running: The questions of tasks that are still running. Each gets a row.
-        known: Used only to look up the question that each task in `parked` asked.
+        non_blocking: The questions of tasks that are still running. Each gets a row.
+        all_questions: Used only to look up the question that each task in `parked` asked.
     """
-    of_park = {(question.task_id, question.park): question for question in known}
+    by_park = {(question.task_id, question.park): question for question in all_questions}
     rows = []
     for task in parked.tasks:
         path = path_of("work", "tasks", task.task_id)
-        question = of_park.get((task.task_id, task.parks))
+        question = by_park.get((task.task_id, task.parks))
         text = (task.reason or "") if question is None else question.question
-        place = path, task.task_id, task.queue
+        location = path, task.task_id, task.queue
         row = QuestionRow(
-            *place, *_cut(text), rfc3339(task.parked_at), task.parks, task.due, *ways_to_answer(question)
+            *location, *_cut(text), rfc3339(task.parked_at), task.parks, task.due, *ways_to_answer(question)
         )
         rows.append(structs.replace(row, question=question))
-    for question in running:
-        place = path_of("work", "questions", question.question_id), question.task_id, question.queue
+    for question in non_blocking:
+        location = path_of("work", "questions", question.question_id), question.task_id, question.queue
         row = QuestionRow(
-            *place,
+            *location,
             *_cut(question.question),
             question.asked_at,
             question.park,
@@ -330,6 +341,7 @@ def _in_words(value: object) -> str:
 
 
 def _cut(text: str) -> tuple[str, bool]:
+    """Shorten a question for the list. Return the text, and True if it is complete."""
     is_whole = len(text) <= WHOLE_CHARS_MAX
     return text if is_whole else text[: WHOLE_CHARS_MAX // 2] + "…", is_whole
 

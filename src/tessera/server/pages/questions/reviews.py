@@ -2,6 +2,9 @@
 
 The page needs no JavaScript. Each line number in the diff is a submit button. Clicking it reloads the page
 with a comment box on that line, and keeps everything entered so far.
+
+A review is requested as a question by a *landing*: the task that checks and merges an agent's branch. The
+diff is in that task's checkpoint, which the `handover` operation returns.
 """
 
 from __future__ import annotations
@@ -94,8 +97,8 @@ class ReviewPage(Handlers):
 
     async def _is_open(self, request: PageRequest, question: models.Question) -> bool:
         params = models.ListQuestions(task_id=question.task_id, open=True)
-        found: models.Questions = await self._actions.read(request, "questions", params)
-        return any(each.question_id == question.question_id for each in found.questions)
+        page: models.Questions = await self._actions.read(request, "questions", params)
+        return any(candidate.question_id == question.question_id for candidate in page.questions)
 
     async def _page(
         self,
@@ -105,16 +108,19 @@ class ReviewPage(Handlers):
         problem: str = "",
         status: int = HTTPStatus.OK,
     ) -> Response:
-        wanted = request.form_value("show") or request.form_value("diff") or request.fields.get("diff")
-        revision = None if wanted == "whole" else review.revision
+        chosen_diff = request.form_value("show") or request.form_value("diff") or request.fields.get("diff")
+        revision = None if chosen_diff == "whole" else review.revision
         paths = _paths(review)
-        own = (
+        user_verdict = (
             questions.verdict_in(msgspec.json.decode(question.answer))
             if question.answered_at and not question.withdrawn_at
             else None
         )
         notes: dict[tuple[str, int], list[tuple[str, str]]] = {}
-        for name, verdict in ((review.reviewer, review.verdict), (question.answered_by or "the owner", own)):
+        for name, verdict in (
+            (review.reviewer, review.verdict),
+            (question.answered_by or "the owner", user_verdict),
+        ):
             for comment in verdict.comments if verdict else ():
                 notes.setdefault((comment.file, comment.line), []).append((name, comment.text))
         opened = _place(request.form_value("open"), paths)
@@ -128,7 +134,7 @@ class ReviewPage(Handlers):
             diff=(revision or review).diff,
             revision=revision,
             indexes={path: index for index, path in enumerate(paths)},
-            own=own,
+            own=user_verdict,
             is_open=await self._is_open(request, question),
             notes=notes,
             drafts=({opened: ""} if opened else {}) | drafts,
@@ -155,8 +161,8 @@ async def path_for_task(actions: PageActions, request: PageRequest, task: models
     else:
         return None
     with suppress(Forbidden, NotFound):  # the queue has no landings that this key can read
-        found: models.Questions = await actions.read(request, "questions", params)
-        for question in found.questions:
+        page: models.Questions = await actions.read(request, "questions", params)
+        for question in page.questions:
             ids = (question.task_id, question.task_id.removeprefix("land:"))
             is_about_task = task.task_id in (*ids, questions.task_of(question.purpose, question.subject))
             if is_about_task and (path := path_for(question)):
@@ -176,7 +182,8 @@ def _drafts(request: PageRequest, paths: list[str]) -> dict[tuple[str, int], str
 
 
 def _place(name: str, paths: list[str]) -> tuple[str, int] | None:
-    found = _PLACE.fullmatch(name)
-    if found is None or int(found[1]) >= len(paths):
+    """Return the (file path, line) that a form field's name stands for, or None if it names no line."""
+    match = _PLACE.fullmatch(name)
+    if match is None or int(match[1]) >= len(paths):
         return None
-    return paths[int(found[1])], int(found[2])
+    return paths[int(match[1])], int(match[2])

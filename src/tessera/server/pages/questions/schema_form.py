@@ -96,7 +96,7 @@ class Field(Struct, frozen=True):
 
 def fields_of(schema: str) -> list[Field] | None:
     """Return the form fields for a JSON Schema, or None if the schema is too complex for a form."""
-    field = _field("field", None, msgspec.json.decode(schema), True, None, LEVELS_MAX)
+    field = _field("field", None, msgspec.json.decode(schema), required=True, default=None, levels=LEVELS_MAX)
     if field.widget == "group":
         return list(field.parts)
     return None if field.widget == "json" else [msgspec.structs.replace(field, input="field-0")]
@@ -116,22 +116,24 @@ def button_field(fields: list[Field] | None) -> Field | None:
     return field if is_short and len(set(labels)) == len(labels) and not field.nullable else None
 
 
-def _field(place: str, name: str | None, part: object, required: bool, default: Any, levels: int) -> Field:
+def _field(
+    input_name: str, name: str | None, subschema: object, required: bool, default: Any, levels: int
+) -> Field:
     """Build the form field for one JSON Schema.
 
     If `default` is not None, it overrides the schema's own default.
     """
-    schema, nullable = _simplified(part if isinstance(part, dict) else {})
+    schema, nullable = _simplified(subschema if isinstance(subschema, dict) else {})
     default = schema.get("default") if default is None else default
     widget, choices = _widget(schema) if _COMBINED.isdisjoint(schema) else ("json", ())
     parts: tuple[Field, ...] = ()
     if widget == "json" and levels and _COMBINED.isdisjoint(schema):
         if schema.get("type") == "array":
-            item = _field(place, None, schema.get("items"), True, None, 0)
+            item = _field(input_name, None, schema.get("items"), required=True, default=None, levels=0)
             if item.widget in _SCALARS:
                 widget = "lines"
                 parts = (item,)
-        elif parts := _properties(place, schema, default, levels):
+        elif parts := _properties(input_name, schema, default, levels):
             widget = "group"
     title = schema.get("title")
     # A model's or an enum's title is the name of its class, which says less than the property's name.
@@ -141,7 +143,7 @@ def _field(place: str, name: str | None, part: object, required: bool, default: 
         title = title[:1].upper() + title[1:]
     description = schema.get("description")
     return Field(
-        input=place,
+        input=input_name,
         name=name,
         label=title,
         help=description if isinstance(description, str) else "",
@@ -155,7 +157,7 @@ def _field(place: str, name: str | None, part: object, required: bool, default: 
     )
 
 
-def _properties(place: str, schema: dict[str, Any], default: Any, levels: int) -> tuple[Field, ...]:
+def _properties(input_name: str, schema: dict[str, Any], default: Any, levels: int) -> tuple[Field, ...]:
     """Return a form field for each property of an object schema, or () if it is too complex."""
     properties = schema.get("properties")
     required = schema.get("required")
@@ -165,8 +167,15 @@ def _properties(place: str, schema: dict[str, Any], default: Any, levels: int) -
     names = sorted(properties)
     defaults = default if isinstance(default, dict) else {}
     return tuple(
-        _field(f"{place}-{names.index(name)}", name, part, name in needed, defaults.get(name), levels - 1)
-        for name, part in properties.items()
+        _field(
+            f"{input_name}-{names.index(name)}",
+            name,
+            subschema,
+            name in needed,
+            defaults.get(name),
+            levels - 1,
+        )
+        for name, subschema in properties.items()
     )
 
 

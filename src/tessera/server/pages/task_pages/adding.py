@@ -1,4 +1,8 @@
-"""Add a task in words, at `/admin/add-task` or on the team's board."""
+"""The form that adds a task from plain text, at `/admin/add-task` or on the team's board.
+
+On a team's queue, the text becomes a coding task. Elsewhere, or if the form names a *recipient* (an agent, a
+program or a worker that must take the task), it becomes an ordinary text task.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +38,7 @@ class AddTask(Handlers):
         queue = new_queue or request.form_value("queue")
         try:
             recipient = await self._recipient(request)
-            # The team's workers take no task that is for an agent, so that is a task in words.
+            # The team's workers take no task that has another recipient, so that becomes a text task.
             kind = None if recipient else allowed.kinds.get(queue)
             task = _task(request, queue, kind or text_tasks.DEFAULT_KIND, recipient)
             if queue not in allowed.kinds:
@@ -47,8 +51,8 @@ class AddTask(Handlers):
             return await self._form(request, error)
         self._attention.invalidate(request)
         if task.kind == CODING_KIND:
-            shown = queue if request.form_value("only") else None
-            return redirect(path_of("admin", "team", queue=shown, added=added.task_id))
+            board_filter = queue if request.form_value("only") else None
+            return redirect(path_of("admin", "team", queue=board_filter, added=added.task_id))
         return redirect(path_of("admin", "tasks", added.task_id, did="added"))
 
     async def _destinations(self, request: PageRequest) -> Destinations:

@@ -2,6 +2,9 @@
 
 A change runs in the background, one batch at a time. Its progress is visible only with the API key that
 started it.
+
+To requeue a task is to retry it as a new task. To dismiss a dead (permanently failed) task is to mark it as
+needing no attention.
 """
 
 from __future__ import annotations
@@ -52,16 +55,23 @@ class Changes:
         """Return the progress of a bulk change, or None if it is unknown or belongs to another API key."""
         if not progress_id:
             return None
-        return next((each for each in await self._own(request) if each.progress_id == progress_id), None)
+        return next(
+            (
+                progress
+                for progress in await self._changes_of_user(request)
+                if progress.progress_id == progress_id
+            ),
+            None,
+        )
 
     async def latest(self, request: PageRequest) -> list[Progress]:
         """Return the progress of the user's bulk actions, such as requeuing many tasks, newest first.
 
         The user is identified by API key. Actions that affected no task are omitted.
         """
-        return [change for change in await self._own(request) if change.done]
+        return [change for change in await self._changes_of_user(request) if change.done]
 
-    def _own(self, request: PageRequest) -> Awaitable[list[Progress]]:
+    def _changes_of_user(self, request: PageRequest) -> Awaitable[list[Progress]]:
         return self._actions.engine.read(ui_changes.latest_ui_changes, request.caller.key_id)
 
     async def unresolved(
@@ -139,17 +149,18 @@ class Changes:
         """Undo a bulk change. Tasks that a worker has started since the change are left as they are."""
 
         async def apply_batch(progress: Progress, batch: list[str]) -> None:
-            if batch[0] == _CANCELLED:
-                await self._requeue(request, progress, batch[1:])
-            elif batch[0] == _DISMISSED:
-                undismiss = models.DismissTasks(task_ids=batch[1:], dismissed=False)
+            label, *task_ids = batch  # see `_affected_batches`
+            if label == _CANCELLED:
+                await self._requeue(request, progress, task_ids)
+            elif label == _DISMISSED:
+                undismiss = models.DismissTasks(task_ids=task_ids, dismissed=False)
                 await self._write(request, progress, "dismiss_tasks", undismiss)
-            elif batch[0] == _EDITED:
-                restore = models.EditTasks(task_ids=batch[1:], undo=change_id)
+            elif label == _EDITED:
+                restore = models.EditTasks(task_ids=task_ids, undo=change_id)
                 await self._write(request, progress, "edit_tasks", restore)
             else:
                 cancel_new = models.CancelTasks(
-                    task_ids=batch[1:], reason=f"undone: {change_id}", unstarted=True
+                    task_ids=task_ids, reason=f"undone: {change_id}", unstarted=True
                 )
                 await self._write(request, progress, "cancel_tasks", cancel_new)
 

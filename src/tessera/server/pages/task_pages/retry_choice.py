@@ -1,4 +1,8 @@
-"""Ask how to retry tasks whose exception handlers ran steps after the failure."""
+"""Ask the user how to retry durable tasks whose exception handlers ran steps after the failure.
+
+A retry normally reuses a task's recorded steps. If those include clean-up steps from an `except` or `finally`
+block, the user must choose where the retry starts. The form's `start` field holds that choice.
+"""
 
 from __future__ import annotations
 
@@ -22,18 +26,18 @@ class RetryHandlers(Handlers):
         """Return a page that submits the form again with a choice, or None if the retry can start."""
         if request.form_value("start"):
             return None
-        found: dict[str, models.HandledFailure] = {}
+        handled: dict[str, models.HandledFailure] = {}
         for fields in previews(task_ids, downstream=downstream, from_failure=True):
             params = models.convert(fields, models.RequeueTasks)
             preview: models.Requeued = await self._actions.write(request, "requeue_tasks", params)
-            found |= {each.task_id: each for each in preview.handled_failures or ()}
-        if not found:
+            handled |= {failure.task_id: failure for failure in preview.handled_failures or ()}
+        if not handled:
             return None
         return await self._attention.page(
             request,
             "retry_choice.html",
             HTTPStatus.CONFLICT,
-            summaries=summarize_handled(found.values()),
+            summaries=summarize_handled(handled.values()),
             is_single=len(task_ids) == 1 and not downstream,
             action=request.path,
             fields=request.form,

@@ -1,4 +1,9 @@
-"""A task's page, with its outcome, input, timeline, related tasks and notes, and the pages of its steps."""
+"""A task's page, with its outcome, input, timeline, related tasks and notes, and the pages of its steps.
+
+A *step* is a recorded call in a durable task. A retry is stored as a new task, the *successor*. A *change* is
+a coding task with what follows it: further *rounds* of an agent's work, and the *landing* that merges its
+branch. A *doubt* warns that a resumed task might behave differently.
+"""
 
 from __future__ import annotations
 
@@ -60,7 +65,9 @@ class TaskPage(Handlers):
         history: History = await read(request, HISTORY, AskHistory(ref.task_id))
         page = {"task_id": ref.task_id, "limit": str(NOTES_SHOWN_MAX)}
         notes: models.Notes = await read(request, "notes", models.convert(page, models.ListNotes))
-        asked: models.Questions = await read(request, "questions", models.convert(page, models.ListQuestions))
+        question_page: models.Questions = await read(
+            request, "questions", models.convert(page, models.ListQuestions)
+        )
         recent: list[Recent] = await read(request, RECENT, ref)
         task = story.view
         results = [entry.result for entry in story.results]
@@ -69,7 +76,11 @@ class TaskPage(Handlers):
         if result and not result.ok and ERROR_CAUSE.encode() in bytes(result.output):
             result = None  # the worker wrote this output, not the handler
         traceback = _traceback(recent, task) if error else None
-        errors = {each.fencing_token: each.error for each in results if each.error and each.error != error}
+        earlier_errors = {
+            submitted.fencing_token: submitted.error
+            for submitted in results
+            if submitted.error and submitted.error != error
+        }
         summary = await self._attention.summary(request)
         agents = summary.agents
         latest_try = await self._latest_try(request, about_task.successor_id)
@@ -81,7 +92,7 @@ class TaskPage(Handlers):
         changes = await change_states(self._actions, request, [current.task_id] if is_change else [])
         # A round of rework repeats the input of the task that was delegated.
         first_id = task.task_id if task.kind == LANDING_KIND else original_id(task.task_id)
-        parks = {question.park for question in asked.questions}
+        parks = {question.park for question in question_page.questions}
         return await self._attention.page(
             request,
             "task.html",
@@ -104,15 +115,21 @@ class TaskPage(Handlers):
             timeline=timeline.of_task(
                 task.task_id,
                 history,
-                errors,
+                earlier_errors,
                 lambda worker: agents.short_name(worker, task.task_id, task.queue),
             ),
             transcripts=[
-                (step, by_attempt(e for e in step.entries if e.text != traceback)) for step in recent
+                (
+                    step,
+                    by_attempt(
+                        entry_of_step for entry_of_step in step.entries if entry_of_step.text != traceback
+                    ),
+                )
+                for step in recent
             ],
             notes=notes.notes,
-            questions=asked.questions,
-            inputs=[given for given in story.inputs if given.park not in parks],
+            questions=question_page.questions,
+            inputs=[answer for answer in story.inputs if answer.park not in parks],
             since=params.since,
             did=request.fields.get("did"),
             bulk_change=await self._changes.find(request, request.fields.get("change")),
@@ -141,12 +158,12 @@ class TaskPage(Handlers):
 
     async def _doubts(self, request: PageRequest) -> models.Doubts | None:
         try:
-            found: models.Doubts = await self._actions.read(
+            doubts: models.Doubts = await self._actions.read(
                 request, "doubts", models.ListDoubts(request.task_id())
             )
         except Forbidden:  # a tenant's key cannot read steps
             return None
-        return found
+        return doubts
 
     async def _messages(self, request: PageRequest) -> dict[str, Any]:
         """Return the template variables for a page of the task's messages, by default the newest."""
@@ -177,18 +194,18 @@ class TaskPage(Handlers):
             "Needed by": group([member for member in flow.members if start in member.dependencies]),
         }
         nodes = [node for nodes in relatives.values() for node in nodes]
-        named = [head, *start.ancestors, *(each for node in nodes for each in (node.first, *node.urgent))]
-        below = list(start.children)
-        for member in below:
-            below += member.children
+        named = [head, *start.ancestors, *(shown for node in nodes for shown in (node.first, *node.urgent))]
+        descendants = list(start.children)
+        for member in descendants:  # the list grows during the loop
+            descendants += member.children
         return {
             "flow": flow,
             "head": head,
             "counts": counts(flow.members),
             "relatives": {label: nodes for label, nodes in relatives.items() if nodes},
-            "subtasks_usd": sum(member.cost_usd for member in below),
+            "subtasks_usd": sum(member.cost_usd for member in descendants),
             "fold_path": timeline.fold_path,
-            "details": await self._actions.read(request, DETAILS, AskDetails(named, [])),
+            "details": await self._actions.read(request, DETAILS, AskDetails(named, timed=[])),
         }
 
 
@@ -219,9 +236,18 @@ class StepPages(Handlers):
         task_id = request.task_id()
         name = request.fields.get("name")
         params = AskHistory(task_id, query_number(request.fields, "after") or 0)
-        found: History = await self._actions.read(request, HISTORY, params)
-        steps = [s for s in found.steps if s.kind == "step" and name in (None, timeline.step_pattern(s))]
-        last = steps[LISTED_MAX - 1] if steps[LISTED_MAX:] else found.has_more_steps and found.steps[-1]
+        task_history: History = await self._actions.read(request, HISTORY, params)
+        steps = [
+            outline
+            for outline in task_history.steps
+            if outline.kind == "step" and name in (None, timeline.step_pattern(outline))
+        ]
+        # The step after which the next page starts, or False if there is no next page.
+        last = (
+            steps[LISTED_MAX - 1]
+            if len(steps) > LISTED_MAX
+            else task_history.has_more_steps and task_history.steps[-1]
+        )
         return await self._attention.page(
             request,
             "steps.html",
@@ -237,10 +263,10 @@ class StepPages(Handlers):
         task_id = request.task_id()
         number = query_number(request.path_params, "number") or 0
         params = models.ReadSteps(task_id=task_id, after=max(0, number - 1), limit=1, inputs=True)
-        found: models.Steps = await self._actions.read(request, "steps", params)
-        if not found.steps or found.cursor != number:
+        page: models.Steps = await self._actions.read(request, "steps", params)
+        if not page.steps or page.cursor != number:
             raise NotFound("this step does not exist")
-        step = found.steps[0]
+        step = page.steps[0]
         return await self._attention.page(
             request,
             "step.html",

@@ -1,4 +1,8 @@
-"""The task list at `/admin/tasks`, with search, filters and bulk actions."""
+"""The task list at `/admin/tasks`, with search, filters and bulk actions.
+
+One search *scan* examines a limited number of tasks, so a page may need several. A *dead* task has failed
+permanently. It is *unresolved* until someone requeues (retries) or dismisses it.
+"""
 
 from __future__ import annotations
 
@@ -64,50 +68,51 @@ class Tasks(RetryHandlers):
     async def show(self, request: PageRequest) -> Response:
         """List the tasks that match the filter. An invalid filter is reported next to the form."""
         check_query(request.fields, *_FIELDS, "further")
-        given = {name: value for name, value in request.fields.items() if value}
-        has_history = "history" in given  # whether earlier tries and dismissed failures are listed
-        if given.get("state") == "dead" and not has_history:
-            given.pop("unresolved", None)  # implied
-        goes_further = bool(given.pop("further", None))
-        scans_max = FURTHER_SCANS if goes_further else TEXT_SCANS if "text" in given else SCANS
+        query = {name: value for name, value in request.fields.items() if value}
+        has_history = "history" in query  # whether earlier tries and dismissed failures are listed
+        if query.get("state") == "dead" and not has_history:
+            query.pop("unresolved", None)  # implied
+        goes_further = bool(query.pop("further", None))
+        scans_max = FURTHER_SCANS if goes_further else TEXT_SCANS if "text" in query else SCANS
         stopped = False  # whether the search reached its limit before the page was full
         is_folded = False  # whether children are left to their parents' rows
         is_complete = False  # whether the page has all matches, in every state
         form_error = None
         status = HTTPStatus.OK
         now = rfc3339(self._actions.runtime.now_us())
-        found = models.FoundTasks(tasks=[], as_of=now, looked=0, next=None)
+        page = models.FoundTasks(tasks=[], as_of=now, looked=0, next=None)
         total = changeable = models.TaskCount(count=0, looked=0, next=None)
         counts: dict[str, int] = {}
         try:
-            filters = await self._filters(request, given)
+            filters = await self._filters(request, query)
+            # Whether the queues' stored counters can give the total, without a scan.
             has_counters = filters.keys() <= {"queue", "state", "as_shown"} and not has_history
-            if given.get("state") == "dead" and not has_history:
+            if query.get("state") == "dead" and not has_history:
                 filters["unresolved"] = "true"
-            limit = {"limit": str(TASKS_SHOWN_MAX), "after": given.get("after", "")}
-            limit["sort"] = given.get("sort", "newest")
-            params = models.convert({**filters, **limit}, models.FindTasks)
+            paging = {"limit": str(TASKS_SHOWN_MAX), "after": query.get("after", "")}
+            paging["sort"] = query.get("sort", "newest")
+            params = models.convert({**filters, **paging}, models.FindTasks)
             scans = 0
-            if has_counters and not params.state and params.sort == "newest" and "children" not in given:
-                found, is_folded = await self._actions.read(request, _TOP_LEVEL, params)
+            if has_counters and not params.state and params.sort == "newest" and "children" not in query:
+                page, is_folded = await self._actions.read(request, _TOP_LEVEL, params)
                 scans = 1
-                if is_folded and not found.tasks and not params.after:  # a first page is never left empty
-                    given["children"] = "1"
+                if is_folded and not page.tasks and not params.after:  # a first page is never left empty
+                    query["children"] = "1"
                     is_folded = False
                     scans = 0
             if not scans:
-                found, scans = await self._find(request, params, scans_max, has_history=has_history)
-            stopped = is_short(found, params.limit)
+                page, scans = await self._find(request, params, scans_max, has_history=has_history)
+            stopped = is_short(page, params.limit)
             if has_counters:
                 counts = await self._counts(request, filters.get("queue"))
                 count = counts[params.state] if params.state else sum(counts.values())
                 total = models.TaskCount(count=count, looked=count, next=None)
             elif stopped or (goes_further and params.after):  # a count would only repeat the search
-                rest = found.next or params.after
-                total = models.TaskCount(count=len(found.tasks), looked=found.looked, next=rest)
-            elif found.next is None and not params.after and params.sort in ("newest", "oldest"):
+                rest = page.next or params.after
+                total = models.TaskCount(count=len(page.tasks), looked=page.looked, next=rest)
+            elif page.next is None and not params.after and params.sort in ("newest", "oldest"):
                 # All matches fit on this page, so they need no separate count.
-                total = models.TaskCount(count=len(found.tasks), looked=found.looked, next=None)
+                total = models.TaskCount(count=len(page.tasks), looked=page.looked, next=None)
                 is_complete = params.state is None
             else:
                 total = await self._count(request, filters, scans, has_history=has_history)
@@ -115,55 +120,59 @@ class Tasks(RetryHandlers):
         except (InvalidRequest, NotFound) as error:
             form_error = (await self._attention.suggest_queue(request, error)).detail
             status = HTTPStatus(error.status)
-        here = {name: value for name, value in given.items() if name != "change"}
-        further = {"after": found.next, "further": "1" if stopped else None}
-        older = None if found.next is None else path_of("admin", "tasks", **{**here, **further})
-        words = given.get("text", "").split()
-        unseen = {
+        current_query = {name: value for name, value in query.items() if name != "change"}
+        next_query = {"after": page.next, "further": "1" if stopped else None}
+        next_page = (
+            None if page.next is None else path_of("admin", "tasks", **{**current_query, **next_query})
+        )
+        words = query.get("text", "").split()
+        words_not_in_title = {
             task.task_id: [word for word in words if word.casefold() not in task.title.casefold()]
-            for task in found.tasks
+            for task in page.tasks
         }
-        details = await self._actions.read(request, _DETAILS, unseen) if unseen else {}
-        shown = {task.task_id: _shown_state(task, details.get(task.task_id)) for task in found.tasks}
+        details = (
+            await self._actions.read(request, _DETAILS, words_not_in_title) if words_not_in_title else {}
+        )
+        shown_states = {task.task_id: _shown_state(task, details.get(task.task_id)) for task in page.tasks}
         if is_complete and not has_history:
-            counts = dict.fromkeys(STATES, 0) | Counter(shown.values())
+            counts = dict.fromkeys(STATES, 0) | Counter(shown_states.values())
         teams = (await self._attention.summary(request)).teams
         coding_queues = {name + suffix for name in teams for suffix in ("", LANDING_QUEUE_SUFFIX)}
-        done = [task.task_id for task in found.tasks if task.state == "done" and task.queue in teams]
+        done = [task.task_id for task in page.tasks if task.state == "done" and task.queue in teams]
         return await self._attention.page(
             request,
             "tasks.html",
             status,
             is_folded=is_folded,
-            has_team=given["queue"] in coding_queues if "queue" in given else bool(teams),
+            has_team=query["queue"] in coding_queues if "queue" in query else bool(teams),
             internal={
                 task.task_id: "landing" if task.queue.endswith(LANDING_QUEUE_SUFFIX) else "repair"
-                for task in found.tasks
+                for task in page.tasks
                 if task.queue in coding_queues and original_id(task.task_id) != task.task_id
             },
-            found=found,
+            found=page,
             details=details,
-            shown_states=shown,
+            shown_states=shown_states,
             change_states=await change_states(self._actions, request, done),
             searched=word_pattern(words),
             counts=counts,
             total=total,
             changeable=changeable,
-            given=given,
+            given=query,
             form_error=form_error,
-            now=found.as_of,
-            this=path_of("admin", "tasks", **here),
+            now=page.as_of,
+            this=path_of("admin", "tasks", **current_query),
             spans=SPANS,
             effects=EFFECT_CLASSES,
             sorts=SORTS,
-            bulk_change=await self._changes.find(request, given.get("change")),
+            bulk_change=await self._changes.find(request, query.get("change")),
             active_filters={
-                name: path_of("admin", "tasks", **{**here, name: None, "after": None})
-                for name in here
+                name: path_of("admin", "tasks", **{**current_query, name: None, "after": None})
+                for name in current_query
                 if name not in ("text", "after", "state", "sort")
             },
-            others={name: value for name, value in here.items() if name not in ("state", "after")},
-            next_page=older,
+            others={name: value for name, value in current_query.items() if name not in ("state", "after")},
+            next_page=next_page,
             stopped=stopped,
             goes_further=goes_further,
         )
@@ -181,13 +190,13 @@ class Tasks(RetryHandlers):
         while is_short(page, params.limit) and scans < scans_max:
             rest = replace(params, limit=params.limit - len(page.tasks), after=page.next)
             page = extended(page, await self._actions.read(request, find, rest))
-            scans = scans + 1
+            scans += 1
         return page, scans
 
     async def _counts(self, request: PageRequest, queue: str | None) -> dict[str, int]:
         """Return the number of tasks in each state, from the queues' counters instead of a scan."""
         summary = await self._attention.summary(request, refresh=True)
-        queues = {name: each for name, each in summary.health.queues.items() if queue in (None, name)}
+        queues = {name: health for name, health in summary.health.queues.items() if queue in (None, name)}
         return totals_by_state(queues) | {"dismissed": sum(summary.dismissed[name] for name in queues)}
 
     async def _count(
@@ -231,12 +240,12 @@ class Tasks(RetryHandlers):
         selection: models.TaskFilter | list[str] = request.form.get("task", [])
         consequences: list[models.TaskFilter] = []  # the groups that followed from the filter's cause
         if applies_to_all:
-            given = {
+            query = {
                 name: request.form_value(name) for name in (*_FILTERS, *_TIMES) if request.form_value(name)
             }
-            filters = await self._filters(request, given)
-            ends = [request.form_value("until"), *([filters["until"]] if "until" in filters else [])]
-            filters["until"] = min(ends, key=_instant)
+            filters = await self._filters(request, query)
+            end_times = [request.form_value("until"), *([filters["until"]] if "until" in filters else [])]
+            filters["until"] = min(end_times, key=_instant)
             selection = models.convert(filters, models.TaskFilter)
             consequences = [
                 models.convert({**filters, "cause": cause}, models.TaskFilter)
@@ -267,18 +276,21 @@ class Tasks(RetryHandlers):
         params = models.convert(request.path_params, models.AskChange)
         return self._redirect_back(request, await self._changes.undo(request, params.change_id))
 
-    async def _filters(self, request: PageRequest, given: dict[str, str]) -> dict[str, str]:
+    async def _filters(self, request: PageRequest, query: dict[str, str]) -> dict[str, str]:
         """Convert the page's query parameters to the fields of a task filter."""
-        filters: dict[str, str] = {name: given[name] for name in _FILTERS if name in given}
-        if "worker" in given:
-            filters["worker"] = (await read_agents(self._actions, request)).full_name(given["worker"])
-        if "state" in given:
+        filters: dict[str, str] = {name: query[name] for name in _FILTERS if name in query}
+        if "worker" in query:
+            filters["worker"] = (await read_agents(self._actions, request)).full_name(query["worker"])
+        if "state" in query:
             filters["as_shown"] = "true"
-        begins = [start_of_range(given.get("within"), self._actions.runtime.now_us()), given.get("since")]
-        if any(begins):
-            filters["since"] = max(filter(None, begins), key=_instant)
-        if "before" in given:
-            filters["until"] = rfc3339(_instant(given["before"]) - 1)
+        start_times = [
+            start_of_range(query.get("within"), self._actions.runtime.now_us()),
+            query.get("since"),
+        ]
+        if any(start_times):
+            filters["since"] = max(filter(None, start_times), key=_instant)
+        if "before" in query:
+            filters["until"] = rfc3339(_instant(query["before"]) - 1)
         return filters
 
     def _redirect_back(self, request: PageRequest, progress: Progress) -> Response:
@@ -306,26 +318,26 @@ def _edits(request: PageRequest) -> dict[str, object]:
 
     Blank fields are left out.
     """
-    given = {
+    entered = {
         name: request.form_value(f"new_{name}").strip()
         for name in ("priority", "queue", "delay", "end", "brief", "words")
     }
     edits: dict[str, object] = {}
     try:
-        if given["priority"]:
-            edits["priority"] = int(given["priority"])
-        if given["delay"]:
-            edits["delay_seconds"] = seconds(given["delay"])
-        if given["end"]:
-            edits["cancel_after_seconds"] = seconds(given["end"])
-        if given["brief"]:
-            edits["brief"] = document(given["brief"])
+        if entered["priority"]:
+            edits["priority"] = int(entered["priority"])
+        if entered["delay"]:
+            edits["delay_seconds"] = seconds(entered["delay"])
+        if entered["end"]:
+            edits["cancel_after_seconds"] = seconds(entered["end"])
+        if entered["brief"]:
+            edits["brief"] = document(entered["brief"])
     except ValueError as error:
         raise InvalidRequest(f"invalid value: {error}") from error
-    if given["words"]:
-        edits["brief"] = {text_tasks.WORDS: given["words"].replace("\r\n", "\n")}
-    if given["queue"]:
-        edits["queue"] = given["queue"]
+    if entered["words"]:
+        edits["brief"] = {text_tasks.WORDS: entered["words"].replace("\r\n", "\n")}
+    if entered["queue"]:
+        edits["queue"] = entered["queue"]
     if not edits:
         raise InvalidRequest("fill in at least one field to change")
     return edits

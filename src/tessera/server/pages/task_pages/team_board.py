@@ -1,6 +1,10 @@
 """The board that tracks coding agents' tasks (`/admin/team`), with one card per task.
 
 This module also has each task's detail page, and the actions that steer, redo, retry and cancel tasks.
+
+A card stands for a *change*: the user's task, any further rounds of an agent's work, and the *landings* that
+review and merge its branch. Together these tasks form a `chain`. A `verdict` here is what git shows of landed
+work, such as that it is missing from the branch. A *forge* is a host of pull requests, such as GitHub.
 """
 
 from __future__ import annotations
@@ -61,13 +65,13 @@ async def change_states(
     actions: PageActions, request: PageRequest, task_ids: list[str]
 ) -> dict[str, ChangeState]:
     """Return the state of the change that each task belongs to, if any, checked against git."""
-    found = await actions.read(request, _CHANGES, task_ids) if task_ids else {}
+    changes = await actions.read(request, _CHANGES, task_ids) if task_ids else {}
     landings: dict[landed.TaskIds, Landed] = {
-        (chain.tasks[0].task_id,): chain.landed for chain, _ in found.values() if chain.landed
+        (chain.tasks[0].task_id,): chain.landed for chain, _ in changes.values() if chain.landed
     }
     verdicts = await asyncio.to_thread(landed.in_own_branches, actions.git, landings) if landings else {}
     states = {}
-    for task_id, (chain, position) in found.items():
+    for task_id, (chain, position) in changes.items():
         verdict = verdicts.get((chain.tasks[0].task_id,))
         stage = landed.shown_stage(position.stage, verdict)
         note = f"This work {verdict.detail}." if verdict and verdict.detail else position.note
@@ -119,13 +123,17 @@ class TeamPages(Handlers):
         These tasks have no card. One serves all the queues of a team, so the board's filter does not apply.
         """
         visible = (await self._attention.summary(request)).health.queues
-        found: list[models.Question] = []
+        questions: list[models.Question] = []
         for queue in sorted(visible.keys() & {name + POLLING_QUEUE_SUFFIX for name in board.queues}):
             params = models.ListQuestions(queue=queue, open=True)
-            found += (await self._actions.read(request, "questions", params)).questions
+            questions += (await self._actions.read(request, "questions", params)).questions
         return [
-            (each.question_id, each.question.removesuffix(problems.ENDING), each.purpose == "problem")
-            for each in found
+            (
+                question.question_id,
+                question.question.removesuffix(problems.ENDING),
+                question.purpose == "problem",
+            )
+            for question in questions
         ]
 
     async def card(self, request: PageRequest) -> Response:
@@ -135,9 +143,9 @@ class TeamPages(Handlers):
         task gets the original task's page.
         """
         check_query(request.fields)
-        found = await self._details(request)
-        recent = await self._actions.read(request, RECENT, TaskRef(task_id=found.card.task_id))
-        verdict = (await self._verdicts([found.card])).get(found.card.task_id)
+        details = await self._details(request)
+        recent = await self._actions.read(request, RECENT, TaskRef(task_id=details.card.task_id))
+        verdict = (await self._verdicts([details.card])).get(details.card.task_id)
         notes = [
             note
             for step in recent
@@ -146,12 +154,12 @@ class TeamPages(Handlers):
         return await self._attention.page(
             request,
             "team_task.html",
-            messages={each.note_id: each for each in notes if each.kind == "message"},
-            details=found,
-            card=found.card,
+            messages={entry.note_id: entry for entry in notes if entry.kind == "message"},
+            details=details,
+            card=details.card,
             verdict=verdict,
-            stage=landed.shown_stage(found.card.position.stage, verdict),
-            work=found.work,
+            stage=landed.shown_stage(details.card.position.stage, verdict),
+            work=details.work,
             transcripts=[(step, by_attempt(step.entries)) for step in recent],
         )
 
@@ -166,7 +174,7 @@ class TeamPages(Handlers):
             result: models.Requeued = await self._actions.write(request, "requeue_tasks", params)
             if not result.requeued and (await self._details(request)).card.last_id == card.last_id:
                 raise InvalidState(result.passed_over[card.last_id])
-        return self._return(request, card)
+        return self._redirect_back(request, card)
 
     async def cancel(self, request: PageRequest) -> Response:
         """Cancel a coding agent's task.
@@ -181,7 +189,7 @@ class TeamPages(Handlers):
             )
         elif card.position.stage is not Stage.CANCELLED:
             raise InvalidState("the task has already ended, so it was not cancelled")
-        return self._return(request, card)
+        return self._redirect_back(request, card)
 
     async def decide(self, decision: str, request: PageRequest) -> Response:
         """Accept or refuse a task that changed nothing. The path names the landing that asked."""
@@ -191,7 +199,7 @@ class TeamPages(Handlers):
             raise InvalidState("this result is no longer waiting to be accepted: reload the task's page")
         params = models.AnswerQuestion(question_id=ask.question_id, answer=msgspec.Raw(f'"{decision}"'))
         await self._actions.write(request, "answer", params)
-        return self._return(request, card)
+        return self._redirect_back(request, card)
 
     async def tell(self, request: PageRequest) -> Response:
         """Send a message to a task's agent."""
@@ -206,12 +214,12 @@ class TeamPages(Handlers):
         card = (await self._details(request)).card
         text = request.form_value("text")
         await with_store(self._actions, request, lambda store, name: action(store, card.task_id, text, name))
-        return self._return(request, card)
+        return self._redirect_back(request, card)
 
     async def _details(self, request: PageRequest) -> cards.Details:
         return await self._actions.read(request, _DETAILS, TaskRef(task_id=request.task_id()))
 
-    def _return(self, request: PageRequest, card: cards.Card) -> Response:
+    def _redirect_back(self, request: PageRequest, card: cards.Card) -> Response:
         """Redirect to the board if the form came from there, and otherwise to the task's page."""
         self._attention.invalidate(request)
         boards = [
@@ -219,5 +227,5 @@ class TeamPages(Handlers):
             for queue in (None, card.queue)
             for stage in (None, *Stage)
         ]
-        wanted = request.form_value("next")
-        return redirect(wanted if wanted in boards else path_of("admin", "team", "tasks", card.task_id))
+        next_path = request.form_value("next")
+        return redirect(next_path if next_path in boards else path_of("admin", "team", "tasks", card.task_id))

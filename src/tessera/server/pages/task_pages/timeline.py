@@ -1,4 +1,9 @@
-"""The rows of a timeline: one task's attempts, steps and waits, or the tasks of a workflow."""
+"""The rows of a timeline: one task's attempts, steps and waits, or the tasks of a workflow.
+
+A *phase* is a period in which a task ran or waited, and a *step* is a recorded call in a durable task. A
+retry *inherits* the steps of the try before it. Each attempt has its own fencing token, which identifies its
+costs and error.
+"""
 
 from __future__ import annotations
 
@@ -140,21 +145,25 @@ def of_task(
     steps = [step for step in history.steps if step.kind == "step"]
     rows = []
     if inherited := [step for step in steps if step.is_inherited]:
-        rows += [Row("Before the retry", [], None, is_wait=True), *_step_rows(task_id, inherited)]
-    own = [step for step in steps if not step.is_inherited]
+        rows += [
+            Row("Before the retry", bars=[], seconds=None, is_wait=True),
+            *_step_rows(task_id, inherited),
+        ]
+    own_steps = [step for step in steps if not step.is_inherited]
     if len(history.phases) > PHASES_MAX:
         by_kind = defaultdict(list)
         for phase in history.phases:
             by_kind[phase.kind].append(phase)
-        for kind, alike in by_kind.items():
-            rows.append(_phase_row(alike, history, "Running", name_of))
-            rows += _step_rows(task_id, own) if kind == "attempt" else []
+        for kind, same_kind in by_kind.items():
+            rows.append(_phase_row(same_kind, history, "Running", name_of))
+            rows += _step_rows(task_id, own_steps) if kind == "attempt" else []
         return Timeline(rows)
-    holders = [phase for phase in history.phases if phase.kind in ("attempt", "unknown")]
-    starts = [phase.start for phase in holders]
-    by_start = defaultdict(list)
-    for step in own:
-        by_start[max(0, bisect_right(starts, step.recorded_at) - 1)].append(step)
+    step_phases = [phase for phase in history.phases if phase.kind in ("attempt", "unknown")]
+    starts = [phase.start for phase in step_phases]
+    steps_by_phase = defaultdict(list)
+    # A step belongs to the last attempt that started before it was recorded.
+    for step in own_steps:
+        steps_by_phase[max(0, bisect_right(starts, step.recorded_at) - 1)].append(step)
     number = 0
     has_waited = False
     for phase in history.phases:
@@ -168,8 +177,8 @@ def of_task(
         row = _phase_row([phase], history, label, name_of)
         row.error = next((error_summary(errors[token]) for token in phase.tokens if token in errors), "")
         rows.append(row)
-        if phase in holders:
-            rows += _step_rows(task_id, by_start.pop(holders.index(phase), []))
+        if phase in step_phases:
+            rows += _step_rows(task_id, steps_by_phase.pop(step_phases.index(phase), []))
     return Timeline(rows)
 
 
@@ -185,7 +194,7 @@ def of_nodes(nodes: Sequence[Node], details: Details, path: str, now: int) -> Ti
             rows.append(member_row(node.first, details, now, node.depth))
             continue
         start, end = period(node.members, now)
-        marks = {(m.updated_at, m.state) for m in node.members if m.state in FINISHED}
+        marks = {(member.updated_at, member.state) for member in node.members if member.state in FINISHED}
         bars = [Bar(start, end, "fold", is_wait=True), *(Bar(at, at, state) for at, state in marks)]
         cost = _cost(node.members)
         row = Row(node.kinds, bars, (end - start) / SECOND_US, *cost, plural(len(node.members), "task"))
@@ -202,7 +211,7 @@ def member_row(member: Member, details: Details, now: int, depth: int = 0) -> Ro
     The duration shown is measured from the start of the task's first attempt.
     """
     phases = details.phases[member.serial]
-    (_, end) = period([member], now)
+    _, end = period([member], now)
     start = next((phase.start for phase in phases if phase.kind in ("attempt", "unknown")), None)
     bars = [_bar(phase) for phase in phases]
     if member.first_created_at < member.created_at:
@@ -267,7 +276,7 @@ def _phase_row(
     phases: Sequence[Phase], history: History, attempt_label: str, name_of: Callable[[str], str]
 ) -> Row:
     first = phases[0]
-    is_wait = phases[0].kind != "attempt"
+    is_wait = first.kind != "attempt"
     seconds = sum(phase.end - phase.start for phase in phases) / SECOND_US
     cost = _cost(
         [history.costs[token] for phase in phases for token in phase.tokens if token in history.costs]
@@ -276,7 +285,7 @@ def _phase_row(
     if first.kind == "delay" and not history.steps:
         label = "Delayed"
     note = "" if is_wait else f"{_ENDS.get(first.ended_by, _ENDS[''])[0]} · {name_of(first.worker or '')}"
-    note = plural(len(phases), "time") if phases[1:] else note
+    note = plural(len(phases), "time") if len(phases) > 1 else note
     return Row(label, [_bar(phase) for phase in phases], seconds, *cost, note, is_wait=is_wait)
 
 
@@ -298,7 +307,7 @@ def _step_rows(task_id: str, steps: Sequence[StepOutline]) -> list[Row]:
     steps are also shown separately.
     """
     if len(steps) <= STEP_ROWS_MAX:
-        return [step_row(task_id, step, 1) for step in steps]
+        return [step_row(task_id, step, depth=1) for step in steps]
     groups: dict[str, list[StepOutline]] = defaultdict(list)
     for step in steps:
         groups[step_pattern(step)].append(step)
@@ -307,7 +316,7 @@ def _step_rows(task_id: str, steps: Sequence[StepOutline]) -> list[Row]:
     rows = []
     for name, alike in groups.items():
         if len(alike) == 1:
-            rows.append(step_row(task_id, alike[0], 1))
+            rows.append(step_row(task_id, alike[0], depth=1))
             continue
         failed = [step for step in alike if step.state == "dead"]
         seconds = sum(step.duration_seconds or 0 for step in alike)
@@ -320,5 +329,5 @@ def _step_rows(task_id: str, steps: Sequence[StepOutline]) -> list[Row]:
         row = Row(name or "Steps", [_step_bar(step) for step in alike], seconds, *cost, " · ".join(notes))
         row.href = path_of("admin", "tasks", task_id, "steps", name=name, after=str(alike[0].number - 1))
         row.depth = 1
-        rows += [row, *(step_row(task_id, step, 2) for step in failed[-FAILED_STEPS_MAX:])]
+        rows += [row, *(step_row(task_id, step, depth=2) for step in failed[-FAILED_STEPS_MAX:])]
     return rows

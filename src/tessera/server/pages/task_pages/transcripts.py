@@ -1,4 +1,7 @@
-"""Transcripts in the web UI: a section of the task page, and a page for reading one from its beginning."""
+"""Transcripts in the web UI: a section of the task page, and a page for reading one from its beginning.
+
+A transcript is the stored log of what a task's agent or worker did.
+"""
 
 from __future__ import annotations
 

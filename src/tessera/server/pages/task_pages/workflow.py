@@ -80,18 +80,19 @@ class WorkflowPage(RetryHandlers):
         stage = request.fields.get("stage") or None
         if stage not in (None, MISSING, *STAGES):
             raise InvalidRequest(f"stage: must be one of {', '.join(STAGES)}")
-        more = request.fields.get("all")
-        sizes = JOB_TASKS[bool(stage) or more == "tasks"], JOB_MESSAGES[more == "messages"]
+        show_all = request.fields.get("all")
+        # Index 0 (False) selects the default size, and index 1 (True) the larger one.
+        sizes = JOB_TASKS[bool(stage) or show_all == "tasks"], JOB_MESSAGES[show_all == "messages"]
         ask = AskJob(flow, *sizes, "landed" if stage == MISSING else stage)
-        found: JobPage = await self._actions.read(request, _JOB, ask)
-        found = found._replace(job=await asyncio.to_thread(jobs.checked, found.job, self._actions.git))
+        page: JobPage = await self._actions.read(request, _JOB, ask)
+        page = page._replace(job=await asyncio.to_thread(jobs.checked, page.job, self._actions.git))
         return await self._attention.page(
             request,
             "workflow_job.html",
-            **found._asdict(),
+            **page._asdict(),
             flow=flow,
             stage=stage,
-            more=more,
+            more=show_all,
             path=path_of("admin", "tasks", request.task_id(), "workflow"),
             ways=inbox.ways_to_answer,
             schema_of=inbox.schema_of,
@@ -104,16 +105,16 @@ class WorkflowPage(RetryHandlers):
         causes = [member for member in flow.members if member.is_cause]
         parked = [member for member in flow.members if member.state == "parked"][:URGENT_MAX]
         urgent = [*causes[:URGENT_MAX], *parked, *(member for node in nodes for member in node.urgent)]
-        named = [shared["head"], *(each for member in urgent for each in (member, *member.ancestors))]
+        named = [shared["head"], *(shown for member in urgent for shown in (member, *member.ancestors))]
         singles = [node.first for node in nodes if not node.is_fold]
-        found: Details = await self._actions.read(request, DETAILS, AskDetails(named, singles))
+        task_details: Details = await self._actions.read(request, DETAILS, AskDetails(named, singles))
         start, end = timeline.period(flow.members, now)
-        rows = partial(timeline.of_nodes, nodes, found, shared["path"], now)
+        rows = partial(timeline.of_nodes, nodes, task_details, shared["path"], now)
         return await self._attention.page(
             request,
             "workflow.html",
             **shared,
-            details=found,
+            details=task_details,
             nodes=nodes,
             graph=draw(nodes),
             timeline=await self._actions.engine.compute(rows),
@@ -146,7 +147,7 @@ class WorkflowPage(RetryHandlers):
         if state and state not in URGENCY:
             raise InvalidRequest(f"state: must be one of {', '.join(URGENCY)}")
         matching = by_urgency(member for member in members if not state or member.state == state)
-        pages = max(1, -(-len(matching) // LISTED_MAX))
+        pages = max(1, -(-len(matching) // LISTED_MAX))  # rounded up
         page = min(page, pages)
         listed = matching[(page - 1) * LISTED_MAX : page * LISTED_MAX]
         named = [
@@ -154,25 +155,27 @@ class WorkflowPage(RetryHandlers):
             *(member.parent for member in listed if member.parent),
             *filter(None, [parent]),
         ]
-        found: Details = await self._actions.read(request, DETAILS, AskDetails(named, listed))
+        task_details: Details = await self._actions.read(request, DETAILS, AskDetails(named, listed))
         now = self._actions.runtime.now_us()
-        has_several_parents = len({m.parent for m in members}) > 1
-        rows = [timeline.member_row(member, found, now) for member in listed]
+        has_several_parents = len({candidate.parent for candidate in members}) > 1
+        rows = [timeline.member_row(member, task_details, now) for member in listed]
         for member, row in zip(listed, rows, strict=True):
             done = sum(child.state == "done" for child in member.children)
             notes = [
-                f"in {found.title(member.parent)}" if member.parent and has_several_parents else "",
+                f"in {task_details.title(member.parent)}" if member.parent and has_several_parents else "",
                 f"{done:,} of {len(member.children):,} subtasks done" if member.children else "",
-                found.remarks.get(member.serial, "")[:200] if member.state != "dead" else "",
+                task_details.remarks.get(member.serial, "")[:200] if member.state != "dead" else "",
             ]
             row.note = " · ".join(filter(None, [*notes, row.note]))
-            row.error = error_summary(found.remarks.get(member.serial)) if member.state == "dead" else ""
+            row.error = (
+                error_summary(task_details.remarks.get(member.serial)) if member.state == "dead" else ""
+            )
         return await self._attention.page(
             request,
             "workflow_list.html",
             **shared,
-            details=found,
-            heading=f"Subtasks of {found.title(parent)}" if parent else kinds or "All tasks",
+            details=task_details,
+            heading=f"Subtasks of {task_details.title(parent)}" if parent else kinds or "All tasks",
             counts=counts(members),
             timeline=timeline.Timeline(rows),
             chosen=state,

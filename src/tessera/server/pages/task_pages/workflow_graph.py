@@ -1,4 +1,8 @@
-"""Lay out the nodes of a workflow in layers, from left to right or, for long chains, from top to bottom."""
+"""Lay out the nodes of a workflow in layers, from left to right or, for long chains, from top to bottom.
+
+A workflow is a set of tasks linked as parents, children or dependencies. A node is one task, or a *fold*: a
+collapsed group of similar tasks.
+"""
 
 from __future__ import annotations
 
@@ -52,6 +56,7 @@ class Graph(Struct, frozen=True):
 
 def draw(nodes: Sequence[Node]) -> Graph:
     """Return the drawing of a workflow's nodes."""
+    # Each node's predecessors: True for a dependency, and False for its parent.
     before = {node: dict.fromkeys(node.dependencies, True) for node in nodes}
     for node in nodes:
         if node.parent and not any(other.parent is node.parent for other in node.dependencies):
@@ -59,17 +64,17 @@ def draw(nodes: Sequence[Node]) -> Graph:
     level = levels(before)
     boxes = {node: Box(node, WIDTH, _height(node)) for node in nodes}
     layers = defaultdict(list)
-    lanes = {}
+    spacers = {}
     routes = []
     for node in nodes:
         layers[level[node]].append(boxes[node])
         for other, is_dependency in before[node].items():
             route = [boxes[other]]
             for skipped in range(level[other] + 1, level[node]):
-                if (other, skipped) not in lanes:
-                    lanes[other, skipped] = Box(None, before=[route[-1]])
-                    layers[skipped].append(lanes[other, skipped])
-                route.append(lanes[other, skipped])
+                if (other, skipped) not in spacers:
+                    spacers[other, skipped] = Box(None, before=[route[-1]])
+                    layers[skipped].append(spacers[other, skipped])
+                route.append(spacers[other, skipped])
             boxes[node].before.append(route[-1])
             routes.append(([*route, boxes[node]], is_dependency))
     ordered = [layers[number] for number in sorted(layers)]
