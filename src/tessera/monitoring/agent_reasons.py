@@ -1,4 +1,8 @@
-"""Explain why joined agents are not working on a queue's tasks, from what any machine can know."""
+"""Explain why no joined agent is working on a queue's tasks.
+
+A joined agent is a session of an agent program, such as Codex, that is woken when one of its queues has a
+task. The explanations use only what agents have reported to the store, so they work on any machine.
+"""
 
 from __future__ import annotations
 
@@ -49,18 +53,18 @@ class AgentReasons:
 
         Set `has_workers` if some of the queue's tasks are running, so that a missing agent is no problem.
         """
-        members = self.listed.takers(queue)
-        if any(each.problem is None and each.state != "busy" for each in members):
+        takers = self.listed.takers(queue)
+        if any(taker.problem is None and taker.state != "busy" for taker in takers):
             return None
-        if members:
+        if takers:
             busy = Reason(
-                f"its agents are busy: {', '.join(each.name for each in members)}", needs_user=False
+                f"its agents are busy: {', '.join(taker.name for taker in takers)}", needs_user=False
             )
-            return next(filter(None, map(self.problem_of, members)), busy)
+            return next(filter(None, map(self.problem_of, takers)), busy)
         return None if has_workers or self.listed.has_worker(queue) else self._why_no_taker(queue)
 
     def _why_no_taker(self, queue: str) -> Reason | None:
-        if any(queue in each.queues for each in self.listed.running):
+        if any(queue in agent.queues for agent in self.listed.running):
             return Reason(f"no agent takes its tasks: {self.listed.absence(queue, None)}")
         return None
 

@@ -1,4 +1,8 @@
-"""The problems in a store that need a person's attention, for `status`, `top` and the web UI.
+"""Find the problems in a store that need a person's attention, for `status`, `top` and the web UI.
+
+`read` collects them: open questions, dead (permanently failed) tasks, stalled or paused queues, unread
+results, unresponsive workers, and doubts, which warn that a resumed task might behave differently. A joined
+agent is an agent session that is woken for a queue's tasks. A task's sender is the agent that delegated it.
 
 Alerts have their own rules, because users configure them.
 """
@@ -44,7 +48,7 @@ if TYPE_CHECKING:
 
 SUMMARY_CHARS_MAX: Final = 200
 TIMED_PAUSES_MAX: Final = 10  # queues that are checked; each costs a request
-UNREAD_SECONDS: Final = 300  # for a running sender
+UNREAD_SECONDS: Final = 300  # how long a running sender may leave a result unread
 OTHER_QUEUES_MAX: Final = 10  # checked besides those that agents have joined; each costs a request
 
 
@@ -86,14 +90,15 @@ class Report(Struct, frozen=True):
 
     def of(self, type: str) -> list[Finding]:
         """Return the problems of one type."""
-        return [each for each in self.problems if each.type == type]
+        return [problem for problem in self.problems if problem.type == type]
 
     @property
     def count(self) -> int:
         """The number of problems, in which each task that has failed, is blocked or has doubts is one."""
-        others = (each for each in self.problems if each.type != "doubt")  # a task may be in several groups
+        # Doubts are not added up by group, because a task may be in several groups.
+        others = (problem for problem in self.problems if problem.type != "doubt")
         return self.doubts.count + sum(
-            each.count if each.type in ("dead", "blocked") else 1 for each in others
+            problem.count if problem.type in ("dead", "blocked") else 1 for problem in others
         )
 
 
@@ -131,9 +136,9 @@ def read(
         *islice(_blocked(questions), limit),
         *_failures(failures[:limit], dead_tasks),
         *(advice("unread", each.summary, each.command, count=len(each.tasks)) for each in team.unread),
-        *islice(_agents(agents, reasons), limit),
+        *islice(_agent_problems(agents, reasons), limit),
         *map(_stuck, team.stuck[:limit]),
-        *islice(_set_up(agents, reasons) if team.stuck else (), limit),
+        *islice(_set_up_problems(agents, reasons) if team.stuck else (), limit),
         *islice(_stalled(store, queues, reasons, workers, now_us), limit),
         *islice(_unresponsive(workers, agents), limit),
         *_paused(store, queues, paused, agents.listed),
@@ -187,8 +192,8 @@ def timed_pauses(store: Tessera, queue: str, resources: int = 1) -> list[models.
 
 def timed_pause(store: Tessera, queue: str) -> str | None:
     """Describe the pause that `tessera limits pause` has put on a whole queue, or return None."""
-    whole = (each for each in timed_pauses(store, queue) if not (each.kind or each.resource))
-    return next((pause_finding(queue, each).summary for each in whole), None)
+    queue_pauses = (pause for pause in timed_pauses(store, queue) if not (pause.kind or pause.resource))
+    return next((pause_finding(queue, pause).summary for pause in queue_pauses), None)
 
 
 def paused_queue(queue: str) -> Finding:
@@ -198,12 +203,13 @@ def paused_queue(queue: str) -> Finding:
 
 def pause_finding(queue: str, pause: models.InUse) -> Finding:
     """Describe a pause, with the command that ends it."""
-    part = ["kind", pause.kind] if pause.kind else ["resource", pause.resource] if pause.resource else []
+    # What the pause is limited to, as an option's name and value. Empty if the whole queue is paused.
+    scope = ["kind", pause.kind] if pause.kind else ["resource", pause.resource] if pause.resource else []
     text = f"queue {queue} is paused until {moment(pause.paused_until or '')}"
     command = f"tessera limits pause {queue} 0"
-    if part:
+    if scope:
         return Finding(
-            "paused", f"{text}, for the {' '.join(part)}", f"{command} --{shlex.join(part)}", queue
+            "paused", f"{text}, for the {' '.join(scope)}", f"{command} --{shlex.join(scope)}", queue
         )
     return Finding("paused", text, command, queue)
 
@@ -213,18 +219,26 @@ def _expiring_keys(store: Tessera) -> Iterator[Finding]:
         yield Finding("key", key.summary, "tessera keys expiring", subject=key.key_id)
 
 
-def _question(asked: models.Question) -> Finding:
-    type = "review" if asked.purpose == "review" else "question"
-    return _about(asked, type, short(asked.question), answer_command(asked), question_id=asked.question_id)
+def _question(question: models.Question) -> Finding:
+    type = "review" if question.purpose == "review" else "question"
+    return _question_finding(
+        question, type, short(question.question), answer_command(question), question_id=question.question_id
+    )
 
 
-def _idle(flag: models.Question, now_us: int) -> Finding:
+def _idle(question: models.Question, now_us: int) -> Finding:
     """Describe an agent that its worker has flagged as idle."""
-    text = short(flag.question)
-    since = rfc3339(idle_since(flag))
+    text = short(question.question)
+    since = rfc3339(idle_since(question))
     summary = f"{text} (for {age(since, now_us)})"
-    return _about(
-        flag, "idle", summary, f"tessera logs {flag.task_id}", since, subject=flag.task_id, what=text
+    return _question_finding(
+        question,
+        "idle",
+        summary,
+        f"tessera logs {question.task_id}",
+        since,
+        subject=question.task_id,
+        what=text,
     )
 
 
@@ -237,7 +251,7 @@ def _blocked(questions: Iterable[models.Question]) -> Iterator[Finding]:
     for (_, kind), (first, *others) in groups.items():
         first_line, message = description_in(first.question)
         tasks = f"{len(others) + 1} tasks" if others else first_line
-        yield _about(
+        yield _question_finding(
             first,
             "blocked",
             short(f"{tasks}: {message}" if tasks else message),
@@ -249,17 +263,19 @@ def _blocked(questions: Iterable[models.Question]) -> Iterator[Finding]:
         )
 
 
-def _about(
-    asked: models.Question, type: str, summary: str, command: str, since: str = "", **details: Any
+def _question_finding(
+    question: models.Question, type: str, summary: str, command: str, since: str = "", **details: Any
 ) -> Finding:
-    asker = agent_name(asked.asked_by, asked.task_id, asked.queue)
-    details |= {"since": since or asked.asked_at, "worker": asker}
-    return Finding(type, summary, command, asked.queue, asked.task_id, **details)
+    asker = agent_name(question.asked_by, question.task_id, question.queue)
+    details |= {"since": since or question.asked_at, "worker": asker}
+    return Finding(type, summary, command, question.queue, question.task_id, **details)
 
 
-def _failures(groups: Iterable[models.FailureGroup], known: Iterable[models.FoundTask]) -> Iterator[Finding]:
+def _failures(
+    groups: Iterable[models.FailureGroup], dead_tasks: Iterable[models.FoundTask]
+) -> Iterator[Finding]:
     """Describe each group of dead tasks with a similar error."""
-    tasks = {task.task_id: task for task in known}
+    tasks = {task.task_id: task for task in dead_tasks}
     for group in groups:
         task_id = group.last_task_id
         cause = group.cause if group.count > 1 else ""
@@ -269,7 +285,7 @@ def _failures(groups: Iterable[models.FailureGroup], known: Iterable[models.Foun
             "dead",
             short(f"{name}: {group.error}"),
             f"tessera retry --cause {cause}" if cause else f"tessera retry {task_id}",
-            _only(group.queues),
+            _only_queue(group.queues),
             task_id,
             group.count,
             subject=cause or task_id,
@@ -286,7 +302,7 @@ def _doubt(group: models.DoubtGroup, has_more: bool) -> Finding:
         "doubt",
         short(f"{tasks} of {group.kind}: {first_sentence}"),
         f"tessera tasks doubts --cause {group.cause}",
-        _only(group.queues),
+        _only_queue(group.queues),
         group.task_id,
         group.count,
         subject=group.cause,
@@ -295,24 +311,26 @@ def _doubt(group: models.DoubtGroup, has_more: bool) -> Finding:
     )
 
 
-def _only(queues: Collection[str]) -> str | None:
+def _only_queue(queues: Collection[str]) -> str | None:
     return next(iter(queues)) if len(queues) == 1 else None
 
 
-def _agents(agents: AgentReasons, reasons: Mapping[str, Reason | None]) -> Iterator[Finding]:
-    """Yield each joined agent that needs the user, and each queue that waits for another such reason."""
-    own = list(filter(None, map(agents.problem_of, agents.listed.running)))
-    yield from (advice("agent", each.text, each.command) for each in own if each.needs_user)
+def _agent_problems(agents: AgentReasons, reasons: Mapping[str, Reason | None]) -> Iterator[Finding]:
+    """Yield the joined agents that need the user, and the queues that wait for the user for another reason."""
+    agent_reasons = list(filter(None, map(agents.problem_of, agents.listed.running)))
+    yield from (
+        advice("agent", problem.text, problem.command) for problem in agent_reasons if problem.needs_user
+    )
     for queue, reason in reasons.items():
-        if reason and reason.needs_user and reason not in own:
+        if reason and reason.needs_user and reason not in agent_reasons:
             yield advice("stalled", reason.text, reason.command, queue=queue, subject=queue)
 
 
-def _set_up(agents: AgentReasons, reasons: Mapping[str, Reason | None]) -> Iterator[Finding]:
+def _set_up_problems(agents: AgentReasons, reasons: Mapping[str, Reason | None]) -> Iterator[Finding]:
     """Yield what keeps agents from joining, unless it is already the reason why a queue waits."""
-    known = {reason.command for reason in reasons.values() if reason}
-    problems = (each for each in agents.set_up_problems() if each.command not in known)
-    return (advice("agent", each.text, each.command) for each in problems)
+    reported_commands = {reason.command for reason in reasons.values() if reason}
+    problems = (problem for problem in agents.set_up_problems() if problem.command not in reported_commands)
+    return (advice("agent", problem.text, problem.command) for problem in problems)
 
 
 def _stuck(waiting: Waiting) -> Finding:
@@ -327,16 +345,16 @@ def _stalled(
     workers: models.Workers,
     now_us: int,
 ) -> Iterator[Finding]:
-    """Yield the tasks that no worker has a handler for, and the stalled queues that wait for no agent."""
+    """Yield the tasks that no worker has a handler for, and the stalled queues not explained in `reasons`."""
     has_workers = any((workers.alive or {}).values())
     for name, queue in queues.items():
-        is_offered = has_workers and name in reasons and not reasons[name]
-        unknown = queue_advice.unknown_kinds(store, name) if is_offered else {}
-        for kind, count in unknown.items():
+        expects_worker = has_workers and name in reasons and not reasons[name]
+        unknown_kinds = queue_advice.unknown_kinds(store, name) if expects_worker else {}
+        for kind, count in unknown_kinds.items():
             text = f"{count} queued, but {queue_advice.describe_unknown([kind])}"
             command = f"tessera tasks list --queue {name} --kind {kind} --state queued"
             yield advice("stalled", text, command, queue=name, subject=name, count=count)
-        if queue.stalled and not (unknown or reasons.get(name)):
+        if queue.stalled and not (unknown_kinds or reasons.get(name)):
             text = f"{queue.ready} queued, but no worker is claiming"
             since = rfc3339(now_us - round((queue.oldest_ready_age_seconds or 0) * SECOND_US))
             arguments = f"{name} --worker NAME -- COMMAND"
@@ -346,48 +364,52 @@ def _stalled(
 
 
 def _unresponsive(workers: models.Workers, agents: AgentReasons) -> Iterator[Finding]:
-    """Yield the agents that have exited with a task, and the workers that are silent since a lease expired.
+    """Yield the agents that exited with a task, and the workers not heard from since a lease expired.
 
-    `count` counts those leases.
+    For a worker, the finding's `count` is its number of expired leases.
     """
     alive = (workers.alive or {}) | {agent.name: True for agent in agents.listed.running}
-    for each in workers.workers:
-        if each.tasks and agents.listed.has_exited(each.worker):
-            title = short(each.tasks[0].title or each.tasks[0].kind)
-            text = f'{each.worker} has exited with "{title}", which is retried unless you resume that agent'
+    for view in workers.workers:
+        if view.tasks and agents.listed.has_exited(view.worker):
+            title = short(view.tasks[0].title or view.tasks[0].kind)
+            text = f'{view.worker} has exited with "{title}", which is retried unless you resume that agent'
             yield advice("agent", text, "")
-        if each.lapsed_at and not (each.tasks or each.has_recovered or alive.get(each.worker)):
+        if view.lapsed_at and not (view.tasks or view.has_recovered or alive.get(view.worker)):
             yield Finding(
                 "worker",
-                f"{each.worker} stopped responding",
+                f"{view.worker} stopped responding",
                 "tessera workers",
-                count=each.lapses,
-                subject=each.worker,
+                count=view.lapses,
+                subject=view.worker,
                 what="stopped responding",
-                since=each.lapsed_at,
-                worker=each.worker,
+                since=view.lapsed_at,
+                worker=view.worker,
             )
 
 
 def _paused(
     store: Tessera, queues: Mapping[str, models.QueueHealth], paused: Collection[str], agents: AgentList
 ) -> Iterator[Finding]:
-    """Yield the paused queues and workers, and the timed pauses of idle queues and of those of agents."""
+    """Yield the paused queues, and the timed pauses of workers, idle queues and agents' queues."""
     yield from map(paused_queue, sorted(paused))
-    joined = {queue for each in agents.known for queue in each.queues}
-    workers = {WORKER_RESOURCE_PREFIX + each.name: each for each in agents.workers}
-    served = {queue for each in agents.workers for queue in each.queues}
-    waiting = [name for name, each in queues.items() if each.ready and (name in served or not each.leased)]
+    agent_queues = {queue for each in agents.known for queue in each.queues}
+    workers_by_resource = {WORKER_RESOURCE_PREFIX + each.name: each for each in agents.workers}
+    worker_queues = {queue for each in agents.workers for queue in each.queues}
+    waiting = [
+        name for name, each in queues.items() if each.ready and (name in worker_queues or not each.leased)
+    ]
     waiting.sort(key=lambda name: queues[name].leased)
-    checked = [*sorted(joined & queues.keys())[:TIMED_PAUSES_MAX], *waiting[:TIMED_PAUSES_MAX]]
+    checked = [*sorted(agent_queues & queues.keys())[:TIMED_PAUSES_MAX], *waiting[:TIMED_PAUSES_MAX]]
     for name in dict.fromkeys(checked):
-        for pause in timed_pauses(store, name, PAGE_MAX if name in joined | served else 1):
-            if worker := workers.get(pause.resource or ""):
+        for pause in timed_pauses(
+            store, name, resources=PAGE_MAX if name in agent_queues | worker_queues else 1
+        ):
+            if worker := workers_by_resource.get(pause.resource or ""):
                 text = f"{worker.name} waits for its provider, until {moment(pause.paused_until or '')}"
                 yield Finding("paused", text, pause_finding(name, pause).command, name)
             elif (pause.resource or "").startswith(WORKER_RESOURCE_PREFIX):
                 continue  # that worker has exited
-            elif name in joined or not (pause.kind or pause.resource or queues[name].leased):
+            elif name in agent_queues or not (pause.kind or pause.resource or queues[name].leased):
                 yield pause_finding(name, pause)
 
 
@@ -429,7 +451,7 @@ class TeamReport(NamedTuple):
 
 def read_team(store: Tessera, agents: AgentList, health: models.Health, paused: Container[str]) -> TeamReport:
     """Examine a store. The report is empty for a key that may not list delegated tasks."""
-    report = TeamReport([], [])
+    report = TeamReport(waiting=[], unread=[])
     try:
         sent = store.sent_tasks(limit=PAGE_MAX)
     except (Forbidden, ScopeDenied):
@@ -452,7 +474,7 @@ def read_team(store: Tessera, agents: AgentList, health: models.Health, paused: 
 
 
 def _likely_queues(queued: Mapping[str, models.QueueHealth], agents: AgentList) -> list[str]:
-    """Return the queues that agents have joined, and some others, preferably with nothing for workers."""
+    """Choose the queues to check for tasks with a recipient: those that agents have joined, and a few others."""
     joined = {queue for agent in agents.known for queue in agent.queues}
     others = [name for name in queued if name not in joined]
     others.sort(key=lambda name: queued[name].oldest_ready_age_seconds is not None)
@@ -462,21 +484,28 @@ def _likely_queues(queued: Mapping[str, models.QueueHealth], agents: AgentList) 
 def _waiting(
     queue: str, counts: Mapping[str, int], sent: list[models.SentTask], agents: AgentList
 ) -> Iterator[Waiting]:
-    """Yield the tasks that only their own sender could take, and the others of each recipient."""
+    """Yield the queued tasks of each recipient, and separately those that only their sender could take.
+
+    `counts` has the number of queued tasks by recipient. An agent may not claim a task that it has sent.
+    """
     remaining = Counter(counts)
     ready = (task for task in sent if (task.queue, task.state, task.wait_reason) == (queue, "ready", None))
     routes = Counter(
         (barred_agent(task.labels, task.sender), sender_of(task.labels), recipient_of(task.labels))
         for task in ready
     )
-    for (barred, original, to), count in routes.items():
-        absence = agents.absence(queue, to, barred)
-        if absence and not agents.absence(queue, to):
-            yield Waiting(queue, f"an agent other than {barred}", count, f"{SENDER}={original}", absence)
-            remaining[to or ""] -= count
-    for to, count in remaining.items():
-        if count > 0 and not (queue in TEAM_QUEUES and is_reserved(to)):
-            yield Waiting(queue, to, count, f"{RECIPIENT}={to}", agents.absence(queue, to))
+    for (barred_sender, original_sender, recipient), count in routes.items():
+        absence = agents.absence(queue, recipient, barred_sender)
+        if absence and not agents.absence(queue, recipient):
+            yield Waiting(
+                queue, f"an agent other than {barred_sender}", count, f"{SENDER}={original_sender}", absence
+            )
+            remaining[recipient or ""] -= count
+    for recipient, count in remaining.items():
+        if count > 0 and not (queue in TEAM_QUEUES and is_reserved(recipient)):
+            yield Waiting(
+                queue, recipient, count, f"{RECIPIENT}={recipient}", agents.absence(queue, recipient)
+            )
 
 
 def _unread(sent: list[models.SentTask], agents: AgentList, now_us: int) -> Iterator[Unread]:

@@ -1,4 +1,8 @@
-"""Read and dismiss any number of doubts, for the command line and the web UI."""
+"""Read and dismiss any number of doubts, page by page, for the command line and the web UI.
+
+A doubt is a stored warning that a durable task might behave differently after it has resumed. Doubts of the
+same origin share a `cause` id.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Say which worker a queue needs, and why its running workers leave tasks alone."""
+"""Suggest the command that starts a queue's worker, and explain why running workers leave tasks unclaimed.
+
+An app is a `tessera.App`: a Python program that runs its own tasks, so its worker is started differently.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,7 @@ def worker_arguments(store: Tessera, queue: str, *program: str) -> tuple[str, ..
 def has_app(store: Tessera, queue: str) -> bool:
     """Return True if a Python app seems to have set up a queue, or has to continue one of its tasks."""
     with suppress(TesseraError):  # the caller may be allowed to read only one task
-        config = next((each for each in store.queues() if each.name == queue), None)
+        config = next((listed for listed in store.queues() if listed.name == queue), None)
         if config and config.max_crashes and config.heartbeat_seconds == APP_HEARTBEAT_SECONDS:
             return True
         return bool(store.backlog(queue, obstacles=True).python_tasks)

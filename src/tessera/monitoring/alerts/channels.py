@@ -360,12 +360,12 @@ def _transport_or_error(channel: Channel) -> tuple[Channel, Transport | InvalidR
 
 async def _send_test(channel: Channel, transport: Transport | InvalidRequest, runtime: Runtime) -> Trial:
     if isinstance(transport, InvalidRequest):
-        return Trial(channel.name, channel.shown, False, str(transport))
+        return Trial(channel.name, channel.shown, arrived=False, says=str(transport))
     now = runtime.now_us()
     try:
         await transport.send([trial_message(runtime.new_id("trial_"), now)], now // SECOND_US)
     except NotDelivered as error:
-        return Trial(channel.name, channel.shown, False, str(error))
+        return Trial(channel.name, channel.shown, arrived=False, says=str(error))
     finally:
         await transport.close()
-    return Trial(channel.name, channel.shown, True, None)
+    return Trial(channel.name, channel.shown, arrived=True, says=None)

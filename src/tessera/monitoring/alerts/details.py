@@ -2,6 +2,9 @@
 
 An alert quotes its task's title, error or question. The quotes are redacted, and are taken out when the task
 is removed.
+
+A *dead* task has failed permanently. A task's `brief` is its input, which shows what secrets to redact, and
+its `serial` is its row id.
 """
 
 from __future__ import annotations
@@ -168,9 +171,9 @@ def with_deaths(
         details = Dead(
             cause,
             headline(redact(rows[0].error or "", brief)),
-            {},
-            [],
-            rows[0].at,
+            in_queues={},
+            first=[],
+            since=rows[0].at,
             title=titles.displayed(title, brief),
         )
     return replace(

@@ -1,4 +1,9 @@
-"""Poll the store for alerts to open, update or close, and for the messages that are due."""
+"""Poll the store for alerts to open, update or close, and for the messages that are due.
+
+Each poll reads the store's event log from where the last one stopped. That position is called its `place`. An
+alert is about an unanswered question, dead (permanently failed) tasks with one cause, a stalled queue or an
+expiring API key. A task's `serial` is its row id.
+"""
 
 from __future__ import annotations
 
@@ -112,24 +117,24 @@ def detect(
     The first poll of a store reports questions that are still unanswered, but not tasks that failed earlier.
     """
     saved_place = tx.one("alerts_place")
-    before = known.place
-    if before is None:
-        before = (tx.one("last_seq").value or 0) if saved_place is None else saved_place.value
-        since = tx.now
-        last_activity = _recent_activity(tx, rules, before)
+    previous_place = known.place
+    if previous_place is None:
+        previous_place = (tx.one("last_seq").value or 0) if saved_place is None else saved_place.value
+        first_poll_at = tx.now
+        last_activity = _recent_activity(tx, rules, previous_place)
     else:
-        since = known.since
+        first_poll_at = known.since
         last_activity = dict(known.last_activity)
-    place = tx.one("log_reaches", after=before, limit=ALERT_EVENTS_PER_CHECK).value or before
+    place = tx.one("log_reaches", after=previous_place, limit=ALERT_EVENTS_PER_CHECK).value or previous_place
     alerts: list[AlertRow] = tx.all("alerts_open")
     changes: list[AlertChange] = []
     closed: dict[str, str] = {}
-    if known.place is None or place > before or known.has_more:
+    if known.place is None or place > previous_place or known.has_more:
         changes += _new_questions(tx, rules)
-        changes += _new_deaths(tx, rules, alerts, before, place)
+        changes += _new_deaths(tx, rules, alerts, previous_place, place)
         closed |= _closed_questions(tx)
         events: list[QueueActivity] = tx.all(
-            "queues_in_log", after=before, until=place, types=_WATCHED_EVENTS
+            "queues_in_log", after=previous_place, until=place, types=_WATCHED_EVENTS
         )
         last_activity |= _latest_activity(events)
         if known.place is None or any(event.type in _RESOLVING_EVENTS for event in events):
@@ -138,7 +143,7 @@ def detect(
             closed |= _resolved_deaths(tx, alerts, sizes, changes)
     has_more = len([change for change in changes if change.about == QUESTION]) == ALERTS_PER_CHECK
     if check_stalled:
-        _check_stalled(tx, rules, alerts, last_activity, since, changes, closed)
+        _check_stalled(tx, rules, alerts, last_activity, first_poll_at, changes, closed)
     next_key_check = known.next_key_check
     if tx.now >= next_key_check:
         next_key_check = tx.now + _KEY_CHECK_US
@@ -152,7 +157,7 @@ def detect(
         closed=closed,
         place=place,
         should_save_place=saved_place is None or place - saved_place.value >= ALERT_EVENTS_PER_CHECK,
-        known=DetectorState(place, last_activity, since, has_more, next_key_check),
+        known=DetectorState(place, last_activity, first_poll_at, has_more, next_key_check),
         due={channel: details.redact_older_alerts(tx, unsent) for channel, unsent in due.items()},
         messages=messages,
     )
@@ -163,7 +168,7 @@ def _new_questions(tx: Transaction, rules: Rules) -> list[AlertChange]:
     queues = [queue.queue for queue in tx.all("all_queues") if rules.covers(QUESTION, queue.name)]
     if not queues:
         return []
-    found = tx.all(
+    questions = tx.all(
         "questions_to_tell",
         queues=json_text(queues),
         chars=ALERT_CHARS_MAX + MARGIN_CHARS,
@@ -171,7 +176,7 @@ def _new_questions(tx: Transaction, rules: Rules) -> list[AlertChange]:
         now=tx.now,
         withdrawn=_WITHDRAWN,
     )
-    tasks = _titles_and_inputs(tx, [row.serial for row in found]) if found else {}
+    tasks = _titles_and_inputs(tx, [row.serial for row in questions]) if questions else {}
     return [
         AlertChange(
             None,
@@ -180,7 +185,7 @@ def _new_questions(tx: Transaction, rules: Rules) -> list[AlertChange]:
             question_details(row, *tasks.get(row.serial, ())),
             [row.serial],
         )
-        for row in found
+        for row in questions
     ]
 
 
@@ -231,9 +236,9 @@ def _new_deaths(
     for cause, died in by_cause.items():
         subject = dead_subject(cause)
         alert = open_alerts.get(subject)
-        before = None if alert is None else details_of(alert)
-        assert before is None or isinstance(before, Dead)
-        details = with_deaths(before, cause, died, *tasks.get(died[0].serial, ()))
+        stored_details = None if alert is None else details_of(alert)
+        assert stored_details is None or isinstance(stored_details, Dead)
+        details = with_deaths(stored_details, cause, died, *tasks.get(died[0].serial, ()))
         serials = [row.serial for row in died]
         changes.append(
             AlertChange(None if alert is None else alert.alert_id, subject, DEAD, details, serials)
@@ -267,7 +272,8 @@ def _resolved_deaths(
         details = stored if index is None else changes[index].details
         assert isinstance(stored, Dead)
         assert isinstance(details, Dead)
-        if erased := stored.died - sizes.get(alert_id, stored.died):
+        erased = stored.died - sizes.get(alert_id, stored.died)
+        if erased:
             resolutions["erased"] = erased
         updated = replace(details, requeued=resolutions.total())
         if erased:
@@ -296,8 +302,8 @@ def _recent_activity(tx: Transaction, rules: Rules, place: int) -> dict[str, int
 
 def _latest_activity(events: list[QueueActivity]) -> dict[str, int]:
     """Return the time of each queue's latest activity (such as a claim or a resume), keyed by queue name."""
-    last_activity = (event for event in events if event.type in waiting.ACTIVITY)
-    return {event.queue: event.at for event in sorted(last_activity, key=lambda event: event.at)}
+    activity = (event for event in events if event.type in waiting.ACTIVITY)
+    return {event.queue: event.at for event in sorted(activity, key=lambda event: event.at)}
 
 
 def _check_stalled(
@@ -305,7 +311,7 @@ def _check_stalled(
     rules: Rules,
     alerts: list[AlertRow],
     last_activity: Mapping[str, int],
-    since: int,
+    first_poll_at: int,
     changes: list[AlertChange],
     closed: dict[str, str],
 ) -> None:
@@ -331,13 +337,17 @@ def _check_stalled(
         if alert is not None:
             continue
         stalled_since = max(idle_since, last_activity.get(row.name, 0))
-        after = min((rule.after_us for rule in rules.rules if rule.covers(STALLED, row.name)), default=None)
-        if after is None or tx.now - stalled_since < after:
+        delay_us = min(
+            (rule.after_us for rule in rules.rules if rule.covers(STALLED, row.name)), default=None
+        )
+        if delay_us is None or tx.now - stalled_since < delay_us:
             continue
-        if tx.now - since < min(after, _GRACE_US):  # the service has only just started
+        if tx.now - first_poll_at < min(delay_us, _GRACE_US):  # the service has only just started
             continue
-        last = tx.one("alert_last_opened", subject=stalled_subject(row.name)).value
-        if last is None or last < stalled_since:  # otherwise this stall's alert was already dismissed
+        last_alert_at = tx.one("alert_last_opened", subject=stalled_subject(row.name)).value
+        if (
+            last_alert_at is None or last_alert_at < stalled_since
+        ):  # otherwise this stall's alert was already dismissed
             details = Stalled(row.name, row.queued, row.leased, stalled_since)
             changes.append(AlertChange(None, stalled_subject(row.name), STALLED, details))
 

@@ -119,7 +119,7 @@ def title_of(details: Details) -> str:
         return f"{details.queue} is stalled"
     if isinstance(details, KeyExpiry):
         key = _quoted(details.name or "") or details.key_id
-        return f"API key {key} expires at {_second(details.expires_at)}"
+        return f"API key {key} expires at {_format_time(details.expires_at)}"
     remaining = details.died - details.requeued
     tasks = "1 failed task" if remaining == 1 else f"{remaining:,} failed tasks"
     if details.died == remaining == 1 and details.title:
@@ -150,7 +150,9 @@ def _raw_text(details: Details, now: int) -> str:
         if details.review_of:
             return f"{details.text}\n{age}Review with: {review_questions.command_for(details.review_of)}"
         deadline = (
-            "" if details.due is None else f"The task resumes without an answer at {_second(details.due)}. "
+            ""
+            if details.due is None
+            else f"The task resumes without an answer at {_format_time(details.due)}. "
         )
         answer = f"tessera answer {details.question_id} {shlex.quote(details.template)}"
         return (
@@ -208,7 +210,7 @@ def task_count(details: Details) -> int:
     return details.died - details.requeued if isinstance(details, Dead) else len(details.task_ids)
 
 
-def _second(instant_us: int) -> str:
+def _format_time(instant_us: int) -> str:
     return f"{rfc3339(instant_us)[:19].replace('T', ' ')} UTC"
 
 

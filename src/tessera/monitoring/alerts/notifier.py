@@ -1,6 +1,8 @@
 """The service's background loop that detects and sends alerts.
 
-Each channel is served independently, so a slow or failing channel does not delay the others.
+A channel is a destination for alerts, such as a webhook. Each is served independently, so a slow or failing
+channel does not delay the others. If several service processes (nodes) share a store, only the one that holds
+the sender *role* sends alerts.
 """
 
 from __future__ import annotations
@@ -101,9 +103,10 @@ class Notifier:
         self._is_sender = False
         self._renew_us = 0
         self._next_stall_check_us = 0
-        stalled = [rule.after_us for rule in rules.rules if rule.about == STALLED]
+        stall_delays_us = [rule.after_us for rule in rules.rules if rule.about == STALLED]
+        # A tenth of the shortest delay in the rules, but between 1 and 15 seconds.
         self._stall_check_interval_us = (
-            min(max(SECOND_US, min(stalled) // 10), 15 * SECOND_US) if stalled else None
+            min(max(SECOND_US, min(stall_delays_us) // 10), 15 * SECOND_US) if stall_delays_us else None
         )
 
     async def run(self, engine: AsyncEngine, listening: Listening) -> None:
@@ -165,25 +168,25 @@ class Notifier:
             self._clear_backlogs()
             return
         check_stalled = self._stall_check_interval_us is not None and now_us >= self._next_stall_check_us
-        found: PollResult = await engine.read(detect, self.rules, self._detector_state, check_stalled)
-        if found.changes or found.closed or found.should_save_place:
-            if not await engine.submit(stored_alerts.save_poll, self._node, found):
+        poll: PollResult = await engine.read(detect, self.rules, self._detector_state, check_stalled)
+        if poll.changes or poll.closed or poll.should_save_place:
+            if not await engine.submit(stored_alerts.save_poll, self._node, poll):
                 self._renew_us = 0  # another node took over, or an alert was closed meanwhile
                 changed.set()
                 return
-            self._detector_state = found.known
-            # include the changes just saved
-            found = await engine.read(detect, self.rules, self._detector_state, False)
+            self._detector_state = poll.known
+            # Poll again to include the changes just saved, without another check for stalled queues.
+            poll = await engine.read(detect, self.rules, self._detector_state, False)
         else:
-            self._detector_state = found.known
+            self._detector_state = poll.known
         if check_stalled:
             self._next_stall_check_us = now_us + (self._stall_check_interval_us or 0)
         for channel in self._channels:
             in_flight = set().union(*channel.in_flight.values())
             channel.backlog = deque(
-                alert for alert in found.due[channel.name] if alert.alert_id not in in_flight
+                alert for alert in poll.due[channel.name] if alert.alert_id not in in_flight
             )
-            channel.found = found
+            channel.found = poll
             self._send_backlog(engine, channel, changed)
 
     async def _has_role(self, engine: AsyncEngine, now_us: int) -> bool:
@@ -224,7 +227,7 @@ class Notifier:
             channel.backlog.clear()
 
     async def _send(
-        self, engine: AsyncEngine, channel: ChannelState, due: list[AlertRow], found: PollResult
+        self, engine: AsyncEngine, channel: ChannelState, due: list[AlertRow], poll: PollResult
     ) -> None:
         """Send messages to a channel.
 
@@ -234,20 +237,20 @@ class Notifier:
             if channel.failures and not await channel.transport.is_reachable():
                 channel.failed(NotDelivered("could not connect", is_local=True), self._runtime.elapsed_us())
                 return
-            sent: list[stored_alerts.Delivery] = await engine.submit(
-                stored_alerts.begin_delivery, self._node, channel.name, due, found.messages
+            deliveries: list[stored_alerts.Delivery] = await engine.submit(
+                stored_alerts.begin_delivery, self._node, channel.name, due, poll.messages
             )
-            if not sent:
+            if not deliveries:
                 return
             messages = [
                 message_about(
                     delivery.alert,
                     delivery.sent_before,
                     delivery.was_delivered,
-                    found.now,
+                    poll.now,
                     self.rules.web_url,
                 )
-                for delivery in sent
+                for delivery in deliveries
             ]
             try:
                 await self._deliver(channel.name, channel.transport, messages)
@@ -256,14 +259,18 @@ class Notifier:
                     log.warning("delivery to channel %s failed: %s", channel.name, error)
                 channel.failed(error, self._runtime.elapsed_us())
                 if not error.is_unknown:
+                    delivered = False
                     await engine.submit(
-                        stored_alerts.finish_delivery, channel.name, sent, False, error.was_reached
+                        stored_alerts.finish_delivery, channel.name, deliveries, delivered, error.was_reached
                     )
             else:
                 if channel.failures:
                     log.info("channel %s is accepting messages again", channel.name)
                 channel.failures = 0
-                await engine.submit(stored_alerts.finish_delivery, channel.name, sent, True, True)
+                delivered = reached = True
+                await engine.submit(
+                    stored_alerts.finish_delivery, channel.name, deliveries, delivered, reached
+                )
         except TesseraError as error:
             channel.failed(NotDelivered(error.code), self._runtime.elapsed_us())
             log.warning("delivery to channel %s is delayed: %s: %s", channel.name, error.code, error)

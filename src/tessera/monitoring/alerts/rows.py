@@ -1,4 +1,7 @@
-"""Row types for the alert SQL statements."""
+"""Row types for the alert SQL statements.
+
+A task's `serial` is its row id. A dead task has failed permanently.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Parse and validate the alert rules file. Errors include the line number."""
+"""Parse and validate the TOML file that says which alerts go to which channels, such as webhooks, and when.
+
+Errors include the line number, but never a secret or a URL.
+"""
 
 from __future__ import annotations
 
@@ -199,7 +202,7 @@ def _rules(file: str, document: dict[str, Any]) -> Rules:
     for name, fields in document.get("channels", {}).items():
         if not isinstance(fields, dict):
             raise _RulesError(("channels", name), "each channel needs its own [channels.NAME] table")
-    parsed = _converted(document, _File, ())
+    parsed = _converted(document, _File, path=())
     if not parsed.rules:
         raise _RulesError(
             (), 'no rules are defined: add a [[rules]] table, such as when = "dead" and tell = ["CHANNEL"]'
@@ -240,8 +243,8 @@ def _rules(file: str, document: dict[str, Any]) -> Rules:
                 about=rule.when,
                 queues=rule.queues,
                 channels=rule.tell,
-                repeat_us=None if repeat == NEVER else _duration((*at, "repeat"), repeat, 1),
-                after_us=_duration((*at, "after"), after, 0 if rule.when != STALLED else 1),
+                repeat_us=None if repeat == NEVER else _duration((*at, "repeat"), repeat, seconds_min=1),
+                after_us=_duration((*at, "after"), after, seconds_min=1 if rule.when == STALLED else 0),
                 quiet=default_quiet if rule.quiet is None else quiet((*at, "quiet"), rule.quiet),
             )
         )

@@ -68,7 +68,15 @@ def save_poll(tx: Transaction, runtime: Runtime, holder: str, found: PollResult)
     members: list[AlertTask] = []
     for change in changes:
         alert_id = change.alert_id or runtime.new_id("al_")
-        row = AlertRow(alert_id, change.about, change.subject, json_text(change.details), tx.now, None, None)
+        row = AlertRow(
+            alert_id,
+            change.about,
+            change.subject,
+            json_text(change.details),
+            tx.now,
+            closed_at=None,
+            outcome=None,
+        )
         (added if change.alert_id is None else changed).append(row)
         members += [AlertTask(alert_id, serial) for serial in change.members]
     for statement, rows in (("add_alert", added), ("change_alert", changed), ("add_alert_task", members)):
@@ -82,14 +90,14 @@ def save_poll(tx: Transaction, runtime: Runtime, holder: str, found: PollResult)
 
 def _without_removed_tasks(tx: Transaction, changes: list[AlertChange]) -> list[AlertChange]:
     """Drop the quotes of, and the links to, the tasks that were removed since the poll."""
-    quoted = tasks.named(tx, (quoted_task(change.details) for change in changes))
+    existing_quoted = tasks.named(tx, (quoted_task(change.details) for change in changes))
     members = json_text([serial for change in changes for serial in change.members])
     existing = {row.value for row in tx.all("existing_tasks", serials=members)} if changes else set()
     return [
         replace(
             change,
             details=change.details
-            if quoted_task(change.details) in quoted
+            if quoted_task(change.details) in existing_quoted
             else without_quotes(change.details),
             members=[serial for serial in change.members if serial in existing],
         )
@@ -116,7 +124,9 @@ def begin_delivery(
         before = stored.get(alert.alert_id)
         if before != seen.get((alert.alert_id, channel)) or closed_at[alert.alert_id] != alert.closed_at:
             continue
-        row = before or AlertMessageRow(alert.alert_id, channel, 0, 0, None, None, 0)
+        row = before or AlertMessageRow(
+            alert.alert_id, channel, sends=0, ends=0, sent_at=None, told_at=None, is_over=0
+        )
         delivery = Delivery(alert, row.sends + row.ends, row.told_at is not None)
         rows.append(replace(_count_attempts(row, delivery, 1), sent_at=tx.now))
         sent.append(delivery)

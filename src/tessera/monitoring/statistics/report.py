@@ -3,6 +3,9 @@
 A report divides its time range (`Period`) into buckets. `Selection` reads the totals for those buckets: the
 stored ones, plus activity that is newer. The report then ranks the queues, workers or models, and returns a
 series for each of the first few.
+
+A `Tally` holds the counters of one bucket. A *group* is one queue, worker or model. Activity is *uncounted*
+until `rollup.py` has added it to the stored totals, and a *job* is the record of one LLM call.
 """
 
 from __future__ import annotations
@@ -105,7 +108,7 @@ def _report(
     shown = ranked[: request.limit]
     omitted = ranked[request.limit :]
 
-    overall: list[Tally] = []
+    overall_buckets: list[Tally] = []
     buckets: dict[Group, list[Tally]] = {group: [] for group in shown}
     if not request.totals_only:
         if len(shown) * len(period.starts) > STATISTICS_VALUES_MAX:
@@ -113,40 +116,47 @@ def _report(
                 f"the report would have more than {STATISTICS_VALUES_MAX:,} data points: "
                 "reduce `limit`, increase `bucket_seconds` or set `totals_only`"
             )
-        overall = selection.buckets(period, total_durations)[""]
+        overall_buckets = selection.buckets(period, total_durations)[""]
         buckets = selection.buckets(period, series_durations, by, shown)
         if not is_table:
-            for tally in chain(overall, *buckets.values()):
+            for tally in chain(overall_buckets, *buckets.values()):
                 tally.compact()
         totals |= {group: _sum(values) for group, values in buckets.items()}
-    everything = (
-        _sum(overall) if overall else selection.totals(period.since, period.until, None, total_durations)[""]
+    overall_total = (
+        _sum(overall_buckets)
+        if overall_buckets
+        else selection.totals(period.since, period.until, None, total_durations)[""]
     )
-    everything.compact()
+    overall_total.compact()
     if is_table:  # a table shows run times only for the whole period
-        for tally in chain(overall, *buckets.values()):
+        for tally in chain(overall_buckets, *buckets.values()):
             tally.runs = ""
-    is_backlog_known = has_backlog and selection.complete and overall
-    ends = _backlogs_at(tx, selection, period.until, unfinished) if is_backlog_known else {}
+    is_backlog_known = has_backlog and selection.complete and overall_buckets
+    final_backlogs = _backlogs_at(tx, selection, period.until, unfinished) if is_backlog_known else {}
 
     def series(name: str, total: Tally, values: list[Tally], groups: Iterable[Group]) -> Series:
-        known = [ends[group] for group in groups if group in ends]
+        known = [final_backlogs[group] for group in groups if group in final_backlogs]
         return _series(name, total, values, _backlog(values, sum(known) if known else None, period, tx.now))
 
-    total = series("all", everything, overall, ends)
+    total = series("all", overall_total, overall_buckets, final_backlogs)
     others = None
     if omitted:
-        rest = [whole.without(_sum(parts)) for whole, *parts in zip(overall, *buckets.values(), strict=True)]
-        remainder = _sum_of_omitted(everything, totals, shown, omitted)
-        others = series("others", remainder, rest, omitted)
-    each = [series(names.get(group) or str(group), totals[group], buckets[group], [group]) for group in shown]
+        omitted_buckets = [
+            whole.without(_sum(parts))
+            for whole, *parts in zip(overall_buckets, *buckets.values(), strict=True)
+        ]
+        omitted_total = _sum_of_omitted(overall_total, totals, shown, omitted)
+        others = series("others", omitted_total, omitted_buckets, omitted)
+    shown_series = [
+        series(names.get(group) or str(group), totals[group], buckets[group], [group]) for group in shown
+    ]
     return Statistics(
         since=rfc3339(period.since * SECOND_US),
         until=rfc3339(period.until * SECOND_US),
         bucket_seconds=period.step,
         starts=[] if request.totals_only else [rfc3339(start * SECOND_US) for start in period.starts],
         total=total,
-        series=each if by else [total],
+        series=shown_series if by else [total],
         others=others,
         omitted=len(omitted),
         complete=selection.complete,
@@ -401,15 +411,15 @@ class Selection:
         self, period: Period, durations: Durations, by: str | None = None, groups: Collection[Group] = ("",)
     ) -> dict[Group, list[Tally]]:
         """Return a time series for each queue, worker or model in `groups`: one `Tally` per time bucket."""
-        found = {group: [Tally() for _ in period.starts] for group in groups}
+        series = {group: [Tally() for _ in period.starts] for group in groups}
         if not groups:
-            return found
+            return series
         for row in self._stored(period, period.step, by, json_text(list(groups)), durations):
-            found[getattr(row, by) if by else ""][row.start].add(row)
+            series[getattr(row, by) if by else ""][row.start].add(row)
         for minute, names, tally in self._uncounted_with(durations):
-            if period.since <= minute < period.until and names[by] in found:
-                found[names[by]][(minute - period.since) // period.step].add(tally)
-        return found
+            if period.since <= minute < period.until and names[by] in series:
+                series[names[by]][(minute - period.since) // period.step].add(tally)
+        return series
 
     def _uncounted_with(self, durations: Durations) -> Iterator[_Uncounted]:
         waits = Durations.WAITS in durations

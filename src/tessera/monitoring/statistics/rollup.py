@@ -6,6 +6,9 @@ log, so everything is counted exactly once.
 `Counting` turns such a batch into totals. A report also uses it, for recent activity that is not in the
 stored statistics yet.
 
+A *job* is the record of one LLM call. A task's *mark* is the time at which it last started waiting or
+running, from which the next duration is measured. A *span* is a resolution in seconds, such as 60.
+
 Why: docs/decisions/web-ui.md#statistics-follow-the-event-log
 """
 
@@ -203,9 +206,10 @@ def _merge_with_stored(tx: Transaction, added: Mapping[Key, Tally]) -> list[Buck
     for key in sorted(added):  # a queue's own bucket comes first, then those by worker, then by model too
         target = key
         if key.detail & BY_WORKER and key not in stored:
-            own = totals[Key(key.span, 0, key.start, key.queue, "", "")]
-            if key.detail == BY_WORKER and own.names < STATISTICS_WORKERS_MAX:
-                own.names += 1
+            queue_total = totals[Key(key.span, 0, key.start, key.queue, "", "")]
+            # `names` counts the workers that have a row of their own in this bucket.
+            if key.detail == BY_WORKER and queue_total.names < STATISTICS_WORKERS_MAX:
+                queue_total.names += 1
             elif key.detail == BY_WORKER or key._replace(detail=BY_WORKER, model="") not in totals:
                 target = key._replace(worker=OTHER_WORKERS)
                 overflow.add(target)
@@ -225,10 +229,13 @@ def _stored(tx: Transaction, keys: list[Key]) -> dict[Key, BucketTotals]:
 
 
 def _write_marks(tx: Transaction, counting: Counting) -> None:
+    """Save the new marks, and delete those of tasks that are no longer waiting or running."""
     marks = counting.marks
-    if ended := [task_id for task_id in counting.stored if task_id in marks and marks[task_id] is None]:
+    ended = [task_id for task_id in counting.stored if task_id in marks and marks[task_id] is None]
+    if ended:
         tx.write("remove_statistics_marks", task_ids=json_text(sorted(ended)))
-    if kept := [SimpleNamespace(task_id=task_id, since=since) for task_id, since in marks.items() if since]:
+    kept = [SimpleNamespace(task_id=task_id, since=since) for task_id, since in marks.items() if since]
+    if kept:
         tx.save_all("put_statistics_mark", kept)
 
 
@@ -286,6 +293,7 @@ class Counting:
                     tally.failed += 1
                     if since is not None:  # an expired lease has no mark left, and so no run time
                         runs.append(at - since)
+                # Each comparison counts as 1 if it is true.
                 tally.expired += kind == _EXPIRED
                 tally.dead += kind == _DEAD
                 tally.opened -= kind in (_DEAD, _CANCELLED)

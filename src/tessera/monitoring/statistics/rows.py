@@ -1,4 +1,4 @@
-"""Row types of the statements in `statements.sql`."""
+"""Row types for the statistics SQL statements. A *job* is the record of one LLM call."""
 
 from __future__ import annotations
 

@@ -45,22 +45,22 @@ class Key(NamedTuple):
 class Tally(Struct, gc=False):
     """Mutable counters and histograms for one time bucket.
 
-    The `statistics` table explains the fields.
+    The fields are the columns of the `statistics` table.
     """
 
     done: int = 0
-    failed: int = 0
-    expired: int = 0
-    dead: int = 0
-    opened: int = 0
-    jobs: int = 0
-    unpriced: int = 0
-    names: int = 0
+    failed: int = 0  # attempts
+    expired: int = 0  # attempts whose lease expired
+    dead: int = 0  # tasks that failed permanently
+    opened: int = 0  # the change in the number of unfinished tasks
+    jobs: int = 0  # LLM calls
+    unpriced: int = 0  # LLM calls of unknown cost
+    names: int = 0  # workers that have a row of their own
     cost_usd: float = 0.0
     tokens: float = 0.0
-    seen_at: int = 0
-    waits: str = ""
-    runs: str = ""
+    seen_at: int = 0  # the time of the latest activity
+    waits: str = ""  # the histogram of waiting times
+    runs: str = ""  # the histogram of run times
 
     def add(self, other: Tally | BucketTotals) -> None:
         """Add the counters and histograms of `other` to this tally, in place."""
@@ -146,7 +146,7 @@ def percentiles(histogram: str) -> tuple[float | None, float | None]:
         seen += counts[index]
         if median is None and seen * 2 >= total:
             median = _BIN_SECONDS[index]
-        if seen * 20 >= total * 19:
+        if seen * 20 >= total * 19:  # 95%
             break
     return median, _BIN_SECONDS[index]
 
@@ -173,7 +173,7 @@ def _decode(histogram: str) -> dict[int, int]:
     counts: dict[int, int] = {}
     numbers = iter(_numbers(histogram))
     for index in numbers:
-        counts[index] = counts.get(index, 0) + next(numbers)
+        counts[index] = counts.get(index, 0) + next(numbers)  # each bin is followed by its count
     return counts
 
 

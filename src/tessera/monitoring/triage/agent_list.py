@@ -1,4 +1,9 @@
-"""Find a store's agents by name, and explain why none of them takes a task. Performs no I/O."""
+"""Find a store's agents by name, and explain why none of them takes a task. Performs no I/O.
+
+The agents here are *joined*: sessions of a program such as Codex that are woken for a queue's tasks. A task
+can name a recipient, which is an agent's full name (`laptop.api-codex-1`), a short form of it (`codex-1`) or
+a program (`codex`). These are the agent's *addresses*.
+"""
 
 from __future__ import annotations
 
@@ -68,7 +73,7 @@ class AgentList:
             return "the team's workers" if agent.startswith("*") else f"{agent} in a worktree"
         if not (name and self.has_joined(name) and name.rpartition("-")[2].isdecimal()):
             return agent_name(name, task_id, queue)
-        return min((each for each in addresses(name, name) if self._named(each) == {name}), key=len)
+        return min((address for address in addresses(name, name) if self._named(address) == {name}), key=len)
 
     def full_name(self, worker: str) -> str:
         """Return the agent that a short name stands for. Any other worker's name is returned as it is.
@@ -83,6 +88,7 @@ class AgentList:
         return name in self._names_by_ending.get(name or "", ())
 
     def _named(self, name: str) -> set[str]:
+        """Return the full names that `name` can stand for."""
         if self.has_joined(name) or any(worker.name == name for worker in self.workers):
             return {name}
         return self._names_by_ending.get(name, set())
@@ -150,7 +156,7 @@ class AgentList:
             return redact(agent.problem)
         if not agent.takes_tasks:
             return "takes no tasks"
-        if sum(each.name == agent.name for each in self.running) > 1:
+        if sum(other.name == agent.name for other in self.running) > 1:
             return "shares its name, and so its tasks, with an agent on another machine"
         return ""
 

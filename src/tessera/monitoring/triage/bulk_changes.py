@@ -2,6 +2,9 @@
 
 A bulk change may span many transactions. Its only record is the event log, where each of its events carries
 the change id. The id encodes the start time, so an undo knows where in the log to begin searching.
+
+To requeue a task is to retry it as a new task, its *successor*. A *dead* task has failed permanently, and to
+dismiss it is to mark it as needing no attention.
 """
 
 from __future__ import annotations
@@ -91,7 +94,7 @@ def requeue_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: Re
 def _preview(change_id: str, selection: Selection) -> Requeued:
     failed = selection.failed_prerequisites()
     selection.add_needed_children()
-    handled = [HandledFailure(**each._asdict()) for each in selection.handled.values()]
+    handled = [HandledFailure(**failure._asdict()) for failure in selection.handled.values()]
     return Requeued(change_id, {}, {}, failed_prerequisites=failed, handled_failures=handled or msgspec.UNSET)
 
 
@@ -148,19 +151,20 @@ def change(tx: Transaction, runtime: Runtime, caller: Caller, request: AskChange
     searches up to 500,000 events.
     """
     require_admin(caller)
-    last = tx.one("last_seq").value or 0
-    first = request.beyond or first_event_at(tx, int(request.change_id[2:17], 16), last)
+    last_seq = tx.one("last_seq").value or 0
+    # Characters 2 to 16 of a change id are its start time in hexadecimal (see `new_id`).
+    first = request.beyond or first_event_at(tx, int(request.change_id[2:17], 16), last_seq)
     until = first + EVENTS_SEARCHED_MAX
     rows: list[EventRow] = tx.all(
         "events_of_change", first=first, until=until, pattern=f'%"change":"{request.change_id}"%'
     )
-    seen = [row for row in rows if row.queue is not None and sees_queue(caller, row.queue)]
+    visible = [row for row in rows if row.queue is not None and sees_queue(caller, row.queue)]
     requeued = {
         str(msgspec.json.decode(row.data or "")["requeued_from"]): str(row.task_id)
-        for row in seen
+        for row in visible
         if row.type == EVENT_NUMBER["requeued"]
     }
-    cancelled = [str(row.task_id) for row in seen if row.type == EVENT_NUMBER["cancelled"]]
+    cancelled = [str(row.task_id) for row in visible if row.type == EVENT_NUMBER["cancelled"]]
     serials = {task_id: task.serial for task_id, task in tasks.named(tx, cancelled).items()}
     return Change(
         change_id=request.change_id,
@@ -168,11 +172,11 @@ def change(tx: Transaction, runtime: Runtime, caller: Caller, request: AskChange
         cancelled=sorted(cancelled, key=lambda task_id: serials.get(task_id, 0)),
         dismissed=[
             str(row.task_id)
-            for row in seen
+            for row in visible
             if row.type == EVENT_NUMBER["dismissed"] and msgspec.json.decode(row.data or "")["dismissed"]
         ],
         next=next_event_seq(tx, until),
-        edited=[str(row.task_id) for row in seen if row.type == EVENT_NUMBER["edited"]],
+        edited=[str(row.task_id) for row in visible if row.type == EVENT_NUMBER["edited"]],
     )
 
 

@@ -43,7 +43,7 @@ class BulkRequeue:
         self.requeued: dict[str, str] = {}
         self.passed_over: dict[str, str] = {}
         self._warnings: dict[str, str] = {}
-        self._failed: dict[str, list[str]] = {}
+        self._failed: dict[str, list[str]] = {}  # each task to requeue, with its failed prerequisites
         self._requests = self._plan(list(dict.fromkeys(task_ids)), downstream, from_scratch)
 
     def next_request(self) -> dict[str, Any] | None:
@@ -71,10 +71,12 @@ class BulkRequeue:
         return Requeued(self.change_id or "", self.requeued, passed_over, warnings or UNSET)
 
     def _plan(self, task_ids: list[str], downstream: bool, from_scratch: bool) -> Iterator[dict[str, Any]]:
+        """Yield the requests. If the tasks need several batches, preview them first to learn their order."""
         if len(task_ids) <= TASKS_PER_CHANGE_MAX:
             yield from _batches(task_ids, from_scratch=from_scratch, downstream=downstream)
             return
         yield from _batches(task_ids, from_scratch=from_scratch, downstream=downstream, preview=True)
+        # By the time this generator resumes, `record` has stored the previews' results in `_failed`.
         named = set(task_ids)
         self._failed = {task_id: [] for task_id in task_ids} | self._failed
         ordered = self._prerequisites_first()

@@ -1,4 +1,7 @@
-"""Add up the costs of model jobs (LLM calls) by queue, worker, model, day, label and run."""
+"""Add up the costs of LLM calls, which the store calls *jobs*, by queue, worker, model, day, label and run.
+
+A *run*, or workflow, is a task together with its retries and children.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +42,7 @@ def costs(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCosts) 
     until = INTEGER_MAX if request.until is None else parse_time(request.until, "until") or 0
     queues = tasks.queue_filter(tx, caller, request.queue)
     labels = label_text.of_filter(request.labels)
-    key = request.by_label
+    label_key = request.by_label
     rows: list[JobCost] = tx.all(
         "labelled_job_costs" if labels else "latest_job_costs",
         labels=json_text(labels),
@@ -49,8 +52,8 @@ def costs(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCosts) 
         limit=JOBS_SCANNED_MAX + 1,
     )
     jobs = [_as_daily_cost(row) for row in rows[:JOBS_SCANNED_MAX]]
-    whole = len(rows) <= JOBS_SCANNED_MAX
-    if whole:
+    is_complete = len(rows) <= JOBS_SCANNED_MAX
+    if is_complete:
         removed: list[DailyCost] = tx.all(
             "costs_of_removed", since=since // removed_tasks.DAY_US, queues=queues
         )
@@ -67,10 +70,10 @@ def costs(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCosts) 
         models=_totals_by(jobs, lambda job: job.model),
         days=sorted(days, key=lambda cost: cost.name, reverse=True),
         looked=sum(job.jobs for job in jobs),
-        whole=whole,
+        whole=is_complete,
         tokens=sum(tokens_in(row.usage) for row in rows[:JOBS_SCANNED_MAX]),
-        labels=_totals_by(jobs, lambda job: label_text.decode(job.labels).get(key, ""))
-        if key
+        labels=_totals_by(jobs, lambda job: label_text.decode(job.labels).get(label_key, ""))
+        if label_key
         else msgspec.UNSET,
     )
 
@@ -79,8 +82,10 @@ def workflow_cost(tx: Transaction, runtime: Runtime, caller: Caller, request: Wo
     """Add up the cost of a task, its retries and their children, in the queues that the caller can read."""
     task = tasks.readable_survivor(tx, caller, tasks.readable_task(tx, caller, request.task_id))
     queues = {row.queue for row in tasks.visible_queues(tx, caller) if sees_queue(caller, row.name)}
-    found: list[ModelUsage] = tx.all("workflow_usage", serial=Lineages(tx, [task.serial]).origin(task.serial))
-    rows = [row for row in found if row.queue in queues]
+    all_rows: list[ModelUsage] = tx.all(
+        "workflow_usage", serial=Lineages(tx, [task.serial]).origin(task.serial)
+    )
+    rows = [row for row in all_rows if row.queue in queues]
     budget = budgets.of_task(tx, task)
     usages = [usage for row in rows for usage in msgspec.json.decode(row.usages, type=list[msgspec.Raw])]
     return WorkflowCost(
@@ -114,7 +119,16 @@ def _as_daily_cost(job: JobCost) -> DailyCost:
     """Wrap a single LLM call's cost in a `DailyCost`, so that it can be summed with daily totals."""
     day = job.created_at // removed_tasks.DAY_US
     unpriced = int(job.cost_usd is None)
-    return DailyCost(day, job.queue, job.worker or "", job.model, 1, unpriced, job.cost_usd or 0, job.labels)
+    return DailyCost(
+        day,
+        job.queue,
+        job.worker or "",
+        job.model,
+        jobs=1,
+        unpriced=unpriced,
+        cost_usd=job.cost_usd or 0,
+        labels=job.labels,
+    )
 
 
 def _totals_by(jobs: Sequence[DailyCost], name: Callable[[DailyCost], str]) -> list[Cost]:

@@ -1,6 +1,7 @@
-"""Edit ready and waiting tasks.
+"""The `edit_tasks` operation, which changes tasks that are queued or waiting.
 
-The previous values are saved in the `task_edits` table, so that an edit can be undone.
+The previous values are saved in the `task_edits` table, so that an edit can be undone. A task's `brief` is
+its input, and its `serial` is its row id. `passed_over` collects the skipped tasks, each with the reason.
 """
 
 from __future__ import annotations
@@ -56,43 +57,46 @@ def edit_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: EditT
     """
     require_admin(caller)
     brief = None if bytes(request.brief) == bytes(NULL) else briefs.accepted(request.brief, "brief")
-    given = [name for name in FIELDS if getattr(request, name) is not None]
+    edited_fields = [name for name in FIELDS if getattr(request, name) is not None]
     if brief is not None:
-        given.append("brief")
-    if bool(given) == (request.undo is not None):
+        edited_fields.append("brief")
+    if bool(edited_fields) == (request.undo is not None):
         raise InvalidRequest(
             f"specify either the fields to edit ({', '.join(FIELDS)}, brief) or a change id in `undo`, "
             "but not both"
         )
     change_id = request.change_id or new_id(tx, runtime)
-    target = None if request.queue is None else tasks.accessible_queue(tx, caller, request.queue)
+    target_queue = None if request.queue is None else tasks.accessible_queue(tx, caller, request.queue)
     rows, passed_over = each_allowed(tx, caller, request.task_ids, _may_edit)
     if request.undo is None:
-        edits = _with_time_to_start([_edit(tx, request, row, target, brief) for row in rows], passed_over)
+        edits = _with_time_to_start(
+            [_edit(tx, request, row, target_queue, brief) for row in rows], passed_over
+        )
     else:
         edits = _restored(tx, request.undo, rows, passed_over)
     edits = _where_allowed(tx, caller, edits, passed_over)
-    keys, taken = new_tasks.moved_keys(
+    unique_keys, key_conflicts = new_tasks.moved_keys(
         tx, [edit.after for edit in edits if edit.after.queue != edit.before.queue]
     )
     passed_over |= {
-        task_id: f"{other} in that queue has the same unique key" for task_id, other in taken.items()
+        task_id: f"{other} in that queue has the same unique key" for task_id, other in key_conflicts.items()
     }
-    edits = [_with_turns(tx, edit) for edit in edits if edit.after.task_id not in taken]
+    edits = [_with_turns(tx, edit) for edit in edits if edit.after.task_id not in key_conflicts]
+    # A lane is a combination of queue, kind and effect class. Each needs a row before a task can be in it.
     lanes = tasks.missing_lanes(
         tx, {(edit.after.queue, edit.after.kind, edit.after.effect) for edit in edits}
     )
-    unlimited = task_groups.missing_checks(tx, [edit.after for edit in edits])
+    missing_checks = task_groups.missing_checks(tx, [edit.after for edit in edits])
     moves = {edit.before.serial: _move_statements(tx, edit) for edit in edits}
     runtime.crash_point("edit_tasks.read")
 
     tasks.add_lanes(tx, lanes)
-    task_groups.enable_checks(tx, unlimited)
-    data = json_text({"change": change_id, "edited": given})
+    task_groups.enable_checks(tx, missing_checks)
+    data = json_text({"change": change_id, "edited": edited_fields})
     for edit in edits:
         _write(tx, edit, change_id, caller.key_id, moves[edit.before.serial])
         event_log.note(tx, "edited", edit.after, caller.key_id, data)
-    for key in keys:
+    for key in unique_keys:
         key.write(tx)
     _move_statistics(tx, [edit for edit in edits if edit.after.queue != edit.before.queue])
     runtime.crash_point("edit_tasks.written")
@@ -100,7 +104,7 @@ def edit_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: EditT
 
 
 def _with_turns(tx: Transaction, edit: Edit) -> Edit:
-    """Make an edited task follow the `turns_by` of its queue, which may be a new one."""
+    """Recompute a task's resources (`uses`) for the `turns_by` setting of its queue, which may be a new one."""
     task = edit.after
     uses = resources.uses_in_queue(tx, tasks.queue_of(tx, task), task.uses, task.labels)
     return replace(edit, after=replace(task, uses=uses))
@@ -249,8 +253,8 @@ def _move_statements(tx: Transaction, edit: Edit) -> tuple[str, ...]:
     """Return the names of the SQL statements that move a task's notes and questions to another queue."""
     if edit.after.queue == edit.before.queue:
         return ()
-    has = tx.one("has_handover", serial=edit.before.serial)
-    needed = {"move_notes": has.notes, "move_questions": has.questions}
+    attached = tx.one("has_handover", serial=edit.before.serial)
+    needed = {"move_notes": attached.notes, "move_questions": attached.questions}
     return tuple(statement for statement, is_needed in needed.items() if is_needed)
 
 

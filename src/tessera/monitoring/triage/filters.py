@@ -6,6 +6,9 @@ conditions are checked by scanning a limited number of tasks.
 The store has a task for each try of a retried task, but a listing can show and count it once. The latest try
 that was not cancelled then stands for the task. Cancelling a retry therefore brings the failure back, as it
 does in `failures`.
+
+All tries of a task form its *lineage*. A task's `serial` is its row id, and its `brief` is its input. A
+*suspended* task is stored as ready, but waits for something such as a timer or a message.
 """
 
 from __future__ import annotations
@@ -39,8 +42,10 @@ TEXT_SCANNED_BYTES_MAX: Final = 32 << 20  # briefs and outputs scanned by a text
 _FIRST_CHUNK = 200
 _CHUNK = 2_000
 _ID_WORD_CHARS_MIN = 8  # the shortest search word that is matched against task ids
-# Tasks examined per lane and state, newest first, to count retried tasks once. Older tries count as tasks.
+# To count retried tasks once, this many are examined per lane (queue, kind and effect class) and state, newest
+# first. Older tries count as separate tasks.
 TASKS_CHECKED_MAX: Final = 20_000
+# Finds the cause id that a worker has put in the JSON output of a failure.
 _REPORTED: Final = re.compile(rb'"%b":"([0-9a-f]{12})"' % ERROR_CAUSE.encode())
 
 
@@ -109,14 +114,14 @@ class TaskScan:
         The count is correct only if `self.by_index` is true. Conditions that need a scan, such as text
         search, are ignored.
         """
-        lanes = self._index_conditions() | {"label": next(iter(self._labels), None)}
-        count: int = self._tx.one("count_labelled" if self._labels else "count_tasks_of", **lanes).value
+        conditions = self._index_conditions() | {"label": next(iter(self._labels), None)}
+        count: int = self._tx.one("count_labelled" if self._labels else "count_tasks_of", **conditions).value
         if self._adds_suspended:
-            count += self._tx.one("count_suspended", **lanes).value
+            count += self._tx.one("count_suspended", **conditions).value
         elif self._omits_suspended:
-            count -= self._tx.one("count_suspended", **lanes).value
+            count -= self._tx.one("count_suspended", **conditions).value
         if self._once:
-            handled = _count_handled(self._tx, **lanes)
+            handled = _count_handled(self._tx, **conditions)
             count -= handled.dead.total() + handled.cancelled.total()
         return count
 
@@ -148,20 +153,22 @@ class TaskScan:
             last = rows[-1].serial if self.last is None else self.last.serial
 
     def _rows(self, last: int | None, size: int) -> list[TaskRow]:
-        lanes = self._index_conditions()
+        conditions = self._index_conditions()
         prefix = self._request.id_prefix
         if prefix is not None:
             if self._adds_suspended:
-                lanes["states"] = json_text([READY, WAITING])
-            return self._tx.all("tasks_with_prefix", prefix=prefix, after=last or 0, limit=size, **lanes)
+                conditions["states"] = json_text([READY, WAITING])
+            return self._tx.all("tasks_with_prefix", prefix=prefix, after=last or 0, limit=size, **conditions)
         rows = self._in_stored_states(last, size)
         if not self._adds_suspended:
             return rows
-        lanes["label"] = next(iter(self._labels), None)
+        conditions["label"] = next(iter(self._labels), None)
         direction = 1 if self._oldest_first else -1
         after = -INTEGER_MAX if last is None else last * direction
-        found = self._tx.all("suspended_page", direction=direction, after=after, limit=size, **lanes)
-        suspended = tasks.numbered(self._tx, {row.value for row in found}).values()
+        suspended_serials = self._tx.all(
+            "suspended_page", direction=direction, after=after, limit=size, **conditions
+        )
+        suspended = tasks.numbered(self._tx, {row.value for row in suspended_serials}).values()
         return sorted([*rows, *suspended], key=lambda row: row.serial * direction)[:size]
 
     def _in_stored_states(self, last: int | None, size: int) -> list[TaskRow]:
@@ -209,8 +216,8 @@ class TaskScan:
             requeued = successors(self._tx, remaining)
             remaining = [row for row in remaining if row.serial not in requeued and not _dismissed(row)]
         if remaining and self._request.worker is not None:
-            by = worker_names(self._tx, remaining)
-            remaining = [row for row in remaining if self._is_by(row, by.get(row.serial))]
+            workers = worker_names(self._tx, remaining)
+            remaining = [row for row in remaining if self._is_by(row, workers.get(row.serial))]
         if remaining and self._words:
             texts = self._texts(remaining)
             remaining = [row for row in remaining if all(self._has(texts, row, word) for word in self._words)]
@@ -237,11 +244,13 @@ class TaskScan:
 
         dead = [row for row in rows if row.state == DEAD]
         errors = {row.serial: row.last_error for row in dead if cause_of(row.last_error) != cause}
-        others = {serial for serial, reported in causes_of(self._tx, errors).items() if reported != cause}
-        if others:
-            named = self._tx.all("alerted_with_cause", cause=cause, serials=json_text(sorted(others)))
-            others -= {row.value for row in named}
-        return [row for row in dead if row.serial not in others]
+        other_causes = {
+            serial for serial, reported in causes_of(self._tx, errors).items() if reported != cause
+        }
+        if other_causes:
+            alerted = self._tx.all("alerted_with_cause", cause=cause, serials=json_text(sorted(other_causes)))
+            other_causes -= {row.value for row in alerted}
+        return [row for row in dead if row.serial not in other_causes]
 
     @staticmethod
     def _has(texts: dict[int, str], row: TaskRow, word: str) -> bool:
@@ -345,5 +354,5 @@ def causes_of(tx: Transaction, errors: Mapping[int, str | None]) -> dict[int, st
     from tessera.core.error_causes import cause_of  # imported lazily: its patterns compile slowly
 
     rows = tx.all("failure_outputs", serials=json_text(sorted(errors)))
-    reported = {row.serial: found[1].decode() for row in rows if (found := _REPORTED.search(row.text))}
+    reported = {row.serial: match[1].decode() for row in rows if (match := _REPORTED.search(row.text))}
     return {serial: reported.get(serial) or cause_of(error) for serial, error in errors.items()}

@@ -1,4 +1,8 @@
-"""Row types for the triage SQL statements."""
+"""Row types for the SQL statements of task search, bulk changes, workers and costs.
+
+A task's `serial` is its row id. A *dead* task has failed permanently, and a *job* is the record of an LLM
+call.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Search for tasks, count them, and group failures by cause."""
+"""Search for tasks, count them, and group failures by cause.
+
+A *dead* task has failed permanently. Its *cause* is an id that similar errors share. A task's `serial` is its
+row id. A retry (requeue) is stored as a new task, so the `_once` functions hide the earlier tries.
+"""
 
 from __future__ import annotations
 
@@ -72,11 +76,12 @@ def _find(tx: Transaction, caller: Caller, request: FindTasks, *, once: bool) ->
     scan = TaskScan(tx, caller, request, oldest_first=request.sort == "oldest", once=once)
     sort_key = _SORT_KEYS.get(request.sort)
     if sort_key is not None:
-        begin = None if not request.after else sort_key(tasks.get_task(tx, caller, request.after))
-        found = sorted(
-            (row for row in scan.after(None) if begin is None or sort_key(row) > begin), key=sort_key
+        cursor_key = None if not request.after else sort_key(tasks.get_task(tx, caller, request.after))
+        matches = sorted(
+            (row for row in scan.after(None) if cursor_key is None or sort_key(row) > cursor_key),
+            key=sort_key,
         )
-        rows = found[: request.limit + 1]
+        rows = matches[: request.limit + 1]
         last = None
     else:
         rows = list(islice(scan.after(_serial(tx, caller, request.after)), request.limit + 1))
@@ -109,11 +114,13 @@ def find_top_level(
         covered = tasks.queue_filter(tx, caller, request.queue)
         queues = None if covered is None else set(msgspec.json.decode(covered))
         while chunk := list(islice(rows, _CHILDREN_CHUNK)):
-            listed = {row.parent for row in chunk if row.parent is not None}
-            if queues is not None and listed:
-                listed = {row.serial for row in tasks.numbered(tx, listed).values() if row.queue in queues}
+            listed_parents = {row.parent for row in chunk if row.parent is not None}
+            if queues is not None and listed_parents:
+                listed_parents = {
+                    row.serial for row in tasks.numbered(tx, listed_parents).values() if row.queue in queues
+                }
             for row in chunk:
-                if row.parent is not None and row.parent in listed:
+                if row.parent is not None and row.parent in listed_parents:
                     parents.add(row.parent)
                 else:
                     yield row
@@ -182,7 +189,7 @@ def failures(tx: Transaction, runtime: Runtime, caller: Caller, request: AskFail
     unresolved = (row for row in undismissed if row.related is None or not lineages.successor(row.serial))
     groups = group_by(unresolved, lambda row: causes[row.serial])
     names = {queue.queue: queue.name for queue in tx.all("all_queues")} if groups else {}
-    found = [
+    failure_groups = [
         FailureGroup(
             cause=cause,
             error=_headline(dead[0].last_error),
@@ -194,9 +201,9 @@ def failures(tx: Transaction, runtime: Runtime, caller: Caller, request: AskFail
         )
         for cause, dead in groups.items()
     ]
-    found.sort(key=lambda group: (-group.count, group.error))
+    failure_groups.sort(key=lambda group: (-group.count, group.error))
     after = rows[-1].task_id if len(rows) == FAILURES_SCANNED_MAX else None
-    return FailureGroups(failures=found, as_of=rfc3339(tx.now), looked=len(rows), next=after)
+    return FailureGroups(failures=failure_groups, as_of=rfc3339(tx.now), looked=len(rows), next=after)
 
 
 def _headline(error: str | None) -> str:
@@ -238,9 +245,11 @@ def _summaries(tx: Transaction, caller: Caller, rows: Sequence[TaskRow]) -> list
     title_of = titles(tx, caller, rows)
     worker_of = worker_names(tx, rows)
     successor_of = successors(tx, rows)
-    held = {row.serial: row.fencing_token for row in rows if row.state == LEASED}
-    overview = overview_rows(tx, [row for row in rows if row.serial in held])
-    current = {serial: entry for serial, entry in overview.items() if entry.fencing_token == held[serial]}
+    lease_tokens = {row.serial: row.fencing_token for row in rows if row.state == LEASED}
+    overview = overview_rows(tx, [row for row in rows if row.serial in lease_tokens])
+    current_progress = {
+        serial: entry for serial, entry in overview.items() if entry.fencing_token == lease_tokens[serial]
+    }
     reasons = wait_reasons(tx, rows)
     lineages = Lineages(tx, (row.serial for row in rows if row.requeued_from))
     causes = causes_of(tx, {row.serial: row.last_error for row in rows if row.last_error is not None})
@@ -263,8 +272,8 @@ def _summaries(tx: Transaction, caller: Caller, rows: Sequence[TaskRow]) -> list
             last_error=None if row.last_error is None else _excerpt(row.last_error),
             cause=causes.get(row.serial),
             requeued_as=successor_of.get(row.serial),
-            progress=current[row.serial].line if row.serial in current else None,
-            fraction=current[row.serial].fraction if row.serial in current else None,
+            progress=current_progress[row.serial].line if row.serial in current_progress else None,
+            fraction=current_progress[row.serial].fraction if row.serial in current_progress else None,
             labels=label_text.decode(row.labels) if row.labels else msgspec.UNSET,
             original_id=lineages.original_id(row) if row.requeued_from else msgspec.UNSET,
         )
@@ -313,31 +322,31 @@ def root_causes(
     failures = {group.cause: Failure(group) for group in groups}
     inputs = tasks.numbered(tx, {row.failed_input for row in rows if row.failed_input})
     causes = causes_of(tx, {serial: row.last_error for serial, row in inputs.items()})
-    follows: dict[str, str] = {}
+    triggered_by: dict[str, str] = {}
     for row in rows:
         group = by_task[row.task_id]
         failures[group.cause] = Failure(group, titles.get(row.serial) or row.kind, row.links > 0)
         # Only the latest task is examined. It stands for the others if their common error blames a task.
         is_typical = group.count == 1 or "TaskFailed: task " in group.error
         if row.failed_input and is_typical and (cause := causes[row.failed_input]) in failures:
-            follows[group.cause] = cause
+            triggered_by[group.cause] = cause
 
-    chains = {cause: _chain(cause, follows) for cause in failures}
-    found = {cause: RootCause(failures[cause], []) for cause, chain in chains.items() if len(chain) == 1}
+    chains = {cause: _chain(cause, triggered_by) for cause in failures}
+    roots = {cause: RootCause(failures[cause], []) for cause, chain in chains.items() if len(chain) == 1}
     for cause, chain in sorted(chains.items(), key=lambda item: len(item[1])):
-        if cause not in found:
-            found[chain[-1]].consequences.append(failures[cause])
-    return sorted(found.values(), key=lambda cause: -cause.count)
+        if cause not in roots:
+            roots[chain[-1]].consequences.append(failures[cause])
+    return sorted(roots.values(), key=lambda cause: -cause.count)
 
 
-def _chain(cause: str, follows: dict[str, str]) -> list[str]:
+def _chain(cause: str, triggered_by: dict[str, str]) -> list[str]:
     """Trace an error back to its root cause, and return the error ids along the way, `cause` first.
 
-    `follows` maps each error id to the id of the error that triggered it. An error that is part of a cycle
+    `triggered_by` maps each error id to the id of the error that triggered it. An error that is part of a cycle
     counts as a root.
     """
     chain = [cause]
-    while (earlier := follows.get(chain[-1])) is not None:
+    while (earlier := triggered_by.get(chain[-1])) is not None:
         if earlier in chain:
             return chain[: chain.index(earlier) + 1]
         chain.append(earlier)

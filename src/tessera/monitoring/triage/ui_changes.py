@@ -1,4 +1,7 @@
-"""The progress of bulk changes that were started in the web UI, stored so that every process can show it."""
+"""The progress of bulk changes that were started in the web UI, stored so that every process can show it.
+
+A bulk change retries, cancels, dismisses or edits many tasks, and can be undone.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Queries that only the web UI uses: details about tasks, and the recent activity of queues."""
+"""Queries that only the web UI uses: details about tasks, and the recent activity of queues.
+
+A task's `serial` is its row id, and its `brief` is its input. A *dead* task has failed permanently.
+"""
 
 from __future__ import annotations
 
@@ -87,8 +90,8 @@ def list_details(
     texts = _texts(tx, caller, [row for row in rows if words_by_task[row.task_id]])
     lineages = Lineages(tx, (row.serial for row in rows))
     origins = json_text([lineages.origin(row.serial) for row in rows])
-    found = tx.all("run_costs", serials=origins, queues=tasks.queue_filter(tx, caller, None))
-    costs = {cost.origin: cost for cost in found}
+    run_costs = tx.all("run_costs", serials=origins, queues=tasks.queue_filter(tx, caller, None))
+    costs = {cost.origin: cost for cost in run_costs}
     return {
         row.task_id: Details(
             costs.get(lineages.origin(row.serial)),
@@ -130,6 +133,7 @@ def _texts(
 
 
 def _excerpt(texts: list[tuple[str, str | None]], words: list[str]) -> tuple[str, str]:
+    """Return the source and a redacted excerpt of the first `(source, text)` pair with a search word."""
     pattern = word_pattern(words)
     for source, whole in texts:
         if not whole or not (first := pattern.search(whole)):
@@ -156,7 +160,7 @@ def _readable(document: str) -> Iterator[str]:
     The caller searches these texts in order for an excerpt to display, so the readable ones come first.
     """
     for string in _STRING.finditer(document, 0, _PARSED_CHARS_MAX):
-        if not string[2]:
+        if not string[2]:  # a string that a colon follows is a key
             yield string[1].replace('\\"', '"')
     yield document
 
@@ -221,5 +225,5 @@ def snapshot(tx: Transaction, runtime: Runtime, earlier: Snapshot | None) -> Sna
     if earlier is None or not 0 <= seq - earlier.seq <= _EVENTS_READ_MAX:
         return Snapshot(seq, running, None)
     logged = tx.all("queues_with_events", after=earlier.seq, until=seq) if seq > earlier.seq else []
-    reported = {name for name, _ in running.items() ^ earlier.running.items()}
-    return Snapshot(seq, running, frozenset(reported | {row.name for row in logged}))
+    changed_marks = {name for name, _ in running.items() ^ earlier.running.items()}
+    return Snapshot(seq, running, frozenset(changed_marks | {row.name for row in logged}))

@@ -6,6 +6,9 @@ whose slots affect claims.
 A worker's addresses are kept in the `meta` table. A row's name identifies a worker, a queue and an address,
 and its value is the time of the announcement. It counts only if that was the worker's latest announcement,
 since a worker can restart under the same name without addresses.
+
+An *address* is a recipient's name under which a worker takes tasks. A *joined agent* is an agent session that
+is woken for a queue's tasks. A *lapse* is the expiry of a worker's lease on a task.
 """
 
 from __future__ import annotations
@@ -115,10 +118,12 @@ def workers(tx: Transaction, runtime: Runtime, caller: Caller, request: AskWorke
     held = group_by(rows[:LEASES_SCANNED_MAX], lambda row: row.worker)
     visible = {row.name for row in tasks.visible_queues(tx, caller) if grants.sees_queue(caller, row.name)}
     lapses = [event for event in _lapses(tx) if event.queue in visible]
-    seen = tx.all("announcements", since=tx.now - WORKER_KEPT_SECONDS * SECOND_US, limit=LEASES_SCANNED_MAX)
+    announcements = tx.all(
+        "announcements", since=tx.now - WORKER_KEPT_SECONDS * SECOND_US, limit=LEASES_SCANNED_MAX
+    )
     lapse_counts = Counter(event.worker for event in lapses)
-    lapsed_at = {event.worker: event.at for event in reversed(lapses)}
-    recovered = {row.worker for row in seen if row.seen_at > lapsed_at.get(row.worker, tx.now)}
+    lapsed_at = {event.worker: event.at for event in reversed(lapses)}  # each worker's latest lapse
+    recovered = {row.worker for row in announcements if row.seen_at > lapsed_at.get(row.worker, tx.now)}
     names = sorted(name for name in {*held, *lapsed_at} if name is not None and name > (request.beyond or ""))
     page = names[:PAGE_MAX]
     shown = [row for name in page for row in held.get(name, [])]
@@ -126,7 +131,7 @@ def workers(tx: Transaction, runtime: Runtime, caller: Caller, request: AskWorke
     overview = overview_rows(tx, shown)
     alive = {
         row.worker: tx.now - row.seen_at < WORKER_GONE_SECONDS * SECOND_US
-        for row in reversed(seen)
+        for row in reversed(announcements)
         if row.queue in visible
     }
     return Workers(
@@ -181,7 +186,7 @@ def _held(tx: Transaction, row: TaskRow, title: str, overview: OverviewRow) -> H
     assert row.expires_at is not None
     assert row.hard_expires_at is not None
     queue = tasks.queue_of(tx, row)
-    current = overview.fencing_token == row.fencing_token
+    is_current_attempt = overview.fencing_token == row.fencing_token
     heard_at = row.expires_at - queue.heartbeat_seconds * queue.miss_limit * SECOND_US
     return HeldTask(
         task_id=row.task_id,
@@ -193,8 +198,8 @@ def _held(tx: Transaction, row: TaskRow, title: str, overview: OverviewRow) -> H
         heard_at=rfc3339(min(tx.now, max(row.claimed_at, heard_at))),
         expires_at=rfc3339(row.expires_at),
         hard_expires_at=rfc3339(row.hard_expires_at),
-        progress=overview.line if current else None,
-        fraction=overview.fraction if current else None,
+        progress=overview.line if is_current_attempt else None,
+        fraction=overview.fraction if is_current_attempt else None,
         alone=resources.named(row.uses, resources.ALONE),
     )
 
@@ -256,8 +261,8 @@ def _save_addresses(tx: Transaction, worker: str, queues: Iterable[str], address
 
 def _addresses_by_announcement(tx: Transaction, after: int) -> dict[Announcement, list[str]]:
     """Return the sorted addresses of the announcements after a time."""
-    found: dict[Announcement, list[str]] = {}
+    addresses: dict[Announcement, list[str]] = {}
     for row in tx.all("worker_addresses", after=after):
         worker, queue, address = msgspec.json.decode(row.name.removeprefix(_ADDRESS_PREFIX))
-        found.setdefault(Announcement(worker, queue, row.seen_at), []).append(address)
-    return found
+        addresses.setdefault(Announcement(worker, queue, row.seen_at), []).append(address)
+    return addresses

@@ -1,4 +1,8 @@
-"""The `workflow_waits` operation, which reports what a task and its descendants wait for."""
+"""The `workflow_waits` operation, which reports what a task and its descendants wait for.
+
+A task can wait for an answer, a budget, a limit, a message, a timer, a retry, its dependencies or a worker. A
+*suspension* is the stored row that says why a durable task has paused. A task's `serial` is its row id.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +36,7 @@ def workflow_waits(
     A wait for children is left out, because their own waits explain it.
     """
     task = tasks.readable_task(tx, caller, request.task_id)
-    found = tx.all(
+    rows = tx.all(
         "unfinished_in_workflow",
         serial=Lineages(tx, [task.serial]).origin(task.serial),
         queues=tasks.queue_filter(tx, caller, None),
@@ -40,10 +44,10 @@ def workflow_waits(
         overdue=tx.now - shared_usage.CALL_US,
         limit=request.limit + 1,
     )
-    members, last = page_of(found, request.limit, "serial")
+    members, last_serial = page_of(rows, request.limit, "serial")
     page = _Page(tx, caller, members)
     waits = [wait for member in members for wait in page.waits_of(member)]
-    return WorkflowWaits(waits, last and page.tasks[last].task_id)
+    return WorkflowWaits(waits, last_serial and page.tasks[last_serial].task_id)
 
 
 class _Page:
@@ -64,12 +68,14 @@ class _Page:
     def waits_of(self, member: WorkflowMember) -> list[WorkflowWait]:
         """Return a task's waits, starting with its questions."""
         task = self.tasks[member.serial]
-        asked = [_asked(each) for each in self._questions.get(task.task_id, ())]
-        return asked + [each for each in self._others(task, member.resource) if each not in asked]
+        question_waits = [_question_wait(entry) for entry in self._questions.get(task.task_id, ())]
+        return question_waits + [
+            entry for entry in self._other_waits(task, member.resource) if entry not in question_waits
+        ]
 
-    def _others(self, task: TaskRow, resource: str | None) -> Iterator[WorkflowWait]:
+    def _other_waits(self, task: TaskRow, resource: str | None) -> Iterator[WorkflowWait]:
         wait = partial(WorkflowWait, task.task_id, task.kind)
-        row = self._suspensions.get(task.serial)
+        suspension = self._suspensions.get(task.serial)
         if task.state == LEASED:
             if resource:
                 yield wait("limit", resource)
@@ -77,16 +83,16 @@ class _Page:
             yield wait("queue", tasks.queue_of(self._tx, task).name)
         elif task.wait_reason == DEPENDENCIES:
             yield wait("dependencies")
-        elif row is None or not row.is_suspended:
+        elif suspension is None or not suspension.is_suspended:
             if task.due:
                 is_retry = task.state == READY and task.attempts
                 yield wait("retry" if is_retry else "timer", until=rfc3339(task.due))
-        elif row.awaited == suspensions.FOR_BUDGET:
+        elif suspension.awaited == suspensions.FOR_BUDGET:
             label, question = self._budget_of(task)
             yield wait("budget", label, question=question)
         else:
-            yield from (wait("message", name) for name in suspensions.mailboxes_of(row) if name)
-            if limit := suspensions.limit_of(row):
+            yield from (wait("message", name) for name in suspensions.mailboxes_of(suspension) if name)
+            if limit := suspensions.limit_of(suspension):
                 yield wait("limit", limit)
             elif task.due and task.due - task.updated_at < DELAY_SECONDS_MAX * SECOND_US:
                 yield wait("timer", until=rfc3339(task.due))
@@ -97,13 +103,13 @@ class _Page:
         if key not in self._budgets:
             budget = budgets.awaiting_answer(self._tx, task)
             numbers = self._tx.all("question_numbered", question_id=budget.question_id) if budget else []
-            asked = handover.questions(self._tx, [row.value for row in numbers])
-            readable = (each for each in asked if sees_queue(self._caller, each.queue))
+            questions = handover.questions(self._tx, [row.value for row in numbers])
+            readable = (question for question in questions if sees_queue(self._caller, question.queue))
             self._budgets[key] = budget.name if budget else None, next(readable, None)
         return self._budgets[key]
 
 
-def _asked(question: Question) -> WorkflowWait:
+def _question_wait(question: Question) -> WorkflowWait:
     reason = "budget" if question.purpose == "budget" else "question"
     return WorkflowWait(
         question.task_id, question.kind, reason, question.subject.get("label"), question=question

@@ -1,4 +1,8 @@
-"""Load titles, errors and timelines for just those tasks of a workflow that the web UI displays."""
+"""Load titles, errors and timelines for just those tasks of a workflow that the web UI displays.
+
+A timeline is a list of *phases*: the periods in which a task ran or waited, rebuilt from the event log. A
+`Member` is one task of the workflow, and its `serial` is its row id.
+"""
 
 from __future__ import annotations
 
@@ -36,6 +40,7 @@ _EXPECTED: Final = {
     "parked": ("input",),
     "waiting": ("children", "queued", "delay", "timer", "messages", "budget", "limit"),
 }
+# The events that reveal what the phase before them was waiting for.
 _ENDS_WAIT: Final = {"dependencies_met": "dependencies", "parent_ready": "children"}
 
 
@@ -113,7 +118,9 @@ def history(tx: Transaction, runtime: Runtime, caller: Caller, request: AskHisto
     if tasks.shows_brief(caller, task):
         steps = tx.all("step_outlines", serial=task.serial, after=request.after, limit=STEPS_MAX + 1)
     state = state_of(task)
-    member = Member(task.serial, task.task_id, task.kind, state, task.created_at, task.updated_at, 0)
+    member = Member(
+        task.serial, task.task_id, task.kind, state, task.created_at, task.updated_at, first_created_at=0
+    )
     return History(
         phases=_read_timelines(tx, [member])[task.serial],
         steps=steps[:STEPS_MAX],
@@ -158,7 +165,7 @@ class Phase(Struct):
 
 def phases(task: Member, events: Sequence[TransitionRow], now: int) -> list[Phase]:
     """Build a task's timeline of attempts and waits from its events, oldest first."""
-    found: list[Phase] = []
+    timeline: list[Phase] = []
     current: Phase | None = Phase("unknown", task.created_at, now)
     for event in events:
         name = EVENT_TYPES[event.type]
@@ -171,13 +178,15 @@ def phases(task: Member, events: Sequence[TransitionRow], now: int) -> list[Phas
                 current.end = event.at
                 current.ended_by = current.ended_by or name
                 current.kind = _ENDS_WAIT.get(name, current.kind)
-                found.append(current)
-            elif found and found[-1].ended_by == "submitted":  # the result was a failure
-                found[-1].ended_by = name
+                timeline.append(current)
+            elif timeline and timeline[-1].ended_by == "submitted":  # the result was a failure
+                timeline[-1].ended_by = name
             kind = _BEGINS[name]
             tokens = [event.fencing_token or 0] if name == "claimed" else []
             current = (
-                Phase(event.waits_for or kind, event.at, now, "", event.worker, tokens) if kind else None
+                Phase(event.waits_for or kind, event.at, now, worker=event.worker, tokens=tokens)
+                if kind
+                else None
             )
     if current is not None:
         if current.kind not in _EXPECTED.get("leased" if task.question_id else task.state, ()):
@@ -188,5 +197,5 @@ def phases(task: Member, events: Sequence[TransitionRow], now: int) -> list[Phas
             current.kind = "dependencies"
         if task.state in FINISHED:
             current.end = task.updated_at
-        found.append(current)
-    return found
+        timeline.append(current)
+    return timeline

@@ -1,4 +1,8 @@
-"""Collapse a workflow's similar tasks into groups ("folds"), so that its graph has a few dozen nodes."""
+"""Collapse a workflow's similar tasks into groups ("folds"), so that its graph has a few dozen nodes.
+
+A workflow is a set of tasks linked as parents, children or dependencies, and a `Member` is one of them. A
+*stage* is a set of sibling tasks at the same depth of dependencies.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,7 @@ SINGLES_MAX: Final = 6  # tasks of one kind, side by side, that are not folded
 STAGES_MAX: Final = 8  # the longest chain of dependencies that is not folded
 BREADTH_MAX: Final = 8  # nodes side by side under one parent
 NODES_MAX: Final = 40  # once there are more, the children of each node become one fold
-PULLED_OUT_MAX: Final = 3
+PULLED_OUT_MAX: Final = 3  # urgent tasks that a fold lists by name
 
 T = TypeVar("T", bound=Hashable)
 
@@ -95,10 +99,16 @@ def group(siblings: Sequence[Member], parent: Node | None = None) -> list[Node]:
             by_kind[member.kind].append(member)
         folds = list(by_kind.values())
         singles_max = 1 if is_sequence or (parent and parent.is_fold) else SINGLES_MAX
+        # Only kinds with many tasks are folded here, and the other tasks get a node each.
         mixed = [
-            part for each in folds for part in ([each] if len(each) > singles_max else [[m] for m in each])
+            part
+            for tasks in folds
+            for part in ([tasks] if len(tasks) > singles_max else [[task] for task in tasks])
         ]
-        choices = [folds] if is_sequence and len(folds) == 1 else [] if is_sequence else [mixed, folds]
+        # Take the most detailed layout that is narrow enough, or else make the whole stage one fold.
+        choices = [mixed, folds]
+        if is_sequence:
+            choices = [folds] if len(folds) == 1 else []
         parts = next((parts for parts in choices if len(parts) <= BREADTH_MAX), [stage])
         nodes += [_node(part, parent, is_sequence=is_sequence) for part in parts]
     return nodes
@@ -110,23 +120,24 @@ def levels(before: Mapping[T, Iterable[T]]) -> dict[T, int]:
     `before` maps each node to the nodes that precede it. A cycle is broken at the first of its nodes found.
     """
     level = dict.fromkeys(before, 0)
-    missing = dict.fromkeys(before, 0)
+    unvisited_before = dict.fromkeys(before, 0)
     after = defaultdict(list)
     for item, others in before.items():
         for other in others:
             if other in level:
                 after[other].append(item)
-                missing[item] += 1
-    for first in [*(item for item in after if not missing[item]), *after]:
-        todo = [first] if missing.pop(first, None) is not None else []
+                unvisited_before[item] += 1
+    # A topological sort. It starts at the nodes without predecessors, and then at those left in cycles.
+    for first in [*(item for item in after if not unvisited_before[item]), *after]:
+        todo = [first] if unvisited_before.pop(first, None) is not None else []
         while todo:
             item = todo.pop()
             for later in after.get(item, ()):
-                if later in missing:
+                if later in unvisited_before:
                     level[later] = max(level[later], level[item] + 1)
-                    missing[later] -= 1
-                    if not missing[later]:
-                        del missing[later]
+                    unvisited_before[later] -= 1
+                    if not unvisited_before[later]:
+                        del unvisited_before[later]
                         todo.append(later)
     return level
 
@@ -144,7 +155,7 @@ def _stages(siblings: Sequence[Member]) -> list[tuple[list[Member], bool]]:
     if len(runs) > STAGES_MAX:
         runs = [list(run) for _, run in groupby(ordered, lambda stage: {member.kind for member in stage})]
     if len(runs) > STAGES_MAX:
-        size = -(-len(ordered) // STAGES_MAX)
+        size = -(-len(ordered) // STAGES_MAX)  # rounded up
         runs = [ordered[start : start + size] for start in range(0, len(ordered), size)]
     return [([member for stage in run for member in stage], len(run) > 1) for run in runs]
 
@@ -152,7 +163,11 @@ def _stages(siblings: Sequence[Member]) -> list[tuple[list[Member], bool]]:
 def _node(members: Sequence[Member], parent: Node | None, *, is_sequence: bool = False) -> Node:
     urgent = by_urgency(member for member in members if member.state in ("dead", "parked"))
     return Node(
-        list(members), parent, counts(members), urgent[:PULLED_OUT_MAX] if members[1:] else [], is_sequence
+        list(members),
+        parent,
+        counts(members),
+        urgent[:PULLED_OUT_MAX] if len(members) > 1 else [],
+        is_sequence,
     )
 
 

@@ -1,6 +1,8 @@
-"""Present a workflow with delegated tasks as a job: a tree of its tasks, and its agents' conversation.
+"""Present a *job*, the tasks that a lead agent has delegated, as a tree and as a conversation.
 
-The team board's cards supply the nodes, so a change's rounds, reviews and landings count as one task.
+One delegated change takes several stored tasks: a *round* for each pass of an agent, and a *landing* that
+reviews and merges its branch. A `Chain` holds all tasks of one change, and a `Card` summarizes it as on the
+team board. The tree has one node per card. A *part* is a task that was delegated for another task.
 
 Why: docs/decisions/web-ui.md#a-job-is-a-workflow
 """
@@ -67,17 +69,22 @@ class Job:
         self.loader.add(tasks.numbered(tx, {member.serial for member in flow.members}).values())
         positions = Positions(self.loader)
         chain_of = {task.task_id: chain for chain in positions.chains for task in chain.tasks}
-        firsts = {id(chain_of.get(member.task_id)): member for member in reversed(flow.members)}
-        self.chains = {each: chain_of[each.task_id] for each in firsts.values() if each.task_id in chain_of}
+        # The oldest member of each chain stands for it. Reversed, so that it overwrites the later ones.
+        first_members = {id(chain_of.get(member.task_id)): member for member in reversed(flow.members)}
+        self.chains = {
+            first: chain_of[first.task_id] for first in first_members.values() if first.task_id in chain_of
+        }
         self.maker = CardMaker(self.loader, positions, [*self.chains.values()])
         cards = self.maker.cards([(chain, positions.of(chain)) for chain in self.chains.values()])
         self.cards = dict(zip(self.chains, cards, strict=True))
-        teams = with_landings({row.name for row in tx.all("all_queues")})
-        self._unreadable = {*teams} - {*coding_queues(tx, caller)}  # the key cannot read their landings
+        coding_queue_names = with_landings({row.name for row in tx.all("all_queues")})
+        self._unreadable = {*coding_queue_names} - {
+            *coding_queues(tx, caller)
+        }  # the key cannot read their landings
         senders = [value_of(task.row.labels, SENDER) for _, task in sorted(self.loader.tasks.items())]
         self.lead = next(filter(None, senders), "")
         names = {*filter(None, senders), *(card.worker for card in cards)}
-        self._namesakes = Counter(found[1] for name in names if (found := _JOINED_NAME.fullmatch(name)))
+        self._namesakes = Counter(match[1] for name in names if (match := _JOINED_NAME.fullmatch(name)))
         self._queues = {task.task_id: task.queue for task in self.loader.tasks.values()}
 
     def short_name(self, name: str | None, task_id: str = "") -> str:
@@ -85,9 +92,9 @@ class Job:
         name = agent_name(name, task_id, self._queues.get(task_id))
         if started := STARTED_WORKER.fullmatch(name):  # a worker of `tessera up` has taken a part or a retry
             return f"{started[1]} (started)"
-        found = _JOINED_NAME.fullmatch(name)
-        if found and self._namesakes[found[1]] <= 1:
-            return found[1]
+        joined = _JOINED_NAME.fullmatch(name)
+        if joined and self._namesakes[joined[1]] <= 1:
+            return joined[1]
         return re.sub(r"@[^@]*:.*", "", name)
 
     def view(self, limit: int, *, focus: bool = False, stage: str | None = None) -> TeamJob:
@@ -168,8 +175,8 @@ class Job:
 
     def _note(self, member: Member, card: Card) -> str:
         if card.waits_for:
-            return f"Waits for: {', '.join(each.title for each in card.waits_for)}"
-        parts = [self.cards[each] for each in member.children if each.origin and each in self.cards]
+            return f"Waits for: {', '.join(other.title for other in card.waits_for)}"
+        parts = [self.cards[other] for other in member.children if other.origin and other in self.cards]
         pending = sum(part.can_cancel for part in parts)
         if pending and card.position.stage is Stage.WORKING and not card.position.note:
             return f"Waits for {pending:,} of {len(parts):,} delegated parts"
@@ -223,6 +230,8 @@ class JobPage(NamedTuple):
 
 
 class _Round(Struct, frozen=True):
+    """The part of a later round's input that says why the work was sent back."""
+
     why: str = ""
     causes: tuple[str, ...] = ()
 
@@ -230,19 +239,23 @@ class _Round(Struct, frozen=True):
 def job_page(tx: Transaction, runtime: Runtime, caller: Caller, request: AskJob) -> JobPage:
     """Return a job's tree, and its latest delegations, notes, questions, answers, reviews and results."""
     job = Job(tx, caller, request.flow)
-    members = {task.task_id: member for member, c in job.chains.items() for task in (*c.tasks, *c.landings)}
+    members = {
+        task.task_id: member
+        for member, chain in job.chains.items()
+        for task in (*chain.tasks, *chain.landings)
+    }
     loaded = [task for _, task in sorted(job.loader.tasks.items()) if task.task_id in members]
-    page = {"serials": json_text([task.row.serial for task in loaded]), "limit": request.messages + 1}
+    query = {"serials": json_text([task.row.serial for task in loaded]), "limit": request.messages + 1}
     sent = [task for task in loaded if task.queue in job.loader.queues and not task.row.requeued_from]
-    questions = handover.questions(tx, [row.value for row in tx.all("question_numbers_of_task", **page)])
+    questions = handover.questions(tx, [row.value for row in tx.all("question_numbers_of_task", **query)])
     said = [
         *_requests(job, sent[-request.messages - 1 :]),
-        *_notes(tx, page),
+        *_notes(tx, query),
         *_questions(questions),
-        *_results(job, page),
-        *(each for task in loaded for each in _endings(job, task, questions)),
+        *_results(job, query),
+        *(entry for task in loaded for entry in _endings(job, task, questions)),
     ]
-    said.sort(key=lambda each: each[0])
+    said.sort(key=lambda entry: entry[0])  # by time
     messages = [
         Message(
             at,
@@ -266,37 +279,51 @@ def _requests(job: Job, loaded: list[CardTask]) -> Iterator[_Said]:
         row = briefs.get(task.row.serial)
         brief = lenient.decode(row.text if row else None, dict) or {}
         at = task.row.created_at
-        if not round_of(task.task_id)[0]:
+        if not round_of(task.task_id)[0]:  # the first round has the number 0
             sender = value_of(task.row.labels, SENDER)
             words = without_warning(str(brief.get(text_tasks.WORDS, "")), sender)
             yield at, task.task_id, "delegated" if sender else "added", sender, words
-        elif (again := lenient.convert(brief, _Round, key=RETURNED)) and again.causes:
-            words = without_warning(again.why, job.lead)
-            if words != again.why:
+        elif (rework := lenient.convert(brief, _Round, key=RETURNED)) and rework.causes:
+            words = without_warning(rework.why, job.lead)
+            if words != rework.why:  # text from the lead is wrapped in a warning for models
                 yield at, task.task_id, "followed up on", job.lead, words
-            elif again.causes[-1] not in (Cause.REVIEWER, Cause.PERSON):
+            elif rework.causes[-1] not in (Cause.REVIEWER, Cause.PERSON):
                 yield at, task.task_id, "sent back", None, words
 
 
-def _notes(tx: Transaction, page: dict[str, Any]) -> Iterator[_Said]:
-    for note in tx.all("newest_notes", queue=0, **page):
+def _notes(tx: Transaction, query: dict[str, Any]) -> Iterator[_Said]:
+    for note in tx.all("newest_notes", queue=0, **query):
         author = (note.worker or "").removesuffix(PERSON_LABEL)
         yield note.created_at, note.task_id, "wrote about", author, without_warning(note.text, author)
 
 
 def _questions(questions: list[Question]) -> Iterator[_Said]:
-    for asked in questions:
-        is_review = asked.purpose == "review"
+    for question in questions:
+        is_review = question.purpose == "review"
         if not is_review:
-            yield instant_us(asked.asked_at), asked.task_id, "asked about", asked.asked_by, asked.question
-        if asked.answered_at and not asked.withdrawn_at:
-            verdict = lenient.decode(bytes(asked.answer), Verdict) if is_review else None
-            verb, words = _findings(verdict) if verdict else ("answered about", _words(bytes(asked.answer)))
-            yield instant_us(asked.answered_at), asked.task_id, verb, asked.answered_by or "The user", words
+            yield (
+                instant_us(question.asked_at),
+                question.task_id,
+                "asked about",
+                question.asked_by,
+                question.question,
+            )
+        if question.answered_at and not question.withdrawn_at:
+            verdict = lenient.decode(bytes(question.answer), Verdict) if is_review else None
+            verb, words = (
+                _findings(verdict) if verdict else ("answered about", _words(bytes(question.answer)))
+            )
+            yield (
+                instant_us(question.answered_at),
+                question.task_id,
+                verb,
+                question.answered_by or "The user",
+                words,
+            )
 
 
-def _results(job: Job, page: dict[str, Any]) -> Iterator[_Said]:
-    for row in job.loader.tx.all("newest_results", chars=DOCUMENT_CHARS_MAX, **page):
+def _results(job: Job, query: dict[str, Any]) -> Iterator[_Said]:
+    for row in job.loader.tx.all("newest_results", chars=DOCUMENT_CHARS_MAX, **query):
         task = job.loader.tasks[row.serial]
         if not row.ok:
             yield row.submitted_at, task.task_id, "failed at", row.worker, row.error or ""
@@ -312,8 +339,10 @@ def _endings(job: Job, task: CardTask, questions: list[Question]) -> Iterator[_S
     if review and review.verdict:
         verb, words = _findings(review.verdict)
         # A verdict has no time of its own. It is saved before a person is asked, and before the merge.
-        asked = (instant_us(each.asked_at) for each in questions if each.task_id == task.task_id)
-        at = min([job.maker.progress[task.row.serial].saved_at or task.row.updated_at, *asked])
+        question_times = (
+            instant_us(question.asked_at) for question in questions if question.task_id == task.task_id
+        )
+        at = min([job.maker.progress[task.row.serial].saved_at or task.row.updated_at, *question_times])
         yield at, task.task_id, verb, review.reviewer, words
     if isinstance(outcome, stored.Landed):
         words = f"Commit `{outcome.landed[:12]}` in `{outcome.into}`"
@@ -323,7 +352,7 @@ def _endings(job: Job, task: CardTask, questions: list[Question]) -> Iterator[_S
 
 
 def _findings(verdict: Verdict) -> tuple[str, str]:
-    lines = (f"- `{each.place}` {each.text}" for each in verdict.comments)
+    lines = (f"- `{comment.place}` {comment.text}" for comment in verdict.comments)
     return verdict.verb.replace("changes", "changes to"), "\n".join([verdict.comment, "", *lines]).strip()
 
 

@@ -1,4 +1,9 @@
-"""Find the jobs that leads have delegated."""
+"""The `team_jobs` operation, which finds the latest jobs.
+
+A job is the tree of tasks that a lead (the agent that the user talks to) has delegated in one conversation or
+for one task. Their `ORIGIN` label identifies that conversation or task, and their `DEPTH` label is 1 if the
+lead delegated them itself.
+"""
 
 from __future__ import annotations
 
@@ -38,12 +43,12 @@ def team_jobs(tx: Transaction, runtime: Runtime, caller: Caller, request: ListTe
 
 
 def _latest(tx: Transaction, runtime: Runtime, caller: Caller) -> list[Workflow]:
-    lanes = dict(queues=tasks.queue_filter(tx, caller, None), kind=None, effect=None)
-    lanes["states"] = json_text(list(range(len(STATES))))
+    filters = dict(queues=tasks.queue_filter(tx, caller, None), kind=None, effect=None)
+    filters["states"] = json_text(list(range(len(STATES))))
     flows: list[Workflow] = []
-    seen: set[str | None] = {None}
-    for row in label_index.candidates(tx, [f"{DEPTH}=1"], lanes, None, SEARCHED_MAX, oldest_first=False):
-        if len(flows) < JOBS_MAX and (origin := value_of(row.labels, ORIGIN)) not in seen:
+    seen_origins: set[str | None] = {None}
+    for row in label_index.candidates(tx, [f"{DEPTH}=1"], filters, None, SEARCHED_MAX, oldest_first=False):
+        if len(flows) < JOBS_MAX and (origin := value_of(row.labels, ORIGIN)) not in seen_origins:
             flows.append(workflow(tx, runtime, caller, TaskRef(row.task_id)))
-            seen.update([origin], (member.origin for member in flows[-1].members))
+            seen_origins.update([origin], (member.origin for member in flows[-1].members))
     return flows

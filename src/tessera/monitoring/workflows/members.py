@@ -1,10 +1,11 @@
-"""Load a workflow's tasks, leaving out those that the caller may not see.
+"""Load a workflow: the tasks linked to a given one as parents, children, dependencies or by delegation.
 
-Requeuing a task replaces it with a new task. Only the new task is listed.
+Tasks that the caller may not see are left out. Requeuing (retrying) a task replaces it with a new task, and
+only the new one is listed. A task's `serial` is its row id.
 
-The label `tessera:origin` links a delegated task (a part) to what its sender was working on. It is a digest
-of a task's id or of a conversation's. A task's parts are therefore in the label index, but the task that a
-part belongs to has to be recognised among likely candidates.
+A *part* is a task that an agent has delegated, and its *whole* is the task that the agent was working on. The
+part's label `tessera:origin` is a digest of the whole's id, or of a conversation's. So a task's parts can be
+looked up by label, but a part's whole has to be found by comparing the digests of likely candidates.
 
 Why: docs/decisions/web-ui.md#a-job-is-a-workflow
 """
@@ -35,7 +36,7 @@ from tessera.storage.port import Transaction
 
 MEMBERS_MAX: Final = 12_000
 LINKS_MAX: Final = 30_000
-ANCESTORS_MAX: Final = 32  # of a task that gets parts
+ANCESTORS_MAX: Final = 32  # a task that is nested deeper is not made the parent of parts
 # The order in which lists show the states. A parked task is one that waits for input.
 URGENCY: Final = ("dead", "parked", "leased", "waiting", "ready", "cancelled", "done")
 FINISHED: Final = frozenset({"done", "dead", "cancelled"})
@@ -106,8 +107,8 @@ def counts(members: Iterable[Member]) -> dict[str, int]:
 
     States without tasks are omitted.
     """
-    found = Counter(member.state for member in members)
-    return {state: found[state] for state in reversed(URGENCY) if state in found}
+    by_state = Counter(member.state for member in members)
+    return {state: by_state[state] for state in reversed(URGENCY) if state in by_state}
 
 
 def by_urgency(members: Iterable[Member]) -> list[Member]:
@@ -123,13 +124,17 @@ def workflow(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef
     """Return the workflow that a task belongs to."""
     task = tasks.readable_task(tx, caller, request.task_id)
     starts = [task.serial, *_delegated_original(tx, task)]
-    found = _linked_rows(tx, starts, MEMBERS_MAX + 1)
-    seen = {row.queue for row in tasks.visible_queues(tx, caller) if grants.sees_queue(caller, row.name)}
-    hidden = {row.queue for row in found} - seen - {task.queue}
-    rows = sorted((row for row in found[:MEMBERS_MAX] if row.queue not in hidden), key=lambda row: row.serial)
+    linked = _linked_rows(tx, starts, MEMBERS_MAX + 1)
+    visible_queues = {
+        row.queue for row in tasks.visible_queues(tx, caller) if grants.sees_queue(caller, row.name)
+    }
+    hidden_queues = {row.queue for row in linked} - visible_queues - {task.queue}
+    rows = sorted(
+        (row for row in linked[:MEMBERS_MAX] if row.queue not in hidden_queues), key=lambda row: row.serial
+    )
     waiters = [row.serial for row in rows if row.links]
     links = tx.all("workflow_links", serials=json_text(waiters), limit=LINKS_MAX + 1) if waiters else []
-    if hidden:
+    if hidden_queues:
         rows = _connected(starts, rows, links)
     by_serial = _merge_requeues(tx, rows)
     start = by_serial[task.serial]
@@ -137,8 +142,8 @@ def workflow(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef
         start=start,
         members=_link(start, by_serial, rows, links),
         cost_usd=sum(row.cost_usd or 0.0 for row in rows),
-        is_truncated=len(found) > MEMBERS_MAX or len(links) > LINKS_MAX,
-        has_hidden=bool(hidden),
+        is_truncated=len(linked) > MEMBERS_MAX or len(links) > LINKS_MAX,
+        has_hidden=bool(hidden_queues),
         is_job=any(row.origin for row in rows)
         and caller.workspace_id is None
         and all(caller.kinds is None or row.kind in caller.kinds for row in rows),
@@ -147,20 +152,20 @@ def workflow(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef
 
 def _delegated_original(tx: Transaction, task: TaskRow) -> list[int]:
     """Return the serial of the delegated task that a later round or a landing continues, if any."""
-    first = original_id(task.task_id)
-    rows = tasks.tasks_by_id(tx, [first]).values() if first != task.task_id else ()
+    first_round_id = original_id(task.task_id)
+    rows = tasks.tasks_by_id(tx, [first_round_id]).values() if first_round_id != task.task_id else ()
     return [row.serial for row in rows if ORIGIN in (row.labels or "")]
 
 
 def _connected(starts: list[int], rows: list[MemberRow], links: Sequence[Link]) -> list[MemberRow]:
     """Return the tasks in `rows` that are linked to the tasks `starts`, directly or via other `rows`."""
     pairs = [(row.serial, other) for row in rows for other in (row.parent, row.requeued_from) if other]
-    firsts = {row.origin: row.serial for row in rows if row.origin}
+    serial_by_origin = {row.origin: row.serial for row in rows if row.origin}
     pairs += [
-        (row.serial, firsts[key])
+        (row.serial, serial_by_origin[key])
         for row in rows
         for key in (row.origin, origin_of(row.task_id))
-        if key in firsts
+        if key in serial_by_origin
     ]
     neighbors = defaultdict(list)
     for one, other in (*pairs, *((link.waiter, link.prerequisite) for link in links)):
@@ -238,8 +243,8 @@ def _link(
             waiter.dependencies.append(other)
     kept.update((start, *start.ancestors))
     members = list(dict.fromkeys(by_serial.values()))
-    if left := {member for member in members if member.parent and member not in kept}:
-        members = [member for member in members if left.isdisjoint((member, *member.ancestors))]
+    if discarded := {member for member in members if member.parent and member not in kept}:
+        members = [member for member in members if discarded.isdisjoint((member, *member.ancestors))]
         remaining = set(members)
         for member in members:
             member.dependencies = [other for other in member.dependencies if other in remaining]
@@ -253,8 +258,10 @@ def _link(
 def _link_parts(members: Sequence[Member]) -> None:
     """Make each task the parent of those that were delegated for it, or for one of its earlier tries."""
     parts = [member for member in members if member.origin and member.parent is None]
-    wholes = {origin_of(name): each for each in members if parts for name in (each.task_id, *each.replaced)}
-    for part in sorted(parts, key=lambda each: each.first_created_at):
+    wholes = {
+        origin_of(task_id): task for task in members if parts for task_id in (task.task_id, *task.replaced)
+    }
+    for part in sorted(parts, key=lambda task: task.first_created_at):
         whole = wholes.get(part.origin or "")
         if whole and whole.first_created_at <= part.first_created_at:
             above = [whole, *whole.ancestors]  # any client can write labels, even ones that form a cycle
@@ -263,24 +270,24 @@ def _link_parts(members: Sequence[Member]) -> None:
 
 def _linked_rows(tx: Transaction, serials: list[int], limit: int) -> list[MemberRow]:
     """Return about `limit` tasks at most that any kind of link connects with `serials`, nearest first."""
-    found: dict[int, MemberRow] = {}
-    followed: set[str] = set()
+    linked: dict[int, MemberRow] = {}
+    followed_origins: set[str] = set()
     for _ in range(LEVELS_MAX):
         rows: list[MemberRow] = tx.all("workflow_members", serials=json_text(serials), limit=limit)
-        found |= {row.serial: row for row in rows}
-        if len(found) >= limit:
+        linked |= {row.serial: row for row in rows}
+        if len(linked) >= limit:
             break
-        own = {origin_of(row.task_id) for row in rows if row.attempts} - followed
-        followed |= own
-        parts = {origin: row for row in rows if (origin := row.origin) and origin not in followed}
-        followed.update(parts)
-        labels = [f"{ORIGIN}={origin}" for origin in sorted({*own, *parts})]
+        origins_as_whole = {origin_of(row.task_id) for row in rows if row.attempts} - followed_origins
+        followed_origins |= origins_as_whole
+        parts = {origin: row for row in rows if (origin := row.origin) and origin not in followed_origins}
+        followed_origins.update(parts)
+        labels = [f"{ORIGIN}={origin}" for origin in sorted({*origins_as_whole, *parts})]
         reached = tx.all("tasks_with_labels", labels=json_text(labels), limit=limit) if labels else []
         wholes = [serial for part in list(parts.values())[:SEARCHES_MAX] for serial in _whole_of(tx, part)]
-        serials = sorted({*wholes, *(row.value for row in reached)} - found.keys())
+        serials = sorted({*wholes, *(row.value for row in reached)} - linked.keys())
         if not serials:
             break
-    return list(found.values())
+    return list(linked.values())
 
 
 def _whole_of(tx: Transaction, part: MemberRow) -> list[int]:

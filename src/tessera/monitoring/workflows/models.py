@@ -1,4 +1,7 @@
-"""Request and response models for the jobs of a team."""
+"""Request and response models for the jobs of a team.
+
+A job is the tree of tasks that a lead (the agent that the user talks to) has delegated.
+"""
 
 from __future__ import annotations
 
