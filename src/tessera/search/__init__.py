@@ -1,1 +1,4 @@
-"""One search over what a team knows: records, files, reflexes, dead ends, results, notes and feed items."""
+"""One ranked search over a store's task results, notes, feed items, records and files.
+
+`search.py` has the operation, and `indexing.py` keeps the index of results, notes and feed items up to date.
+"""

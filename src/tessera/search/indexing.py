@@ -3,6 +3,9 @@
 An item is not indexed when it is written. `catch_up` later reads the new items, extracts their text and adds
 it to the index, one page per transaction.
 
+An item is identified by its `kind`, its `owner` (the number of its queue or feed) and its `position` (a
+number that grows with each new item). Its `brief` is the input of its task.
+
 Why: docs/decisions/files-and-search.md#results-are-indexed-afterwards
 """
 
@@ -35,14 +38,19 @@ NOTE: Final = 1
 FEED_ITEM: Final = 2
 PAGE_ITEMS_MAX: Final = 100
 _PAGE_BYTES_MAX: Final = 256 << 10  # not counting a page's first item
-_READS: Final = {RESULT: "searched_results", NOTE: "searched_notes", FEED_ITEM: "searched_feed_items"}
+# The names of the SQL statements that read each kind of item.
+_READ_STATEMENTS: Final = {
+    RESULT: "searched_results",
+    NOTE: "searched_notes",
+    FEED_ITEM: "searched_feed_items",
+}
 # A search reads this much without an index in less time than a commit takes.
 UNINDEXED_ITEMS_MAX: Final = 20
 _UNINDEXED_BYTES_MAX: Final = 16 << 10
 _WORDS_CHARS_MAX: Final = 1 << 20  # per transaction, not counting its last item
-# One part of an item's words. PostgreSQL's vectors hold 1 MiB, and a character has up to four bytes.
+# Splits a long text into parts, at a space if possible, because PostgreSQL's search vectors hold only 1 MiB.
 _PART: Final = re.compile(r".{1,100000}(?= |$)|.{100000}")
-_MARKS: Final = {
+_MARK_STATEMENTS: Final = {
     RESULT: "mark_result_indexed",
     NOTE: "mark_note_indexed",
     FEED_ITEM: "mark_feed_item_indexed",
@@ -72,9 +80,9 @@ class Item(msgspec.Struct, frozen=True):
 
 def read_items(tx: Transaction, keys: Iterable[ItemKey]) -> Iterator[Item]:
     """Yield each of the given items once, if it exists."""
-    for kind, same in group_by(keys, lambda key: key.kind).items():
-        pairs = sorted({(key.owner, key.position) for key in same})
-        for row in tx.all(_READS[kind], items=json_text(pairs)):
+    for kind, keys_of_kind in group_by(keys, lambda key: key.kind).items():
+        pairs = sorted({(key.owner, key.position) for key in keys_of_kind})
+        for row in tx.all(_READ_STATEMENTS[kind], items=json_text(pairs)):
             text = decoded(row.content) if kind == NOTE else previews.plain(_json_value(row.content))
             words = text_tasks.own_words(_json_value(row.brief)) if row.brief else ()
             yield Item(row, text, row.title or "", "\n".join(words))
@@ -82,6 +90,7 @@ def read_items(tx: Transaction, keys: Iterable[ItemKey]) -> Iterator[Item]:
 
 def unindexed_pages(tx: Transaction) -> Iterator[list[ItemKey]]:
     """Yield the items that have no search entries yet, in pages."""
+    # The last position read of each kind: results ("serial"), notes, and feed items ("feed" and "cursor").
     after = {"serial": 0, "note": 0, "feed": 0, "cursor": 0}
     while keys := tx.all("unindexed_items", limit=PAGE_ITEMS_MAX, **after):
         keys.sort(key=lambda key: (key.kind, key.owner if key.kind == FEED_ITEM else 0, key.position))
@@ -137,12 +146,12 @@ def is_due(tx: Transaction) -> bool:
     page = next(unindexed_pages(tx), [])
     if not page or not tx.writable:
         return False
-    is_much = len(page) > UNINDEXED_ITEMS_MAX or sum(key.size for key in page) > _UNINDEXED_BYTES_MAX
-    return bool(is_much or tx.one("count_unindexed_items").value > len(page))
+    is_large = len(page) > UNINDEXED_ITEMS_MAX or sum(key.size for key in page) > _UNINDEXED_BYTES_MAX
+    return bool(is_large or tx.one("count_unindexed_items").value > len(page))
 
 
 def catch_up(on_progress: ProgressCallback = ignore_progress, pause_seconds: float = 0) -> Operation[None]:
-    """Index as many items as now lack entries, with a pause after each transaction."""
+    """Index the items that lack entries at the start, with a pause after each transaction."""
     total = yield ReadStep(lambda tx, *_: tx.one("count_unindexed_items").value, None)
     done = 0
     while done < total:
@@ -156,7 +165,7 @@ def catch_up(on_progress: ProgressCallback = ignore_progress, pause_seconds: flo
 
 
 def catch_up_if_due(pause_seconds: float) -> Operation[None]:
-    """Index in the background, unless so little lacks entries that searches do not notice."""
+    """Run `catch_up`, unless so few items lack entries that searches are not slowed."""
     if (yield ReadStep(lambda tx, *_: is_due(tx), None)):
         yield from catch_up(pause_seconds=pause_seconds)
 
@@ -165,21 +174,22 @@ def index_items(tx: Transaction, runtime: Runtime, *_: object) -> int:
     """Index one page of items, and return their number."""
     indexed = []
     entries: list[Entry] = []
-    room = _WORDS_CHARS_MAX
+    chars_left = _WORDS_CHARS_MAX
     for item in read_items(tx, next(unindexed_pages(tx), [])):
         indexed.append(item.row)
         for entry in entries_of(item):
             entries.append(entry)
-            room -= len(entry.text)
-        if room < 0:
+            chars_left -= len(entry.text)
+        if chars_left < 0:
             break
     runtime.crash_point("index_items.read")
 
-    # The marks come first: they conflict with a concurrent erasure, which the old text must not undo.
+    # Mark the items as indexed first. That write fails if an item was erased meanwhile, so that erased text
+    # never reaches the index.
     for row in indexed:
         size = len(row.content or b"")
         mark = SimpleNamespace(position=row.position, owner=row.owner, ref=row.ref, content_size=size)
-        tx.save(_MARKS[row.kind], mark)
+        tx.save(_MARK_STATEMENTS[row.kind], mark)
     if entries:
         tx.save_all("add_search_entry", entries)
         tx.save_all("index_search_entry", entries)
@@ -188,9 +198,13 @@ def index_items(tx: Transaction, runtime: Runtime, *_: object) -> int:
 
 
 def entries_of(item: Item) -> Iterator[Entry]:
-    """Yield an item's entries. A workspace's keys may not search inputs, so those have their own."""
+    """Yield an item's index entries.
+
+    The API keys of a workspace (a tenant) may not search task inputs, so there the input gets private
+    entries.
+    """
     if item.row.kind == RESULT and item.row.workspace_id is not None:
-        texts = [(0, "", item.text), (1, item.title, item.input)]
+        texts = [(0, "", item.text), (1, item.title, item.input)]  # (is_private, title, text)
     else:
         texts = [(0, item.title, f"{item.text}\n{item.input}")]
     parts = (

@@ -1,4 +1,7 @@
-"""Request and response models for the search over everything that a key may read."""
+"""Request and response models for the search over everything that a key may read.
+
+A reflex is a record that maps a situation to the step to take. A dead end is a record of a failed task.
+"""
 
 from __future__ import annotations
 

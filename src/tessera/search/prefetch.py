@@ -1,4 +1,8 @@
-"""Keep new results, notes and feed items from making the indexing of earlier ones retry on D1."""
+"""Exempt the indexing queries from conflict detection on the Cloudflare D1 database.
+
+On D1, a transaction is retried if anything that it read has changed. Without the exemption, each new result,
+note or feed item would make the indexing of earlier ones start again.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Build the titles and summaries of hits."""
+"""Build the titles and summaries that a search shows for its matches.
+
+A task's `serial` is its row id, and its `brief` is its input.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ from tessera.queue.lifecycle import handover
 from tessera.queue.state import titles
 from tessera.storage.port import Transaction
 
-_BESIDE_NOTE_CHARS: Final = 150  # of an output, if a note has the match
+_BESIDE_NOTE_CHARS: Final = 150  # how much of an output is shown when the match is in a note
 # Text can be longer than its JSON, because each item repeats its array's name.
 _TEXT_BYTES_MAX: Final = 4 << 20
 
@@ -32,9 +35,9 @@ def task_contexts(
 ) -> Mapping[int | None, TaskContext]:
     """Return the contexts of tasks by their serials. Any other key has an empty context."""
     contexts: defaultdict[int | None, TaskContext] = defaultdict(TaskContext)
-    for serial, stored, brief in handover.titled_inputs(tx, serials) if serials else ():
-        shown = titles.displayed(stored, brief) if caller.workspace_id is None else ""
-        contexts[serial] = TaskContext(shown, brief)
+    for serial, stored_title, brief in handover.titled_inputs(tx, serials) if serials else ():
+        shown_title = titles.displayed(stored_title, brief) if caller.workspace_id is None else ""
+        contexts[serial] = TaskContext(shown_title, brief)
     return contexts
 
 

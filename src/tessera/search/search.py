@@ -5,6 +5,9 @@ dead ends (records of failed tasks).
 
 The search index proposes most candidates. Items that are not indexed yet are read directly, so that no search
 misses anything.
+
+Matches in Tessera's *own* data, such as the tasks that it adds to merge branches, only fill the space that
+the user's data leaves. A task's `serial` is its row id, and its `brief` is its input.
 """
 
 from __future__ import annotations
@@ -49,7 +52,7 @@ from tessera.search.rows import ItemKey
 from tessera.storage.operations import Operation, ReadStep
 from tessera.storage.port import Transaction
 
-_STRONG_SHARE: Final = 0.5  # of the best score
+_STRONG_SHARE: Final = 0.5  # a hit is strong if it has at least this share of the best score
 _ITEM_KINDS: Final[dict[int, HitKind]] = {RESULT: "result", NOTE: "note", FEED_ITEM: "feed_item"}
 _UNINDEXED_CANDIDATES_MAX: Final = 300  # more than the index proposes, because their order is less exact
 _DOCUMENT_KINDS: Final[dict[str | None, HitKind]] = {None: "file", REFLEXES: "reflex"}  # by the record store
@@ -73,6 +76,7 @@ def search(request: Search, log: object = None) -> Operation[SearchHits]:
 def _search_unless_behind(
     tx: Transaction, runtime: Runtime, caller: Caller, request: Search
 ) -> SearchHits | None:
+    """Search, or return None if the index should catch up first."""
     return None if request.query.strip() and indexing.is_due(tx) else _search(tx, runtime, caller, request)
 
 
@@ -83,14 +87,14 @@ def _search(tx: Transaction, runtime: Runtime, caller: Caller, request: Search) 
         return SearchHits([], has_store, None)
     limit = request.limit
     candidates = _ItemCandidates(tx, caller, query)
-    found = _find_items(tx, caller, candidates, limit, own=False)
+    matches = _find_items(tx, caller, candidates, limit, own=False)
     if has_store:
-        found += _find_documents(tx, runtime, caller, query, limit)
+        matches += _find_documents(tx, runtime, caller, query, limit)
 
-    hits = _best([hit for hit in found if not _is_own_record(hit)], limit)
+    hits = _best([hit for hit in matches if not _is_own_record(hit)], limit)
     if room := limit - len(hits):
-        own = _find_items(tx, caller, candidates, room, own=True)
-        hits += _best([*own, *filter(_is_own_record, found)], room)
+        own_hits = _find_items(tx, caller, candidates, room, own=True)
+        hits += _best([*own_hits, *filter(_is_own_record, matches)], room)
     return SearchHits(hits, has_store, None)
 
 
@@ -107,12 +111,13 @@ def _is_own_record(hit: SearchHit) -> bool:
 def _best(hits: list[SearchHit], limit: int) -> list[SearchHit]:
     """Choose and order the best hits.
 
-    The best of each kind comes first if it is strong, so that many results cannot hide the one runbook.
-    Among those, the dead end is last.
+    The best hit of each kind comes first if it is strong, so that many task results cannot hide a single
+    matching document. Among these leading hits, the dead end is last.
     """
     ranked = sorted(hits, key=lambda hit: -hit.score)
-    best = {hit.kind: hit for hit in reversed(ranked) if hit.score >= _STRONG_SHARE * ranked[0].score}
-    leaders = [hit for hit in ranked if hit is best.get(hit.kind)][:limit]
+    # Reversed, so that the best hit of each kind overwrites the others.
+    best_of_kind = {hit.kind: hit for hit in reversed(ranked) if hit.score >= _STRONG_SHARE * ranked[0].score}
+    leaders = [hit for hit in ranked if hit is best_of_kind.get(hit.kind)][:limit]
     leaders.sort(key=lambda hit: hit.kind == "dead_end")
     return [*leaders, *(hit for hit in ranked if hit not in leaders)][:limit]
 
@@ -121,15 +126,15 @@ def _find_items(
     tx: Transaction, caller: Caller, candidates: _ItemCandidates, limit: int, *, own: bool
 ) -> list[SearchHit]:
     """Return the best matches among Tessera's own items, or among the others. The newer item wins a tie."""
-    found = _read_candidates(tx, candidates.best(limit, own=own))
-    notes = _notes(tx, found)
-    documents = [candidates.document(item, text) for item, text in zip(found, notes, strict=True)]
+    items = _read_candidates(tx, candidates.best(limit, own=own))
+    notes = _notes(tx, items)
+    documents = [candidates.document(item, text) for item, text in zip(items, notes, strict=True)]
     best = relevance.rank(candidates.terms, documents)[:limit]
-    serials = [found[hit.index].row.serial for hit in best]
+    serials = [items[hit.index].row.serial for hit in best]
     contexts = previews.task_contexts(tx, caller, [serial for serial in serials if serial])
     hits = []
     for hit in best:
-        item = found[hit.index]
+        item = items[hit.index]
         hits.append(_item_hit(candidates.terms, item, notes[hit.index], hit.score, contexts[item.row.serial]))
     return hits
 
@@ -137,23 +142,23 @@ def _find_items(
 def _read_candidates(tx: Transaction, keys: list[ItemKey]) -> list[Item]:
     """Read items, newest first within each kind. A done task's result takes the place of its notes."""
     results = [key for key in keys if key.kind == RESULT]
-    found = []
+    items = []
     for item in indexing.read_items(tx, (key for key in keys if key.kind != RESULT)):
         if item.row.serial and item.row.state == DONE:
             results.append(ItemKey(RESULT, item.row.serial, item.row.owner, 0))
         else:
-            found.append(item)
-    found += indexing.read_items(tx, results)
-    return sorted(found, key=lambda item: (item.row.kind, -item.row.position))
+            items.append(item)
+    items += indexing.read_items(tx, results)
+    return sorted(items, key=lambda item: (item.row.kind, -item.row.position))
 
 
-def _notes(tx: Transaction, found: list[Item]) -> list[str]:
+def _notes(tx: Transaction, items: list[Item]) -> list[str]:
     """Return the notes on each result's task as one text, which is empty for other items."""
-    serials = [item.row.serial for item in found if item.row.kind == RESULT]
+    serials = [item.row.serial for item in items if item.row.kind == RESULT]
     notes = defaultdict(list)
     for note in tx.all("notes_of_tasks", serials=json_text(serials)) if serials else ():
         notes[note.serial].append(decoded(note.text))
-    return ["\n".join(notes.get(item.row.serial, ())) for item in found]
+    return ["\n".join(notes.get(item.row.serial, ())) for item in items]
 
 
 def _item_hit(
@@ -183,7 +188,7 @@ def _item_hit(
 
 
 class _Match(NamedTuple):
-    """An unindexed item, with the places of the terms that it has. A term in its title counts twice."""
+    """An unindexed item that matches. `places` are the indexes of its search terms, twice if in the title."""
 
     key: ItemKey
     is_own: bool
@@ -205,14 +210,14 @@ class _ItemCandidates:
         )
         terms = parse(query)
         self._sought = meaningful(terms)
-        is_whole = self._sees_feeds and self._sees_inputs and len(self._queues) == self._count_queues()
+        sees_everything = self._sees_feeds and self._sees_inputs and len(self._queues) == self._count_queues()
         total, *counts = relevance.counted(
-            tx, "find_item_counts", terms, is_whole=int(is_whole), **self._scope
+            tx, "find_item_counts", terms, is_whole=int(sees_everything), **self._scope
         )
         self._is_in_index = any(counts)
         self._unindexed = list(self._unindexed_matches())
-        more = Counter(place for match in self._unindexed for place in set(match.places))
-        counts = [count + more[place] for place, count in enumerate(counts)]
+        unindexed_counts = Counter(place for match in self._unindexed for place in set(match.places))
+        counts = [count + unindexed_counts[place] for place, count in enumerate(counts)]
         self.terms = relevance.weighed(terms, counts, max([total, *counts]))
 
     def best(self, limit: int, *, own: bool) -> list[ItemKey]:
@@ -258,15 +263,16 @@ class _ItemCandidates:
 def _find_documents(
     tx: Transaction, runtime: Runtime, caller: Caller, query: str, limit: int
 ) -> list[SearchHit]:
-    """Return the matches of a query in no order, each once."""
+    """Return the records, files, reflexes and dead ends that match a query, each once and in no order."""
     nouns = search_nouns(tx, runtime, caller, SearchNouns(query, limit=limit)).nouns
     recalled = match_reflex(tx, runtime, caller, MatchReflex(query, limit))
     hits = [_document_hit(noun) for noun in nouns if noun.store != TOMBSTONES]
     hits += map(_reflex_hit, recalled.matches)
+    # Of two hits for the same document, the higher score overwrites the lower.
     best = {(hit.kind, hit.ref): hit for hit in sorted(hits, key=lambda hit: hit.score)}
-    failures = {noun.ref.partition("/")[2]: 0.0 for noun in nouns if noun.store == TOMBSTONES}
-    failures |= {warning.task_id: warning.score for warning in recalled.warnings}
-    return [*best.values(), *_dead_end_hits(tx, caller, query, failures)]
+    dead_end_scores = {noun.ref.partition("/")[2]: 0.0 for noun in nouns if noun.store == TOMBSTONES}
+    dead_end_scores |= {warning.task_id: warning.score for warning in recalled.warnings}
+    return [*best.values(), *_dead_end_hits(tx, caller, query, dead_end_scores)]
 
 
 def _document_hit(noun: NounScent) -> SearchHit:
@@ -285,6 +291,8 @@ def _reflex_hit(match: ReflexMatch) -> SearchHit:
 
 
 class _Tombstone(Struct, frozen=True):
+    """The stored record of a dead end."""
+
     task_id: str
     queue: str
     kind: str
@@ -294,18 +302,20 @@ class _Tombstone(Struct, frozen=True):
 def _dead_end_hits(
     tx: Transaction, caller: Caller, query: str, proposed: Mapping[str, float]
 ) -> Iterator[SearchHit]:
-    """Yield the dead ends that match a query. `proposed` has further candidates, with their least scores."""
+    """Yield the dead ends that match a query. `proposed` has more candidates: a minimum score by task id."""
     scored = _scored_dead_ends(tx, caller, query, proposed)
     if not scored:
         return
-    rows = tasks.tasks_by_id(tx, [each.task_id for each in scored])
-    readable = {task_id: row.serial for task_id, row in rows.items() if _may_read(tx, caller, row)}
-    contexts = previews.task_contexts(tx, caller, list(readable.values()))
+    rows = tasks.tasks_by_id(tx, [candidate.task_id for candidate in scored])
+    readable_serials = {task_id: row.serial for task_id, row in rows.items() if _may_read(tx, caller, row)}
+    contexts = previews.task_contexts(tx, caller, list(readable_serials.values()))
     # A failure that only passes on a subtask's error should not stand for their cause.
-    ranked = sorted(scored, key=lambda each: (len(failed_subtasks(each.last_error)), -scored[each]))
+    ranked = sorted(
+        scored, key=lambda candidate: (len(failed_subtasks(candidate.last_error)), -scored[candidate])
+    )
     for tombstone in _one_per_cause(tx, ranked, rows):
         task_id = tombstone.task_id
-        task = contexts[readable.get(task_id)]
+        task = contexts[readable_serials.get(task_id)]
         title = previews.title(task.title or tombstone.kind)
         error = error_excerpt(redact(tombstone.last_error or NO_ERROR, task.brief))
         yield SearchHit(
@@ -314,7 +324,7 @@ def _dead_end_hits(
             title=title,
             summary=fitted(title, readable_error(error)),
             score=scored[tombstone],
-            task_id=task_id if task_id in readable else None,
+            task_id=task_id if task_id in readable_serials else None,
             queue=tombstone.queue,
         )
 
@@ -326,21 +336,23 @@ def _may_read(tx: Transaction, caller: Caller, task: TaskRow) -> bool:
 def _scored_dead_ends(
     tx: Transaction, caller: Caller, query: str, proposed: Mapping[str, float]
 ) -> dict[_Tombstone, float]:
-    """Score dead ends by their tasks and errors, so that "error" does not match each by a field's name."""
+    """Score dead ends by their tasks and errors, not by their JSON, whose field names would match "error"."""
     indexed = _indexed_texts(tx, caller, query)
     records = tx.all("first_versions", store=TOMBSTONES, keys=json_text(list({*indexed, *proposed})))
-    found = [tombstone for record in records if (tombstone := lenient.decode(record.value, _Tombstone))]
-    if not found:
+    tombstones = [tombstone for record in records if (tombstone := lenient.decode(record.value, _Tombstone))]
+    if not tombstones:
         return {}
     documents = [
-        Document(Text(each.task_id), Text(f"{indexed.get(each.task_id, '')}\n{each.last_error or ''}"))
-        for each in found
+        Document(
+            Text(dead_end.task_id), Text(f"{indexed.get(dead_end.task_id, '')}\n{dead_end.last_error or ''}")
+        )
+        for dead_end in tombstones
     ]
     sought = terms.meaningful(terms.parse(query))
     counts = (sum(document.has(term) for document in documents) for term in sought)
-    scores = {each: score for each in found if (score := proposed.get(each.task_id))}
+    scores = {dead_end: score for dead_end in tombstones if (score := proposed.get(dead_end.task_id))}
     for hit in relevance.rank(relevance.weighed(sought, counts, len(documents)), documents):
-        tombstone = found[hit.index]
+        tombstone = tombstones[hit.index]
         scores[tombstone] = max(hit.score, scores.get(tombstone, 0))
     return scores
 
@@ -363,7 +375,7 @@ def _one_per_cause(
 ) -> Iterator[_Tombstone]:
     """Omit the failures that a retry has resolved, and those that share a cause or a task with another."""
     lineages = Lineages(tx, (row.serial for row in rows.values()))
-    reported = causes_of(tx, {row.serial: row.last_error for row in rows.values()})
+    causes = causes_of(tx, {row.serial: row.last_error for row in rows.values()})
     seen: set[str] = set()
     for tombstone in tombstones:
         error = tombstone.last_error or ""
@@ -371,7 +383,7 @@ def _one_per_cause(
         if row := rows.get(tombstone.task_id):  # a tombstone can outlive its task
             if any(member.state == DONE for member in lineages.members(row.serial)):
                 continue
-            identifiers |= {lineages.original_id(row), reported[row.serial]}
+            identifiers |= {lineages.original_id(row), causes[row.serial]}
         identifiers.discard(cause_of(None))  # failures without an error need not be related
         if seen.isdisjoint(identifiers):
             yield tombstone
