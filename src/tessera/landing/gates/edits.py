@@ -112,11 +112,7 @@ def split(change: Change, checking_part: Callable[[str], object]) -> list[Edit]:
     imports = {edit: _imported(edit, before) for edit in edits}
     used = words(before).union(*(words(edit.core) for edit in edits if not imports[edit]))
     tested = words(" ".join(edit.new for edit in edits if not imports[edit])) - used
-    imports_for_new_tests = [
-        edit
-        for edit, old_test_names in imports.items()
-        if old_test_names & tested and not old_test_names & used
-    ]
+    imports_for_new_tests = [edit for edit, names in imports.items() if names & tested and not names & used]
     return [edit._replace(core=edit.old) if edit in imports_for_new_tests else edit for edit in edits]
 
 

@@ -353,9 +353,7 @@ class Declarations:
 
         `old_tests` is the result of the target's tests on the new code. It is `merged` if no test changes.
         """
-        before, unedited, after = (
-            self.count(_active(declaration)) for declaration in (target, old_tests, merged)
-        )
+        before, unedited, after = (self.count(_active(result)) for result in (target, old_tests, merged))
         skipped = self._newly_skipped(target, merged)
         yield from (Finding(Rule.SKIPPED, *declaration) for declaration in skipped)
         # The new code may generate fewer cases from the same declaration.

@@ -384,7 +384,7 @@ class IssueSource:
         return cached.held is not None
 
     def _version_of(self, number: int) -> object:
-        """Return a value that changes when issue `number`, or the state of an issue that it awaits, changes."""
+        """Return a value that changes with issue `number`, and with the issues that it awaits."""
         others = [(other in self.listed, other in self._active) for other in self._cache[number].awaited]
         return self.listed.get(number), others
 

@@ -93,18 +93,18 @@ def describe(store: Tessera, task: UserTask) -> str:
         where = "" if outcome.pushed_to else ", which has not been pushed"
         through = f", through {outcome.pull_request}" if outcome.pull_request else ""
         return f"Landed in `{outcome.into}` as {outcome.landed}{through}{where}."
-    pull_request = link_of(store, store.task(current.task_id))
-    on_pull_request = f" on {pull_request.url}" if pull_request else ""
+    link = link_of(store, store.task(current.task_id))
+    on_url = f" on {link.url}" if link else ""
     match task.status:
         case Status.LANDED | Status.UNCHANGED:
             return f"The agent finished without changes. {logs} shows its answer. {RESTART}"
         case Status.CANCELLED | Status.DISMISSED:
             return f"The task was {task.status}. {RESTART}"
         case Status.FAILED:
-            # `task.own_id` is the id that commands take, which is that of the newest retry if one has failed.
-            return f"The task failed{on_pull_request}. {logs} shows why. `tessera retry {task.own_id}` tries again."
+            # Unlike `original_id`, `task.own_id` names the newest retry if the original has failed.
+            return f"The task failed{on_url}. {logs} shows why. `tessera retry {task.own_id}` tries again."
         case Status.REJECTED:
-            reopen = "To continue, reopen the pull request. " if pull_request else ""
+            reopen = "To continue, reopen the pull request. " if link else ""
             return f"This work will not land:\n\n{texts.quotation(task.reason)}\n\n{reopen}{RESTART}"
         case Status.BLOCKED if task.blockage:
             return "The task is blocked, because a task that it needs has failed."
@@ -119,9 +119,9 @@ def describe(store: Tessera, task: UserTask) -> str:
                     " Issues that depend on this one wait"
                     f" until it is closed, or accepted with `{acceptance.command_for(task_id)}`."
                 )
-        return f"Waiting for an answer{on_pull_request}."
-    if pull_request and pull_request.waiting_for:
-        return f"The pull request {pull_request.url} is {waiting_text(pull_request.waiting_for, pull_request.detail)}."
+        return f"Waiting for an answer{on_url}."
+    if link and link.waiting_for:
+        return f"The pull request {link.url} is {waiting_text(link.waiting_for, link.detail)}."
     if is_merge_task:
         return "The agent has finished, and its work is being checked."
     if awaited := _awaited_by(store, current.task_id):
@@ -136,7 +136,7 @@ def waiting_for(issues: Sequence[str]) -> str:
 
 def _awaited_by(store: Tessera, task_id: str) -> list[str]:
     """Return the issues that a task is still waiting for, such as `["#12"]`."""
-    dependencies = (resolution.resolve(store, dependency) for dependency in store.task(task_id).depends_on)
+    dependencies = (resolution.resolve(store, needed_id) for needed_id in store.task(task_id).depends_on)
     pending = (
         dependency
         for dependency in dependencies

@@ -254,7 +254,7 @@ class Pipeline:
         return msgspec.to_builtins(outcome)
 
     def _send_back(self, candidate: Candidate, needs: NeedsChanges) -> Any:
-        """Return the work to an agent, and return the landing's output. Raise `Failed` after too many rounds."""
+        """Return the work to an agent, and return this task's output. Fail after too many rounds."""
         why = transcript.current().redact(needs.why)
         cause = needs.cause
         work = candidate.work

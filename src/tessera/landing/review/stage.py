@@ -260,7 +260,7 @@ class ReviewStage:
         return candidate.saved_review() or review
 
     def _decide(self, candidate: Candidate, review: Review) -> Outcome | None:
-        """Approve the branch, send it back or ask a person, depending on the verdict so far and the settings."""
+        """Approve the branch, send it back or ask a person, as the verdict and the settings require."""
         needs_person = self._settings.person or self._lacks_check
         if review.approvers and (review.was_asked or not needs_person):
             return None

@@ -213,7 +213,7 @@ class TargetBranch:
         return checkout_files.require_no_edits(files, self.clone.git, before, after, removed)
 
     def _journal(self, files: CheckoutFiles, update: Update, untouched: Collection[str]) -> Update:
-        """Return `update` with what is needed to undo it: its worktree, and the files that it leaves alone."""
+        """Return `update` with what undoing it needs: its worktree, and the files that it leaves alone."""
         git_dir = os.path.relpath(files.git_dir, self.checkout.common_dir)
         return msgspec.structs.replace(update, git_dir=git_dir, untouched=tuple(map(os.fsencode, untouched)))
 
