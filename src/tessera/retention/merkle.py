@@ -53,7 +53,7 @@ class Tree:
         """
         digest = leaf_hash(entry)
         height = 0
-        while self.size >> height & 1:
+        while self.size >> height & 1:  # each set bit of the size is a peak; merge those of equal height
             digest = node_hash(self.peaks.pop(), digest)
             height += 1
             if height % LEVEL_BITS == 0:
@@ -92,11 +92,12 @@ def proof(leaf: int, size: int, node: Node) -> list[bytes]:
     The proof lists the sibling hashes on the path from the leaf up to the root.
     """
     peaks = peaks_of(size)
-    own_peak = next(place for place, (height, number) in enumerate(peaks) if leaf >> height == number)
-    path = [node(height, leaf >> height ^ 1) for height in range(peaks[own_peak][0])]
-    if right := peaks[own_peak + 1 :]:
-        path.append(root_of([node(*peak) for peak in right]))
-    return path + [node(*peak) for peak in reversed(peaks[:own_peak])]
+    # At each height, `leaf >> height` is the index of the leaf's ancestor, and `^ 1` gives its sibling.
+    leaf_peak = next(place for place, (height, number) in enumerate(peaks) if leaf >> height == number)
+    path = [node(height, leaf >> height ^ 1) for height in range(peaks[leaf_peak][0])]
+    if later_peaks := peaks[leaf_peak + 1 :]:
+        path.append(root_of([node(*peak) for peak in later_peaks]))
+    return path + [node(*peak) for peak in reversed(peaks[:leaf_peak])]
 
 
 class Root(Struct, frozen=True):

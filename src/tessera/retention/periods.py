@@ -1,4 +1,8 @@
-"""The operations that set, list and preview retention periods."""
+"""The operations that set, list and preview retention periods, which say how long each type of data is kept.
+
+The API and the database call a retention period a *term*. A *sweep* is a background scan that removes the
+expired data of one queue, record store or bucket.
+"""
 
 from __future__ import annotations
 
@@ -34,14 +38,14 @@ def set_retention(tx: Transaction, runtime: Runtime, caller: Caller, request: Se
     require_admin(caller)
     _check_target(tx, caller, request.what, request.name)
     rows: list[TermRow] = tx.all("retention_terms")
-    before = next((row for row in rows if (row.what, row.name) == (request.what, request.name)), None)
+    term = next((row for row in rows if (row.what, row.name) == (request.what, request.name)), None)
     forever = _FOREVER_SECONDS if request.what == "transcripts" else None
     keep_seconds = forever if request.days is None else round(request.days * DAY_SECONDS)
     progress: list[SweepRow] = tx.all("retention_progress")
     removed = _removed_by_period(progress, RetentionPeriods(rows)).get((request.what, request.name), 0)
     runtime.crash_point("set_retention.read")
 
-    if keep_seconds != (None if before is None else before.keep_seconds):
+    if keep_seconds != (None if term is None else term.keep_seconds):
         if keep_seconds is None:
             tx.write("drop_retention_term", what=request.what, name=request.name)
         else:
@@ -50,11 +54,11 @@ def set_retention(tx: Transaction, runtime: Runtime, caller: Caller, request: Se
         if progress:
             tx.write("restart_retention")
         caller.record(tx, "retention_set", what=request.what, name=request.name, days=request.days)
-        before = None if keep_seconds is None else TermRow(request.what, request.name, keep_seconds, tx.now)
+        term = None if keep_seconds is None else TermRow(request.what, request.name, keep_seconds, tx.now)
     runtime.crash_point("set_retention.written")
-    if before is None:
+    if term is None:
         return Term(what=request.what, name=request.name, days=None, set_at=None, removed=removed)
-    return _to_model(before, removed)
+    return _to_model(term, removed)
 
 
 def retention(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> Retention:
@@ -88,17 +92,18 @@ def expired(tx: Transaction, runtime: Runtime, caller: Caller, request: AskExpir
     ]
     proposed = TermRow(request.what, request.name, keep_seconds, 0)
     proposed_only = RetentionPeriods([proposed])
-    named = {(row.what, row.name) for row in others}
+    with_own_period = {(row.what, row.name) for row in others}
     counts = [
         _count(tx, sweep)
         for sweep in sweeps.all_sweeps(tx, proposed_only)
-        if (sweep.what, sweep.name) not in named  # a name's own period overrides the default
+        if (sweep.what, sweep.name) not in with_own_period  # a name's own period overrides the default
     ]
     if request.what == "items":
         counts = [
             tx.one("count_old_items", feed=feed.feed, until=tx.now - keep_seconds * SECOND_US)
             for feed in tx.all("feeds_by_age", after=0, limit=INTEGER_MAX)
-            if request.name == feed.name or (request.name == ALL and ("items", feed.name) not in named)
+            if request.name == feed.name
+            or (request.name == ALL and ("items", feed.name) not in with_own_period)
         ]
     return Expired(
         what=request.what,

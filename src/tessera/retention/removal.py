@@ -4,6 +4,9 @@
 it, saves the sweep's cursor, and returns the number of items removed. `NeededTasks` decides which expired
 tasks and outputs must be kept because a workflow still needs them.
 
+A task's `serial` is its row id, and its lineage is the task together with the retries (requeues) that
+replaced it. A dead end is a record that keeps the error of a dead (permanently failed) task.
+
 See docs/decisions/retention.md#retention-never-changes-what-a-requeue-does
 
 Why: docs/decisions/retention.md#what-is-removed-with-a-task
@@ -121,34 +124,37 @@ def remove_tasks(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
 
     A task is only removed if all of its descendants can be removed too.
     """
-    page, place, is_finished = _expired_page(tx, sweep)
+    page, cursor, is_finished = _expired_page(tx, sweep)
     roots = [task for task in page if task.parent is None]
     needs = NeededTasks(tx, sweep)
     needed = needs.tasks(roots)
-    crashed = crashed_originals(tx, roots)
+    cleaned_up_serials = crashed_originals(tx, roots)
     to_remove: list[EndedTask] = []
     removed: set[int] = set()
-    steps = (
+    step_counts = (
         {row.serial: row.steps for row in tx.all("step_counts", serials=serials_of(page))} if roots else {}
     )
     steps_left = REMOVED_STEPS_PAGE
     for root in roots:
-        if root.serial in needed or (root.task_id in crashed and crashed[root.task_id] not in removed):
+        # A clean-up task is kept until the crashed task that it belongs to is removed.
+        if root.serial in needed or (
+            root.task_id in cleaned_up_serials and cleaned_up_serials[root.task_id] not in removed
+        ):
             continue
         is_begun = sweep.place == _partly_removed_cursor(root)
         family = _family(tx, needs, root, is_begun) if root.children else [root]
         removed_after = removed | {task.serial for task in family}
         if any(needs.resolves_remaining_task(task.serial, removed_after) for task in family):
             continue
-        steps_left -= sum(steps.get(task.serial, 0) for task in family)
+        steps_left -= sum(step_counts.get(task.serial, 0) for task in family)
         if to_remove and (len(to_remove) + len(family) > REMOVED_TASKS_PAGE or steps_left < 0):
-            place = str(root.serial - 1)  # start the next page with this task
+            cursor = str(root.serial - 1)  # start the next page with this task
             is_finished = False
             break
         to_remove += family
         removed = removed_after
         if root not in family and family:
-            place = _partly_removed_cursor(root)  # continue this large family on the next page
+            cursor = _partly_removed_cursor(root)  # continue this large family on the next page
             is_finished = False
             break
     if task_deletion.is_uncounted(tx, to_remove):
@@ -165,7 +171,7 @@ def remove_tasks(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
         if kept_owners:
             tx.save_all("add_owner", kept_owners)
         sweeps.log_removal(tx, sweep, len(to_remove), **deletion.receipts.event_data)
-    sweeps.save_progress(tx, sweep, place, len(to_remove), is_finished=is_finished)
+    sweeps.save_progress(tx, sweep, cursor, len(to_remove), is_finished=is_finished)
     runtime.crash_point("remove_tasks.written")
     return len(to_remove)
 
@@ -175,13 +181,13 @@ def remove_outputs(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> in
 
     An output is kept if another task may still need it. The tasks and their receipts are always kept.
     """
-    page, place, is_finished = _expired_page(tx, sweep)
+    page, cursor, is_finished = _expired_page(tx, sweep)
     needed = NeededTasks(tx, sweep).outputs(page)
     removable = {task.serial: task for task in page if task.serial not in needed}
-    found: list[KeptResult] = (
+    all_results: list[KeptResult] = (
         tx.all("results_to_remove", serials=serials_of(removable.values())) if removable else []
     )
-    results = [result for result in found if not result.is_empty]
+    results = [result for result in all_results if not result.is_empty]
     receipts = ReceiptWriter(tx)
     for result in results:
         add_receipt(receipts, removable[result.serial], result)
@@ -191,7 +197,7 @@ def remove_outputs(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> in
         receipts.write(tx)
         tx.write("empty_results", results=json_text([result.result for result in results]))
         sweeps.log_removal(tx, sweep, len(results), **receipts.event_data)
-    sweeps.save_progress(tx, sweep, place, len(results), is_finished=is_finished)
+    sweeps.save_progress(tx, sweep, cursor, len(results), is_finished=is_finished)
     runtime.crash_point("remove_outputs.written")
     return len(results)
 
@@ -206,8 +212,8 @@ def _expired_page(tx: Transaction, sweep: sweeps.Sweep) -> tuple[list[EndedTask]
         "ended_tasks", queue=sweep.number, after=int(sweep.place or 0), limit=REMOVED_TASKS_PAGE
     )
     old = [task for task in page if task.created_at <= cutoff]
-    place = str(old[-1].serial) if old else sweep.place
-    return [task for task in old if task.updated_at <= cutoff], place, len(old) < REMOVED_TASKS_PAGE
+    cursor = str(old[-1].serial) if old else sweep.place
+    return [task for task in old if task.updated_at <= cutoff], cursor, len(old) < REMOVED_TASKS_PAGE
 
 
 def _partly_removed_cursor(root: EndedTask) -> str:
@@ -216,7 +222,7 @@ def _partly_removed_cursor(root: EndedTask) -> str:
     A task with many descendants takes several transactions to delete. The cursor tells the next transaction
     that the descendants have already been checked and are safe to delete.
     """
-    return f"+{root.serial - 1}"
+    return f"+{root.serial - 1}"  # `int` ignores the sign, so this is also an ordinary cursor
 
 
 def _family(tx: Transaction, needs: NeededTasks, root: EndedTask, is_begun: bool) -> list[EndedTask]:
@@ -243,16 +249,16 @@ def _descendants(tx: Transaction, parent: EndedTask, limit: int) -> list[EndedTa
 
     A task is included only if all of its own descendants are, so the result can be removed safely.
     """
-    found: list[EndedTask] = []
+    descendants: list[EndedTask] = []
     children: list[EndedTask] = tx.all(
         "children_to_remove", serial=parent.serial, generation=parent.generation + 1, limit=limit
     )
     for child in children:
-        if child.children and len(found) < limit:
-            found += _descendants(tx, child, limit - len(found))
-        if len(found) < limit:
-            found.append(child)
-    return found
+        if child.children and len(descendants) < limit:
+            descendants += _descendants(tx, child, limit - len(descendants))
+        if len(descendants) < limit:
+            descendants.append(child)
+    return descendants
 
 
 def remove_transcripts(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
@@ -260,19 +266,19 @@ def remove_transcripts(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -
 
     Return the number of tasks whose transcripts were deleted.
     """
-    page, place, is_finished = _expired_page(tx, sweep)
+    page, cursor, is_finished = _expired_page(tx, sweep)
     candidates = json_text([task.serial for task in page])
     serials = [row.value for row in tx.all("tasks_with_transcripts", serials=candidates)] if page else []
     if len(serials) > REMOVED_TRANSCRIPTS_PAGE:
         serials = serials[:REMOVED_TRANSCRIPTS_PAGE]
-        place = str(serials[-1])
+        cursor = str(serials[-1])
         is_finished = False
     runtime.crash_point("remove_transcripts.read")
 
     if serials:
         tx.write("remove_transcripts", serials=json_text(serials))
         sweeps.log_removal(tx, sweep, len(serials))
-    sweeps.save_progress(tx, sweep, place, len(serials), is_finished=is_finished)
+    sweeps.save_progress(tx, sweep, cursor, len(serials), is_finished=is_finished)
     runtime.crash_point("remove_transcripts.written")
     return len(serials)
 
@@ -284,8 +290,8 @@ def remove_events(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int
     """
     cutoff = sweep.cutoff(tx.now)
     page: list[OldEvent] = tx.all("old_events", after=int(sweep.place or 0), limit=REMOVED_ROWS_PAGE)
-    last: int = tx.one("last_seq").value or 0
-    old = [event for event in page if event.at <= cutoff and event.seq < last]
+    last_seq: int = tx.one("last_seq").value or 0
+    old = [event for event in page if event.at <= cutoff and event.seq < last_seq]
     expired = [
         event.seq for event in old if (event.queue or 0) == sweep.number and event.type != sweeps.KEPT_EVENT
     ]
@@ -297,8 +303,8 @@ def remove_events(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int
     if expired:
         tx.write("remove_events", seqs=json_text(expired))
         sweeps.log_removal(tx, sweep, len(expired))
-    place = str(old[-1].seq) if old else sweep.place
-    sweeps.save_progress(tx, sweep, place, len(expired), is_finished=len(old) < REMOVED_ROWS_PAGE)
+    cursor = str(old[-1].seq) if old else sweep.place
+    sweeps.save_progress(tx, sweep, cursor, len(expired), is_finished=len(old) < REMOVED_ROWS_PAGE)
     runtime.crash_point("remove_events.written")
     return len(expired)
 
@@ -310,31 +316,35 @@ def remove_items(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
     always kept.
     """
     periods = sweeps.periods(tx)
-    place = int(sweep.place or 0)
-    page: list[OldFeed] = tx.all("feeds_by_age", after=place, limit=REMOVED_ROWS_PAGE)
-    cursors: list[int] = []
+    feed_number = int(sweep.place or 0)
+    page: list[OldFeed] = tx.all("feeds_by_age", after=feed_number, limit=REMOVED_ROWS_PAGE)
+    item_cursors: list[int] = []
     for feed in page:
-        place = feed.feed
+        feed_number = feed.feed
         keep_us = periods.period_us("items", feed.name)
         if keep_us is None or feed.oldest_at is None or feed.oldest_at > tx.now - keep_us:
             continue
         rows = tx.all("old_items", feed=feed.feed, until=tx.now - keep_us, limit=REMOVED_ROWS_PAGE)
         if rows:
-            cursors = [row.value for row in rows]
+            item_cursors = [row.value for row in rows]
             break
     runtime.crash_point("remove_items.read")
 
-    if cursors:
-        tx.write("remove_items", feed=place, cursor=cursors[-1])
-        sweeps.log_removal(tx, sweep, len(cursors))
-        if len(cursors) == REMOVED_ROWS_PAGE:
-            place -= 1  # revisit this feed, which may have more
-    is_finished = not cursors and len(page) < REMOVED_ROWS_PAGE
+    if item_cursors:
+        tx.write("remove_items", feed=feed_number, cursor=item_cursors[-1])
+        sweeps.log_removal(tx, sweep, len(item_cursors))
+        if len(item_cursors) == REMOVED_ROWS_PAGE:
+            feed_number -= 1  # revisit this feed, which may have more
+    is_finished = not item_cursors and len(page) < REMOVED_ROWS_PAGE
     sweeps.save_progress(
-        tx, sweep, sweeps.START if is_finished else str(place), len(cursors), is_finished=is_finished
+        tx,
+        sweep,
+        sweeps.START if is_finished else str(feed_number),
+        len(item_cursors),
+        is_finished=is_finished,
     )
     runtime.crash_point("remove_items.written")
-    return len(cursors)
+    return len(item_cursors)
 
 
 def remove_records(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
@@ -382,6 +392,7 @@ def remove_objects(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> in
     for blob in blobs:
         tx.write("remove_blob", sha256=blob.sha256)
         if blob.upload is not None:
+            # Turn the blob's chunks into an expired upload, which a background job then deletes.
             tx.write("begin_upload", upload=blob.upload, chunks=0, size=0, expires_at=tx.now)
     number = _save_version_progress(tx, sweep, page, selected)
     runtime.crash_point("remove_objects.written")
@@ -394,11 +405,11 @@ def remove_dead_end_inputs(tx: Transaction, runtime: Runtime, sweep: sweeps.Swee
     An upgraded store can have such copies. The dead ends stay, so this returns 0.
     """
     page = tx.all("dead_end_owners", store=TOMBSTONES, after=sweep.place, limit=REMOVED_TASKS_PAGE)
-    found = dead_ends.find_inputs(tx, [row.task_id for row in page if not row.has_task])
+    inputs = dead_ends.find_inputs(tx, [row.task_id for row in page if not row.has_task])
 
-    dead_ends.remove_inputs(tx, found)
-    place = page[-1].task_id if page else sweep.place
-    sweeps.save_progress(tx, sweep, place, 0, is_finished=len(page) < REMOVED_TASKS_PAGE)
+    dead_ends.remove_inputs(tx, inputs)
+    cursor = page[-1].task_id if page else sweep.place
+    sweeps.save_progress(tx, sweep, cursor, 0, is_finished=len(page) < REMOVED_TASKS_PAGE)
     return 0
 
 
@@ -428,16 +439,18 @@ def _save_version_progress(
     if selected:
         # Examine the last selected entry again next time, because it may have more versions to remove.
         before = page.index(selected[-1]) - 1
-        place = page[before].key if before >= 0 else sweep.place
+        cursor = page[before].key if before >= 0 else sweep.place
         sweeps.log_removal(tx, sweep, number, name=sweep.name)
     else:
-        place = page[-1].key if page else sweeps.START
+        cursor = page[-1].key if page else sweeps.START
     is_finished = not selected and len(page) < REMOVED_TASKS_PAGE
-    sweeps.save_progress(tx, sweep, sweeps.START if is_finished else place, number, is_finished=is_finished)
+    sweeps.save_progress(tx, sweep, sweeps.START if is_finished else cursor, number, is_finished=is_finished)
     return number
 
 
 class _CleanupMarker(Struct):
+    """The step in which a clean-up task records the crashed task that it belongs to."""
+
     task_id: str
 
 
@@ -450,8 +463,8 @@ class NeededTasks:
         self.lineages = Lineages(tx)
         periods = sweeps.periods(tx)
         queues = tx.all("all_queues")
-        teams = with_landings({queue.name for queue in queues})
-        self._teams = {queue.queue for queue in queues if queue.name in teams}
+        coding_queue_names = with_landings({queue.name for queue in queues})
+        self._coding_queues = {queue.queue for queue in queues if queue.name in coding_queue_names}
         # Per queue, the time up to which finished tasks have expired.
         self.cutoffs = {
             queue.queue: tx.now - keep_us
@@ -481,7 +494,9 @@ class NeededTasks:
         if not tasks:
             return set()
         needed = self.outputs(tasks)
-        needed |= _continued_in_later_round(self._tx, [task for task in tasks if task.queue in self._teams])
+        needed |= _continued_in_later_round(
+            self._tx, [task for task in tasks if task.queue in self._coding_queues]
+        )
         cancelled = numbered(self._tx, (task.serial for task in tasks if task.state == CANCELLED))
         needed.update(lineages.survivors(self._tx, cancelled.values()))  # their ids still lead somewhere
         serials = json_text([task.serial for task in tasks])
@@ -542,16 +557,21 @@ def crashed_originals(tx: Transaction, tasks: Sequence[EndedTask]) -> dict[str, 
 
 
 def _continued_in_later_round(tx: Transaction, tasks: Sequence[EndedTask]) -> set[int]:
-    """Return the serials of the coding tasks for which a later round, or its landing, is unfinished.
+    """Return the serials of the coding tasks whose work continues in an unfinished task.
 
-    Such a task must stay: the user knows it by the id of its first round, and its budget counts the costs of
-    every round.
+    That is a later round (another pass of an agent), or the landing (merge task) of a later round. Such a
+    task must stay: the user knows it by the id of its first round, and its budget counts the costs of every
+    round.
     """
     serials = set()
-    later = {next_round_id(task.task_id): task.serial for task in tasks}
-    while later:
-        owners = later | {derived_id("land", task_id): serial for task_id, serial in later.items()}
-        found = named(tx, owners.keys())
-        serials |= {owners[task_id] for task_id, row in found.items() if row.state not in ENDED}
-        later = {next_round_id(task_id): serial for task_id, serial in later.items() if task_id in found}
+    later_rounds = {next_round_id(task.task_id): task.serial for task in tasks}
+    while later_rounds:
+        first_round_of = later_rounds | {
+            derived_id("land", task_id): serial for task_id, serial in later_rounds.items()
+        }
+        existing = named(tx, first_round_of.keys())
+        serials |= {first_round_of[task_id] for task_id, row in existing.items() if row.state not in ENDED}
+        later_rounds = {
+            next_round_id(task_id): serial for task_id, serial in later_rounds.items() if task_id in existing
+        }
     return serials

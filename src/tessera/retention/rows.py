@@ -1,4 +1,8 @@
-"""Row types for the retention SQL statements."""
+"""Row types for the retention SQL statements.
+
+A task's `serial` is its row id. A receipt is the hash of a task's result, which is kept after the task is
+removed.
+"""
 
 from __future__ import annotations
 
@@ -183,7 +187,7 @@ class UnreferencedBlob(Row, frozen=True):
 
 
 class Owner(Row, frozen=True):
-    """A label or relative of a removed task. `owners.py` describes the format."""
+    """A label or relative of a removed task. `task_deletion.py` describes the format."""
 
     task_id: str
     owner: str

@@ -46,9 +46,9 @@ class Sweep(Struct, frozen=True):
     what: str
     name: str
     number: int
-    keep_us: int
-    place: str = START
-    begun_at: int = 0
+    keep_us: int  # the retention period
+    place: str = START  # the cursor, after which the next page starts
+    begun_at: int = 0  # when the scan last started from the oldest data
 
     def cutoff(self, now: int) -> int:
         """Return `now` minus the retention period. Older data has expired."""
@@ -95,7 +95,7 @@ def next_sweep(tx: Transaction) -> Sweep | None:
     """
     sweeps = list(all_sweeps(tx, periods(tx)))
     if tx.one("removal_has_begun").value:  # even if the period that removed tasks is no longer set
-        sweeps.append(Sweep("dead_ends", ALL, 0, 0))
+        sweeps.append(Sweep("dead_ends", ALL, number=0, keep_us=0))
     if not sweeps:
         return None
     progress = {(row.what, row.name): row for row in tx.all("retention_progress")}
@@ -146,8 +146,7 @@ def _targets(tx: Transaction, data_types: set[str]) -> Iterator[tuple[str, str, 
     queues and buckets have numbers. Everything else gets 0.
     """
     if not data_types.isdisjoint(QUEUE_DATA_TYPES):
-        # Skip queues that an import has paused (above 1), because tasks not yet imported may need existing
-        # ones.
+        # `paused` is above 1 during an import. Skip such a queue: the tasks to come may need existing ones.
         queues: list[QueueRow] = [queue for queue in tx.all("all_queues") if queue.paused <= 1]
         for what in QUEUE_DATA_TYPES:
             if what in data_types:

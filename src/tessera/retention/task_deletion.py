@@ -1,14 +1,14 @@
-"""Delete finished tasks with their rows, but keep their ids, receipts, costs and owners.
+"""Delete finished tasks with their rows, but keep their ids, receipts (result hashes), costs and owners.
 
 Retention and erasure both use this. Each table declares its rows in `tables/declarations.py`.
 
-A dead end and a few events outlive their task. Erasing a label or a workflow must still find them, but the
-task's labels and relatives were in its row. An *owner* keeps one of those facts:
+A few events and the dead end (the record of a failure) outlive their task. Erasing by label or by workflow
+must still find them, but the task's labels and relatives were in its row. An *owner* keeps one such fact:
 
 - `label KEY=VALUE`: the task had this label.
 - `ancestor TASK_ID`: it was a descendant of that task.
 - `retry TASK_ID`: it was in the same lineage (chain of requeues) as that task.
-- `outcome JSON`: how a team's landing ended, or `{}` for a failed task of a plan.
+- `outcome JSON`: how a landing (a task that merges a branch) ended, or `{}` for a failed task of a plan.
   `queue/state/removed_tasks.py` reads it.
 
 Why: docs/decisions/retention.md#what-is-removed-with-a-task
@@ -173,13 +173,13 @@ def owners_to_keep(tx: Transaction, tasks: Sequence[EndedTask], lineages: Lineag
 
 def _outcomes(tx: Transaction, tasks: Sequence[EndedTask]) -> Iterator[Owner]:
     """Yield the facts from which `tessera up` determines whether a plan's item was done."""
-    queues = {row.queue for row in tx.all("all_queues") if row.name.endswith(LANDING_QUEUE_SUFFIX)}
-    landings = [task.serial for task in tasks if task.queue in queues and task.state == DONE]
+    landing_queues = {row.queue for row in tx.all("all_queues") if row.name.endswith(LANDING_QUEUE_SUFFIX)}
+    landings = [task.serial for task in tasks if task.queue in landing_queues and task.state == DONE]
     rows = tx.all("last_outputs", serials=json_text(landings)) if landings else []
     outcomes = {row.serial: stored.outcome_in(lenient.decode(row.text, object)) for row in rows}
     for task in tasks:
-        is_round = task.task_id.startswith(PLAN_ID_PREFIX) or round_of(task.task_id)[0]
-        if task.queue in queues or (is_round and task.state != DONE):
+        is_plan_item_or_rework = task.task_id.startswith(PLAN_ID_PREFIX) or round_of(task.task_id)[0]
+        if task.queue in landing_queues or (is_plan_item_or_rework and task.state != DONE):
             fact = removed_tasks.OUTCOME_FACT + json_text(remains_of(outcomes.get(task.serial)))
             if len(fact) <= _OWNER_CHARS_MAX:
                 yield Owner(task.task_id, fact)
