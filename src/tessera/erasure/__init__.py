@@ -1,1 +1,1 @@
-"""Erasure on request: of tasks, records, objects, blobs and queues."""
+"""Permanently erase tasks, records, objects, blobs and queues at an administrator's request."""

@@ -1,4 +1,8 @@
-"""The last stage of every erasure: delete discarded chunks, and on SQLite purge the file and its log."""
+"""The last stage of every erasure: make sure that no deleted bytes remain.
+
+It deletes the chunks (pieces of uploaded content) that belong to no blob. On SQLite it then *purges* the
+store: it rewrites the file and its write-ahead log, where deleted rows would otherwise stay readable.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +34,7 @@ def purge(request: Nothing, log: object = None) -> Operation[Erasure]:
     """
     if not (yield from _delete_discarded_chunks()):
         return Erasure(more=True)
-    return Erasure(purged=(yield from _purge_file(None)))
+    return Erasure(purged=(yield from _purge_file(bytes_max=None)))
 
 
 def finish(request: EraseOptions, response: Response) -> Operation[Response]:
@@ -58,12 +62,13 @@ def finish(request: EraseOptions, response: Response) -> Operation[Response]:
 def _delete_discarded_chunks() -> Operation[bool]:
     """Delete chunks that belong to no blob any more. Return True if none are left."""
     for _ in range(ERASURE_TRANSACTIONS_MAX):
-        if not (yield VerbStep(Guarded(_sweep), Nothing())):
+        if not (yield VerbStep(Guarded(_delete_chunk_batch), Nothing())):
             return True
     return False
 
 
-def _sweep(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> bool:
+def _delete_chunk_batch(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> bool:
+    """Delete a batch of discarded chunks. Return False if there were none."""
     require_admin(caller)
     if tx.one("upload_left_behind", now=tx.now) is None:
         return False

@@ -4,6 +4,8 @@ Receipts, costs, statistics and events refer to a queue by its number. So its ro
 name that listings omit. That frees the name, and the number is never reused. The row is renamed last, so an
 interrupted removal still finds it.
 
+A queue's dead ends, which are the records of its failed tasks, are removed with it.
+
 Why: docs/decisions/files-and-search.md#a-removed-queue-leaves-a-placeholder
 """
 
@@ -64,23 +66,24 @@ def _remove_page(tx: Transaction, runtime: Runtime, caller: Caller, request: Rem
     queue = _removable(tx, caller, request.name)
     if queue is None:
         return True
-    if found := _dead_ends(tx, queue):
-        dead_ends.remove(tx, found)
+    if dead_end_keys := _dead_ends(tx, queue):
+        dead_ends.remove(tx, dead_end_keys)
         return False
     contents = _contents(tx, queue)
     # The settings go with the queue itself, so that a removal that fails leaves them in force.
-    large = [kind for kind, number in contents.items() if number > REMOVED_ROWS_PAGE]
+    kinds_beyond_page = [kind for kind, number in contents.items() if number > REMOVED_ROWS_PAGE]
     runtime.crash_point("remove_queue.read")
 
-    for kind in large or contents:
+    for kind in kinds_beyond_page or contents:
         tx.write(f"clear_{kind}", queue=queue.queue, name=queue.name, limit=REMOVED_ROWS_PAGE)
-    if not large:
+    if not kinds_beyond_page:
         _retire(tx, caller, queue)
     runtime.crash_point("remove_queue.written")
-    return not large
+    return not kinds_beyond_page
 
 
 def _retire(tx: Transaction, caller: Caller, queue: QueueRow) -> None:
+    """Rename the queue's row to its placeholder, and log the removal."""
     placeholder = f"{REMOVED_QUEUE_PREFIX}{queue.queue}.{tx.now}"  # differs from those of imported stores
     names = SimpleNamespace(queue=queue.queue, name=queue.name, placeholder=placeholder)
     tx.save_any("rename_queue_sweeps", [names])
@@ -115,7 +118,7 @@ def _removable(tx: Transaction, caller: Caller, name: str) -> QueueRow | None:
 def _reason_to_stay(queue: QueueRow, blockers: QueueBlockers) -> str | None:
     if queue.workspace_id is not None:
         return "it belongs to a workspace: pause it instead"
-    if queue.paused > 1:
+    if queue.paused > 1:  # paused by an import
         return "an import into it has not finished: run that again first"
     if blockers.tasks:
         return f"it has tasks ({blockers.tasks:,}): erase them, or let retention remove them"

@@ -7,6 +7,9 @@ Records and objects are erased in three stages:
 2. Their keys are blanked in the events that logged their writes. The event log has no index by key, so all of
    it is read, outside the writing transactions.
 3. The deleted bytes are purged from the store's file (see `purging.py`).
+
+A record is a versioned JSON document in a record store, and an object is a versioned file in a bucket. A blob
+is content that is stored under its hash, either for objects or on its own ("stands alone").
 """
 
 from __future__ import annotations
@@ -97,19 +100,21 @@ def _erase_record_page(tx: Transaction, runtime: Runtime, caller: Caller, keys: 
     page = _read_versions(tx, "records_to_erase", store=store, **keys.bounds)
     if not page:
         return ErasedKeys()
-    last = {row.key: row.version for row in page}
-    heads = versions.latest_numbers(tx, [(store, key) for key in last])
-    complete = [key for key, version in last.items() if heads.get((store, key)) == version]
+    last_version_in_page = {row.key: row.version for row in page}
+    latest_versions = versions.latest_numbers(tx, [(store, key) for key in last_version_in_page])
+    fully_erased = [
+        key for key, version in last_version_in_page.items() if latest_versions.get((store, key)) == version
+    ]
     is_indexing = index.lacks_entries(tx)
     runtime.crash_point("erase_records.read")
 
-    if complete:
-        versions.remove(tx, store, complete)
-    for key in last.keys() - complete:
-        tx.write("remove_record_versions", store=store, key=key, version=last[key] + 1)
+    if fully_erased:
+        versions.remove(tx, store, fully_erased)
+    for key in last_version_in_page.keys() - fully_erased:
+        tx.write("remove_record_versions", store=store, key=key, version=last_version_in_page[key] + 1)
     _record_erasure(tx, caller, keys, page, is_indexing=is_indexing)
     runtime.crash_point("erase_records.written")
-    return ErasedKeys(len(complete), len(page))
+    return ErasedKeys(len(fully_erased), len(page))
 
 
 def _check_record_erasure(tx: Transaction, caller: Caller, keys: KeyRange) -> None:
@@ -146,26 +151,30 @@ def _erase_object_page(tx: Transaction, runtime: Runtime, caller: Caller, keys: 
     page = _read_versions(tx, "objects_to_erase", bucket=bucket, **keys.bounds)
     if not page:
         return ErasedKeys()
-    last = {row.key: row.version for row in page}
-    heads: list[VersionToErase] = tx.all("object_heads_to_erase", bucket=bucket, keys=json_text(list(last)))
-    complete = {head.key: head.size for head in heads if head.version == last[head.key]}
-    in_page = Counter(row.sha256 for row in page)
-    uses: list[BlobUse] = tx.all(
-        "blob_uses", hashes=json_text(sorted(in_page)), bucket=bucket, limit=len(page) + 1, **keys.bounds
+    last_version_in_page = {row.key: row.version for row in page}
+    latest_versions: list[VersionToErase] = tx.all(
+        "object_heads_to_erase", bucket=bucket, keys=json_text(list(last_version_in_page))
     )
-    unused = [blob for blob in uses if not blob.is_shared and blob.versions == in_page[blob.sha256]]
+    fully_erased = {
+        head.key: head.size for head in latest_versions if head.version == last_version_in_page[head.key]
+    }
+    uses_in_page = Counter(row.sha256 for row in page)
+    uses: list[BlobUse] = tx.all(
+        "blob_uses", hashes=json_text(sorted(uses_in_page)), bucket=bucket, limit=len(page) + 1, **keys.bounds
+    )
+    unused = [blob for blob in uses if not blob.is_shared and blob.versions == uses_in_page[blob.sha256]]
     is_indexing = index.lacks_entries(tx)
     runtime.crash_point("erase_objects.read")
 
-    if complete:
-        _remove_objects(tx, bucket, keys.place, complete)
-    for key in last.keys() - complete:
-        tx.write("remove_object_versions", bucket=bucket, key=key, version=last[key] + 1)
+    if fully_erased:
+        _remove_objects(tx, bucket, keys.place, fully_erased)
+    for key in last_version_in_page.keys() - fully_erased:
+        tx.write("remove_object_versions", bucket=bucket, key=key, version=last_version_in_page[key] + 1)
     if unused:
         _remove_blobs(tx, unused)
     _record_erasure(tx, caller, keys, page, is_indexing=is_indexing)
     runtime.crash_point("erase_objects.written")
-    return ErasedKeys(len(complete), len(page), [blob.sha256 for blob in uses if blob.is_shared])
+    return ErasedKeys(len(fully_erased), len(page), [blob.sha256 for blob in uses if blob.is_shared])
 
 
 def _remove_objects(tx: Transaction, bucket: int, name: str, sizes: Mapping[str, int]) -> None:
@@ -210,7 +219,7 @@ def _erase_blob(tx: Transaction, runtime: Runtime, caller: Caller, request: Eras
     blob: BlobRow | None = tx.one("blob_named", sha256=request.sha256)
     objects = tx.all("objects_with_blob", sha256=request.sha256, limit=BLOB_HOLDERS_LISTED)
     tasks: list[BlobHolder] = tx.all("tasks_with_blob", sha256=request.sha256, limit=BLOB_HOLDERS_LISTED)
-    if tasks and tasks[0].state not in ENDED:
+    if tasks and tasks[0].state not in ENDED:  # unfinished tasks are listed first
         raise InvalidState(
             f"a step of the unfinished task {tasks[0].task_id} needs this content: "
             "wait for the task or cancel it, and then erase the task"
@@ -270,9 +279,9 @@ class _EventScan(msgspec.Struct, frozen=True):
 def _blank_event_keys(keys: KeyRange, after: int) -> Operation[tuple[int, bool]]:
     """Blank `keys` in some events that follow `after`. Return where to continue, and whether any are left."""
     for _ in range(ERASURE_TRANSACTIONS_MAX):
-        until, found = yield ReadStep(Guarded(_search_events), _EventScan(keys, after))
-        if found:
-            yield VerbStep(Guarded(_rewrite_events), _EventScan(keys, found[0].seq - 1, found[-1].seq))
+        until, events = yield ReadStep(Guarded(_search_events), _EventScan(keys, after))
+        if events:
+            yield VerbStep(Guarded(_rewrite_events), _EventScan(keys, events[0].seq - 1, events[-1].seq))
         if until == INTEGER_MAX:
             return after, False
         after = until
@@ -314,9 +323,10 @@ def _candidate_events(tx: Transaction, scan: _EventScan) -> list[EventWithKeys]:
 
 
 def _blanked(text: str, keys: KeyRange) -> str:
+    """Return an event's JSON data with the keys in the range replaced by empty strings."""
     data = msgspec.json.decode(text)
-    entries, place = (data["records"], "store") if keys.kind == "record" else ([data], "bucket")
+    entries, place_field = (data["records"], "store") if keys.kind == "record" else ([data], "bucket")
     for entry in entries:
-        if keys.includes(entry[place], entry["key"]):
+        if keys.includes(entry[place_field], entry["key"]):
             entry["key"] = ""
     return json_text(data)

@@ -7,6 +7,10 @@ other, so they are erased together.
 An erasure first previews all of its tasks, and then deletes one page per transaction. Last, it removes the
 rows that hold a task's text but are not linked to the task.
 
+A *lineage* is a task together with its retries, and a task's `serial` is its row id. A task is *removed* if
+retention has already deleted it. Some of its text can remain even then, such as its dead end (the record of
+its failure).
+
 Why: docs/decisions/retention.md#erasing-a-task
 """
 
@@ -56,7 +60,8 @@ from tessera.storage.port import Transaction
 _PAGES_PER_REQUEST: Final = 10
 _SAMPLE: Final = 5  # tasks that a preview or an error names
 _RELATED_MAX: Final = 100
-_ANY_LANE: Final = dict(queues=None, kind=None, effect=None, states=json_text(list(range(len(STATES)))))
+# Filter parameters that match every task.
+_NO_FILTER: Final = dict(queues=None, kind=None, effect=None, states=json_text(list(range(len(STATES)))))
 Lineage = frozenset[str]  # the ids of a task and its retries
 
 
@@ -175,7 +180,7 @@ def _selected_batches(
         return
     labels = label_text.of_filter(request.labels)
     after = request.after
-    while rows := label_index.candidates(tx, labels, _ANY_LANE, after, limit, oldest_first=True):
+    while rows := label_index.candidates(tx, labels, _NO_FILTER, after, limit, oldest_first=True):
         after = rows[-1].serial
         yield [row.task_id for row in rows if label_text.has_all(row.labels, labels)], after
     wanted = [task_deletion.LABEL + label for label in labels]
@@ -202,10 +207,10 @@ def _next_page(tx: Transaction, walk: _Walk, task_ids: Sequence[str]) -> list[st
         {row.serial: row.steps for row in tx.all("erased_sizes", serials=serials_of(rows))} if rows else {}
     )
     page: list[str] = []
-    room = REMOVED_STEPS_PAGE
+    steps_left = REMOVED_STEPS_PAGE
     for lineage in lineages:
-        room -= sum(sizes.get(row.serial, 0) for row in walk.existing(lineage))
-        if page and room < 0:
+        steps_left -= sum(sizes.get(row.serial, 0) for row in walk.existing(lineage))
+        if page and steps_left < 0:
             break
         page += sorted(lineage)
     return page
@@ -256,6 +261,7 @@ class _Walk:
 
     def starting_at(self, task_ids: Iterable[str]) -> Iterator[Lineage]:
         """Yield the lineages of the given tasks, each after those of its copies."""
+        # A depth-first search. Each entry has some lineages, and the ids of their copies that are unvisited.
         stack: list[tuple[list[Lineage], list[str]]] = [([], sorted(task_ids))]
         while stack:
             sources, copies = stack[-1]
@@ -280,6 +286,7 @@ class _Walk:
         while task_ids:
             seen |= task_ids
             for retries in self._retries(task_ids):
+                # Join these retries with the lineages that any of them is already in.
                 merged = retries.union(*{lineages.get(task_id, retries) for task_id in retries})
                 lineages |= dict.fromkeys(merged, merged)
             task_ids = lineages.keys() - seen
@@ -321,10 +328,12 @@ class _Walk:
         """Record why any of the given tasks cannot be erased."""
         by_serial = {row.serial: row.task_id for row in rows}
         dependents: list[Dependent] = self._tx.all("dependents_of_erased", serials=serials_of(rows))
-        for each in dependents:
-            self.dependents.add(each.task_id)
-            if each.state not in ENDED:
-                self.obstacles[by_serial[each.serial]] = f"is needed by the unfinished task {each.task_id}"
+        for dependent in dependents:
+            self.dependents.add(dependent.task_id)
+            if dependent.state not in ENDED:
+                self.obstacles[by_serial[dependent.serial]] = (
+                    f"is needed by the unfinished task {dependent.task_id}"
+                )
         queues = {queue.queue: queue for queue in self._tx.all("all_queues")}
         for row in rows:
             if queues[row.queue].workspace_id is not None:
@@ -357,6 +366,7 @@ class _ResourceRows:
     """
 
     def __init__(self, tx: Transaction, tasks: Collection[TaskRow]) -> None:
+        # One task for each distinct group. A task's `uses` lists its resources.
         self._groups = list({(row.lane, row.priority, row.uses): row for row in tasks if row.uses}.values())
         names: defaultdict[int, set[str]] = defaultdict(set)
         for row in self._groups:
@@ -411,15 +421,15 @@ def _erase_unlinked(tx: Transaction, runtime: Runtime, request: EraseTasks) -> b
 
     These include alerts that quote a removed task, which an upgraded store can have.
     """
-    stuck = _undeliverable(tx, request)[:REMOVED_TASKS_PAGE]
-    quoting = tx.all("alerts_of_removed_tasks", removed=REMOVED_TEXT, limit=REMOVED_TASKS_PAGE)
+    undeliverable = _undeliverable(tx, request)[:REMOVED_TASKS_PAGE]
+    quoting_alerts = tx.all("alerts_of_removed_tasks", removed=REMOVED_TEXT, limit=REMOVED_TASKS_PAGE)
     runtime.crash_point("erase_tasks.read")
 
-    if stuck:
-        tx.save_all("remove_inbox_row", stuck)
-    remove_quotes(tx, quoting)
+    if undeliverable:
+        tx.save_all("remove_inbox_row", undeliverable)
+    remove_quotes(tx, quoting_alerts)
     ui_changes.delete_all(tx)
     for statement in ("remove_permits_of_removed", "remove_places_of_removed", "remove_sent_of_removed"):
         tx.save_any(statement, [SimpleNamespace(since=tx.now - MINUTE_US)])
     runtime.crash_point("erase_tasks.written")
-    return bool(stuck or quoting)
+    return bool(undeliverable or quoting_alerts)
