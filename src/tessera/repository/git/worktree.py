@@ -220,7 +220,7 @@ class Worktree:
         return self._apply("cherry-pick", "--no-commit", commit)
 
     def _apply(self, *command: str) -> list[str]:
-        """Run a merge or a cherry-pick, and return the conflicting files, except changelogs it can resolve."""
+        """Run a merge or a cherry-pick, and return the files that still have conflicts."""
         # Git refuses to overwrite a file that looks modified, but does overwrite a missing one.
         unnormalized = self._unnormalized(self._modified())
         for name in unnormalized:
