@@ -1,6 +1,9 @@
 """The handler behind `tessera work --agent`, which runs tasks over the Agent Client Protocol (ACP).
 
 Each time a task is claimed, the handler prompts the agent until it reports an outcome or needs a person.
+
+`saved` is the attempt's checkpoint, and a `block` is an `[[agents]]` table of `swarm.toml`. A `Share` is the
+agent's part of the daily budget. To *park* a task is to end its lease and wait for a person's answer.
 """
 
 from __future__ import annotations
@@ -46,7 +49,7 @@ from tessera.worker import Context, Failed, Park, Unfit
 from tessera.worker.command_handler import lease_environment
 
 RESERVED_SECONDS: Final = 60.0  # at the end of a lease, for stopping the agent and releasing the task
-_READING: Final = ("read", "search", "fetch")  # a sandbox limits these
+_READING: Final = ("read", "search", "fetch")  # kinds of request that a sandbox makes safe to allow
 
 
 @dataclass(frozen=True)
@@ -103,7 +106,7 @@ class AcpHandler(TaskHandler):
         approvals: Approvals,
     ) -> Report | Park | Request | None:
         agent = self._agent(saved)
-        job = ModelJob(context)
+        cost_record = ModelJob(context)
         turn = None
         usage = TurnUsage(agent.program, lambda run: request_for_more(budget, run) or share.exceeded_by(run))
         asker = Asker(
@@ -118,13 +121,13 @@ class AcpHandler(TaskHandler):
         )
         ending = Ending(context, saved, worktree)
         mailbox = Mailbox(context, saved)
-        step: Report | Park | Request | None = None
+        outcome: Report | Park | Request | None = None
 
         async def converse(prompt: str) -> Turn:
-            """Prompt the agent until `step` is decided or a turn is cut short. Return the last turn."""
-            nonlocal step
+            """Prompt the agent until `outcome` is decided or a turn is cut short. Return the last turn."""
+            nonlocal outcome
             await asyncio.to_thread(ending.begin)
-            while step is None:
+            while outcome is None:
                 turn = await conversation.ask(prompt)
                 while turn.is_interrupted and await asyncio.to_thread(is_held, context):
                     await asyncio.to_thread(ending.forget)
@@ -137,12 +140,12 @@ class AcpHandler(TaskHandler):
                         f"notice: {saved.program} does not use Tessera's MCP tools, so the end of its turn"
                         " counts as success. To require a report, set `gates = true` under [landing]"
                     )
-                following = await asyncio.to_thread(ending.after_turn, turn.answer)
-                if isinstance(following, str):
-                    prompt = following
-                    step = request_for_more(budget, usage.run) or share.exceeded_by(usage.run)
+                prompt_or_outcome = await asyncio.to_thread(ending.after_turn, turn.answer)
+                if isinstance(prompt_or_outcome, str):
+                    prompt = prompt_or_outcome
+                    outcome = request_for_more(budget, usage.run) or share.exceeded_by(usage.run)
                 else:
-                    step = following
+                    outcome = prompt_or_outcome
             return turn
 
         try:
@@ -156,7 +159,7 @@ class AcpHandler(TaskHandler):
                 env |= lease_environment(context.lease)
                 program = await asyncio.to_thread(with_usage_plugin, agent.program, scratch, self._workspaces)
                 program = with_codex_tools(program, tools.command, launcher.environment())
-                access = Access(read=(scratch,))  # has the tools and the plugin
+                access = Access(read=(scratch,))  # holds the tools' socket and the usage plugin
                 conversation = Conversation(
                     agent.program,
                     AcpProcess(program, self._workspaces, worktree, env, scratch / "stderr", access),
@@ -167,26 +170,28 @@ class AcpHandler(TaskHandler):
                 try:
                     usd_max = share.cap(None if budget.usd is None else budget.usd - budget.spent_usd)
                     is_resumed = await self._open(conversation, context, saved, usd_max, tools)
-                    # The provider may still reject the login, and each new report would wake the lead.
+                    # Keep a login problem open until the model responds: reopening it wakes the lead.
                     await asyncio.to_thread(blockers.resolve, context, keep=Kind.PROGRAM)
-                    if (saved.session or saved.continues) and not is_resumed:  # the program has lost it
+                    if (saved.session or saved.continues) and not is_resumed:  # the conversation is lost
                         situation = [prompts.unfinished_work(saved.worktree)]
                         first = await asyncio.to_thread(self._first_prompt, context, saved, situation)
                         prompt = f"{first}\n\n{prompt}"
                     saved.session = conversation.session_id
                     saved.model = conversation.model
                     await asyncio.to_thread(saved.save, context)
-                    turn = await _run_turn(conversation, context, converse(prompt), job, share, mailbox)
+                    turn = await _run_turn(
+                        conversation, context, converse(prompt), cost_record, share, mailbox
+                    )
                     saved.model = conversation.model  # some programs resolve an alias only during the turn
                 finally:
                     if conversation.has_worked:
                         saved.continues = ""
                     await conversation.close()
-                    await asyncio.to_thread(_record_end, conversation, job, share, turn)
+                    await asyncio.to_thread(_record_end, conversation, cost_record, share, turn)
         except CannotStart as error:  # a set-up problem, not the task's fault
             raise Unfit(str(error)) from InvalidRequest(str(error))
         await asyncio.to_thread(logins.close_problem, context)
-        if step is USED_UP or (turn is not None and turn.over_budget is USED_UP):
+        if outcome is USED_UP or (turn is not None and turn.over_budget is USED_UP):
             return None
         if turn is not None and turn.over_budget is not None:
             return turn.over_budget
@@ -201,7 +206,7 @@ class AcpHandler(TaskHandler):
             return None
         if turn.stop_reason != "end_turn":
             raise Failed(f"the agent stopped ({turn.stop_reason}): {turn.answer}")
-        return step
+        return outcome
 
     async def _open(
         self,
@@ -252,11 +257,13 @@ async def _run_turn(
 
 
 async def _resolve_login(conversation: Conversation, context: Context) -> None:
+    """Close the task's report of a login problem as soon as the agent reaches its model."""
     await conversation.reached_model.wait()
     await asyncio.to_thread(logins.close_problem, context)
 
 
 async def _keep_recording(conversation: Conversation, job: ModelJob, share: Share) -> None:
+    """Record the usage whenever it changes, and stop the agent when the budget is spent."""
     while True:
         await conversation.updated.wait()
         conversation.updated.clear()

@@ -2,6 +2,10 @@
 
 `AgentLimits` makes the decision for a worker. Usage limits and queues' budgets are tracked in the store, so
 they apply to every worker that shares it.
+
+To continue after a spent budget or repeated failures, a worker asks a person. A question's `subject` is a
+dict that identifies the budget. An `Allowance` is the set of budgets that cover a login, and a `Share` is the
+part of them that one run may spend.
 """
 
 from __future__ import annotations
@@ -37,7 +41,7 @@ POLL_SECONDS: Final = 1.0  # how long a decision is reused, unless the worker po
 _ACCOUNT_PREFIX: Final = "account:"
 QUEUE: Final = LIMITS_QUEUE
 _KIND: Final = "budget"
-FAILURES_PREFIX: Final = "failures:"  # of the task ids of its questions
+FAILURES_PREFIX: Final = "failures:"  # begins the ids of tasks that ask about repeated failures
 SLOW_AFTER_TASKS: Final = 3
 STOP_AFTER_TASKS: Final = 5
 BACKOFF_SECONDS: Final = 2  # doubles with each further task
@@ -106,7 +110,7 @@ class AgentLimits:
     def has_fallback(self, scope: str, choices: Sequence[Choice]) -> bool:
         """Return True if one of `choices` could take over now from the account or model `scope`."""
         paused = self.accounts.paused()
-        return any(scope not in each.scopes and not each.wait_seconds(paused) for each in choices)
+        return any(scope not in choice.scopes and not choice.wait_seconds(paused) for choice in choices)
 
     def failed(self, task_id: str, error: str) -> None:
         """Record a failed attempt."""
@@ -118,7 +122,7 @@ class AgentLimits:
 
     def _poll(self) -> list[str]:
         paused = self.accounts.paused()
-        choice = next((each for each in self.choices if not each.wait_seconds(paused)), None)
+        choice = next((option for option in self.choices if not option.wait_seconds(paused)), None)
         if choice is None or self._failures.blocks_claims():
             return []
         return [queue for queue in self.queues if self._approvals.may_start(self._allowance(choice), queue)]
@@ -185,7 +189,7 @@ class Accounts:
             return False
         self._own_pauses[account] = self._runtime.now_us() + int(seconds * SECOND_US)
         pause = partial(self._store.pause_starts, QUEUE, resource=_ACCOUNT_PREFIX + account, reason=reason)
-        with suppress(TesseraError):  # only this worker pauses
+        with suppress(TesseraError):  # on an error, the pause applies only to this worker
             try:
                 pause(seconds)
             except ScopeDenied:  # a worker's key may only pause briefly; the limit is then detected again
@@ -236,14 +240,15 @@ class LimitApprovals:
 
         The question is posted only if the queue has ready tasks or `has_work` is True.
         """
-        own = allowance.of_queue(queue)
+        queue_limits = allowance.of_queue(queue)
         if not (
-            self._is_within(queue, own, has_work) and self._is_within_day(allowance, queue, own, has_work)
+            self._is_within(queue, queue_limits, has_work)
+            and self._is_within_day(allowance, queue, queue_limits, has_work)
         ):
             self._within_budget.discard(queue)
             return False
         self._withdraw_obsolete(queue, allowance)
-        return allowance.share_usd(queue, allowance.ledger.read(), own) > 0
+        return allowance.share_usd(queue, allowance.ledger.read(), queue_limits) > 0
 
     def may_spend(self, queue: str, budget: Budget, *, has_work: bool = False) -> bool:
         """Like `may_start`, for a worker without a repository."""
@@ -253,8 +258,9 @@ class LimitApprovals:
         self._withdraw_obsolete(queue, None)
         return True
 
-    def _is_within(self, queue: str, own: Mapping[str, models.Budget], has_work: bool) -> bool:
-        for period, state in own.items():
+    def _is_within(self, queue: str, queue_limits: Mapping[str, models.Budget], has_work: bool) -> bool:
+        """Return True if none of a queue's own budgets is spent. Otherwise ask a person for more."""
+        for period, state in queue_limits.items():
             if limit := reached_limit(state):
                 day = rfc3339(self._runtime.now_us())[:10] if period == "day" else None
                 self._ask_for_more(queue, day, limit, has_work)
@@ -262,12 +268,15 @@ class LimitApprovals:
         return True
 
     def _is_within_day(
-        self, allowance: Allowance, queue: str, own: Mapping[str, models.Budget], has_work: bool
+        self, allowance: Allowance, queue: str, queue_limits: Mapping[str, models.Budget], has_work: bool
     ) -> bool:
-        """Check the repository's daily budget, and enter an approval in its ledger."""
+        """Return True if the repository's daily budget has room. Otherwise ask a person for more.
+
+        Once they approve, the ledger grants what was spent so far, so that the budget starts again.
+        """
         ledger = allowance.ledger
         day = ledger.read()
-        state = allowance.of_day(day, own)
+        state = allowance.of_day(day, queue_limits)
         if (limit := reached_limit(state)) is None:
             return True
         prices = " at list prices" if limit["unit"] == "USD" and state.spent_usd > day.usd else ""
@@ -279,13 +288,13 @@ class LimitApprovals:
             None if has_work else queue,
         ):
             with ledger.changing() as latest:
-                state = allowance.of_day(latest, own)
+                state = allowance.of_day(latest, queue_limits)
                 if reached_limit(state) == limit:  # otherwise another worker was first
                     if limit["unit"] == "USD":
                         latest.granted_usd = state.spent_usd
                     else:
                         latest.granted_tokens = state.spent_tokens
-            return self._is_within_day(allowance, queue, own, has_work)
+            return self._is_within_day(allowance, queue, queue_limits, has_work)
         return False
 
     def is_allowed(self, task_id: str, text: str, subject: Subject, queue: str | None = None) -> bool:
@@ -308,6 +317,7 @@ class LimitApprovals:
             self._enqueue(task_id, text, subject)
             questions = []
         if questions and (questions[0].withdrawn_at or questions[0].queue != QUEUE):
+            # This id is taken by a withdrawn question or another queue's task, so ask under a new one.
             return self.is_allowed(_next_id(task_id), text, subject, queue)
         answer = questions[0].answer if questions else None
         if not questions or answer is not None:
@@ -334,12 +344,12 @@ class LimitApprovals:
             return
         self._within_budget.add(queue)
         with suppress(Forbidden, NotFound):
-            for asked in self._store.questions(queue=QUEUE, open=True).questions:
-                is_own = (asked.purpose, asked.asked_by) == ("failures", self.worker)
-                is_daily = allowance is not None and allowance.is_held_by(asked.subject)
-                if is_own or is_daily or asked.subject.get("queue") == queue:
+            for question in self._store.questions(queue=QUEUE, open=True).questions:
+                is_about_own_failures = (question.purpose, question.asked_by) == ("failures", self.worker)
+                is_daily = allowance is not None and allowance.is_held_by(question.subject)
+                if is_about_own_failures or is_daily or question.subject.get("queue") == queue:
                     with suppress(InvalidState):  # another worker answered first
-                        self._store.answer(asked.question_id, None, withdraw=True)
+                        self._store.answer(question.question_id, None, withdraw=True)
             self._process_queue()
 
     def _enqueue(self, task_id: str, text: str, subject: Subject) -> None:

@@ -5,6 +5,9 @@ Each socket is tied to one lease. A process that connects to the socket can act 
 The operations use the worker's connection, which often has full access to the store. This module therefore
 allows only a fixed list of operations and fields.
 
+Some tasks come from a *lead*, the agent that the user talks to. A *snapshot* task only studies a copy of the
+lead's checkout. *Rivals* are competing attempts at the same task, which must not see each other.
+
 Why: docs/decisions/coding-agents.md#an-agents-authority-is-its-own-task
 """
 
@@ -65,7 +68,7 @@ _INSTRUCTIONS: Final = (
     " your question for a person."
 )
 _SNAPSHOT_INSTRUCTIONS: Final = "You are working on one Tessera task. Your final message is its result."
-_NOT_ON_SNAPSHOTS: Final = ("report", "ask", "park", "split")  # the final message says it all
+_NOT_ON_SNAPSHOTS: Final = ("report", "ask", "park", "split")  # only the final message counts
 _DESCRIPTIONS: Final = {
     "ask": "Ask a person without stopping. Unless told to use this, ask with `report` and `need_input`.",
     "park": "Wait for a person's answer. Unless told to use this, ask with `report` and `need_input`.",
@@ -80,7 +83,7 @@ _SEARCH_TOOLS: Final = {
     "search_nouns": "Search the documents in Tessera's store, which are not the repository's files.",
     "read_noun": "Read a stored document, whose ref is place/key. To continue, pass next as first.",
 }
-_NOT_OFFERED: Final = ("checkpoint", "queue", "renew", "worker")  # the worker's business
+_NOT_OFFERED: Final = ("checkpoint", "queue", "renew", "worker")  # arguments that the worker sets
 _OPTIONAL: Final = ("task_id", "fencing_token")  # the worker fills them in
 _REPORT: Final = Declaration(
     name="report",
@@ -179,7 +182,7 @@ class ToolSocket:
     @property
     def command(self) -> list[str]:
         """What an agent program runs as its MCP server: a script that forwards stdio to the socket."""
-        import_module("tessera.mcp.sdk_server")  # now, because the program's first turn would not wait for it
+        import_module("tessera.mcp.sdk_server")  # preload: the agent's first turn would not wait for it
         return self._relay
 
     @contextmanager
@@ -316,11 +319,14 @@ class ToolRequests:
         return ToolServer(Offer(instructions, self._offered, self._call_tool))
 
     def _offered(self) -> list[dict[str, Any]]:
+        """Return the list of tools for the current task, without those that it cannot use."""
         context = self.context
-        call = call_in(context and context.lease.brief)
-        hidden = _NOT_ON_SNAPSHOTS if call.snapshot else ("split",) if call.change else ()
-        useless = () if context is None or has_searches(context) else _SEARCH_TOOLS
-        return listing({name: tool for name, tool in _tools().items() if name not in (*hidden, *useless)})
+        options = call_in(context and context.lease.brief)
+        hidden = _NOT_ON_SNAPSHOTS if options.snapshot else ("split",) if options.change else ()
+        unneeded_searches = () if context is None or has_searches(context) else _SEARCH_TOOLS
+        return listing(
+            {name: tool for name, tool in _tools().items() if name not in (*hidden, *unneeded_searches)}
+        )
 
     async def _call_tool(self, _: Caller, name: str, arguments: dict[str, Any]) -> Result:
         """Call an MCP tool. The result always has text, because Gemini CLI ignores structured content."""
@@ -386,7 +392,7 @@ class ToolRequests:
 
 @cache
 def _tools() -> dict[str, Declaration]:
-    """Return an agent's tools: the short ones without what its worker does, some to search, and `report`."""
+    """Return an agent's tools: those for its own task, those that search the store, and `report`."""
     tools = {
         name: tool.adapted(
             description=_DESCRIPTIONS.get(name, tool.description), omitted=_NOT_OFFERED, optional=_OPTIONAL
@@ -487,7 +493,7 @@ def _check_child(lease: models.Lease, child: Any, place: str) -> None:
             " generated, and the rest is inherited from the parent task",
             next="Set only `brief`, `title` and `after`.",
         )
-    for name in (RETURNED, SOURCE, ORIGIN, CALL):  # the lander acts on these outside the sandbox
+    for name in (RETURNED, SOURCE, ORIGIN, CALL):  # the merge worker trusts these fields
         if isinstance(child.get("brief"), dict) and name in child["brief"]:
             raise Forbidden(
                 f"{place}.brief: a subtask's input cannot have a field named `{name}`, which is reserved",
@@ -501,11 +507,17 @@ def _without_rivals(context: Context, response: Any) -> Any:
         return response
     rivals = rivals_of(context.store, context.lease)
     if isinstance(response, models.Overview):
-        return structs.replace(response, tasks=[t for t in response.tasks if t.task_id not in rivals])
+        return structs.replace(
+            response, tasks=[task for task in response.tasks if task.task_id not in rivals]
+        )
     if isinstance(response, models.Recalled):
-        return structs.replace(response, warnings=[w for w in response.warnings if w.task_id not in rivals])
+        return structs.replace(
+            response, warnings=[warning for warning in response.warnings if warning.task_id not in rivals]
+        )
     failures = {f"{TOMBSTONES}/{task_id}" for task_id in rivals}
-    return structs.replace(response, nouns=[each for each in response.nouns if each.ref not in failures])
+    return structs.replace(
+        response, nouns=[document for document in response.nouns if document.ref not in failures]
+    )
 
 
 def _visible_part(lease: models.Lease, response: Any) -> Any:

@@ -1,4 +1,9 @@
-"""Start, resume and clean up attempts at a task. Each has a branch, a worktree and a checkpoint."""
+"""Start, resume and clean up attempts at a task. Each has a branch, a worktree and a checkpoint.
+
+The checkpoint (`saved`) is the state from which an interrupted attempt continues. If its `answer` is set, no
+agent needs to run, and only committing remains. `lease.brief` is the task's input. In it, `call_in` finds the
+options of whoever delegated the task, and `returned_in` finds why earlier work was sent back.
+"""
 
 from __future__ import annotations
 
@@ -126,25 +131,25 @@ class Attempts:
         lease = context.lease
         call = call_in(lease.brief)
         repository = self.repository.toward(call.change)
-        at = Path(author.worktree.path) if author else None
+        author_path = Path(author.worktree.path) if author else None
         reviewed = earlier_work.reviewed_commit(context, repository)
         earlier_work.catch_up_with_base(context, repository)
         base = reviewed or earlier_work.starting_point(repository)
-        works, notes = ([], []) if reviewed else earlier_work.needed_by(context, repository, base)
-        last = _task_of_last_attempt(context, previous)
+        needed_work, notes = ([], []) if reviewed else earlier_work.needed_by(context, repository, base)
+        last_task = _task_of_last_attempt(context, previous)
         try:
             if lease.kind == CALL_KIND:
                 call_branches.record(repository, lease.task_id)
-            for task_id in {last.task_id, lease.task_id}:
+            for task_id in {last_task.task_id, lease.task_id}:
                 self._remove_worktrees(task_id)
-            earlier = repository.branches.of_task(name_of(last.task_id))
+            earlier_branches = repository.branches.of_task(name_of(last_task.task_id))
             repository.clone.refresh()
-            worktree, place = repository.worktrees.begin(
+            worktree, task_branch = repository.worktrees.begin(
                 lease.task_id,
                 lease.attempts,
                 base,
                 self.shared_worktree(),
-                at=at,
+                at=author_path,
                 is_disposable=call.snapshot is not None,
             )
             if call.snapshot and call.after:  # so that `git status` and `git diff` print what the lead sees
@@ -154,15 +159,15 @@ class Attempts:
         except (GitError, OSError) as error:
             message = repository.explain_worktree_error(error)
             raise Blocked(Kind.SETUP, message, SETUP_RETRY_SECONDS) from error
-        interrupted = self._interrupted_work(context, previous, last, earlier)
-        rejected = None if interrupted else _rejected_work(previous, last)
+        interrupted = self._interrupted_work(context, previous, last_task, earlier_branches)
+        rejected = None if interrupted else _rejected_work(previous, last_task)
         merged = earlier_work.merge(
-            context, repository, worktree, base, [*filter(None, [interrupted]), *works], rejected
+            context, repository, worktree, base, [*filter(None, [interrupted]), *needed_work], rejected
         )
         saved = Checkpoint(
             program=choice.name,
             session="",
-            worktree=place,
+            worktree=task_branch,
             failures=lease.failures,
             parks=lease.parks,
             children=len(lease.children),
@@ -174,7 +179,7 @@ class Attempts:
             warnings=previous.warnings if previous and (rejected or interrupted) else [],
             given_up=previous.given_up if previous else [],
             requested_model=call_in(lease.brief).model,
-            continues=author.session if author and worktree.path == at else "",
+            continues=author.session if author and worktree.path == author_path else "",
         )
         choice.record_in(saved)
         saved.heard = author.heard if author and saved.continues else []
@@ -182,6 +187,7 @@ class Attempts:
         returned = returned_in(lease.brief)
         if interrupted is not None:
             has_all_work = previous and previous.children == saved.children and not situation
+            # Nothing has changed since the interruption, so the agent's report and answer still hold.
             if previous and has_all_work:
                 saved.report = previous.report
                 saved.justification = previous.justification
@@ -191,30 +197,40 @@ class Attempts:
                 saved.model = previous.model
                 saved.heard = previous.heard
                 saved.exit_decides = previous.exit_decides
-            situation.append(prompts.unfinished_work(place))
+            situation.append(prompts.unfinished_work(task_branch))
         elif returned is not None and returned.cause in BY_HAND:
-            if not (situation or last.failures):  # conflicts and rejected commits need the agent
+            if not (situation or last_task.failures):  # conflicts and rejected commits need the agent
                 saved.answer = FINISHED_BY_HAND
                 saved.model = None
                 saved.outcome = "done"
-        elif returned is not None and returned.cause != Cause.REDO and returned not in works and not rejected:
+        elif (
+            returned is not None
+            and returned.cause != Cause.REDO
+            and returned not in needed_work
+            and not rejected
+        ):
             saved.answer = ALREADY_LANDED
-        elif earlier and last.failures and not rejected:
-            branch = next(reversed(earlier))
+        elif earlier_branches and last_task.failures and not rejected:
+            branch = next(reversed(earlier_branches))
             situation.append(f"An earlier attempt failed. Its work is on the branch {branch}.")
-        elif previous is not None and previous.worktree.branch in earlier and not rejected:
+        elif previous is not None and previous.worktree.branch in earlier_branches and not rejected:
             branch = previous.worktree.branch
             situation.append(f"An earlier attempt was interrupted. Its work is on the branch {branch}.")
-        if earlier and repository.clone.import_commit(tip := earlier[next(reversed(earlier))]):
+        if earlier_branches and repository.clone.import_commit(
+            tip := earlier_branches[next(reversed(earlier_branches))]
+        ):
             situation += ignored_files.advice_on(
                 repository.clone.git.text("log", "-1", "--format=%B", tip, "--")
             )
-        if last.failures and last.last_error:
-            situation.append(quoted("The last attempt failed with:", redact(last.last_error)))
+        if last_task.failures and last_task.last_error:
+            situation.append(quoted("The last attempt failed with:", redact(last_task.last_error)))
         if saved.answer in (ALREADY_LANDED, FINISHED_BY_HAND):  # only a new message needs the agent
-            new = issue_messages.unread(context.store, last)
-            old = [note for note in Mailbox(context, saved).unread() if note not in new]
-            saved.heard = [*saved.heard, *(note.note_id for note in old if note.task_id != last.task_id)]
+            new_comments = issue_messages.unread(context.store, last_task)
+            old_messages = [note for note in Mailbox(context, saved).unread() if note not in new_comments]
+            saved.heard = [
+                *saved.heard,
+                *(note.note_id for note in old_messages if note.task_id != last_task.task_id),
+            ]
         saved.save(context)
         return saved, worktree, [*situation, *notes]
 
@@ -273,9 +289,9 @@ class Attempts:
         threading.Thread(target=checker.warm, args=[key, lambda: context.stopping], daemon=True).start()
 
     def _may_lack_setup(self, lease: Lease) -> bool:
-        """Return True for a lead's change, if the user lets it start although the setup fails."""
-        found = repository_of(self.repository.root) if call_in(lease.brief).change else None
-        verification = found and Records(found).verification()
+        """Return True for a delegated change that the user lets start although the setup fails."""
+        repository = repository_of(self.repository.root) if call_in(lease.brief).change else None
+        verification = repository and Records(repository).verification()
         return bool(verification and verification.goes_ahead and verification.has_failed_setup)
 
     def leave(self, worktree: Worktree, saved: Checkpoint, message: str) -> None:
@@ -284,23 +300,29 @@ class Attempts:
         A live session (an interactive agent) reuses one worktree for all its tasks, so that worktree is kept,
         with a detached HEAD. The task's branch is deleted if it has no new commits.
         """
-        place = saved.worktree
+        task_branch = saved.worktree
         try:
-            if saved.finished and saved.finished.commit != place.base and self.shared_worktree() is None:
-                self.workspaces.remove(worktree, None)  # the landing waits for this
+            if (
+                saved.finished
+                and saved.finished.commit != task_branch.base
+                and self.shared_worktree() is None
+            ):
+                self.workspaces.remove(worktree, None)  # be quick: the merge waits for this
                 return
-            if self.repository.checkout.git.resolve(HEADS + place.branch) is None:  # it was not submitted
+            if (
+                self.repository.checkout.git.resolve(HEADS + task_branch.branch) is None
+            ):  # it was not submitted
                 message = ignored_files.noted_in(message, worktree)
             if self.shared_worktree() is None:
                 self.workspaces.remove(worktree, message)
             else:
                 self.repository.worktrees.detach(worktree, message)
-            self.repository.branches.delete(place.branch, if_part_of=place.base)
+            self.repository.branches.delete(task_branch.branch, if_part_of=task_branch.base)
         except (GitError, GitKilled, OSError) as error:  # this must not replace the task's outcome
             self.say(f"warning: kept the worktree {worktree.path}: {error}")
 
     def _interrupted_work(
-        self, context: Context, previous: Checkpoint | None, last: TaskView, earlier: Mapping[str, str]
+        self, context: Context, previous: Checkpoint | None, last_task: TaskView, earlier: Mapping[str, str]
     ) -> Work | None:
         """Return the branch and commit that the last attempt left, if the new attempt should resume them.
 
@@ -309,14 +331,14 @@ class Attempts:
         their commits.
         """
         is_complete = previous is not None and previous.answer is not None
-        if not (self.continues_work or is_complete) or not earlier or call_in(last.brief).is_read_only:
+        if not (self.continues_work or is_complete) or not earlier or call_in(last_task.brief).is_read_only:
             return None
         if previous is not None:
             branch = previous.worktree.branch
-            if previous.failures != last.failures or branch not in earlier:
+            if previous.failures != last_task.failures or branch not in earlier:
                 return None
             work = _work_of(previous, earlier[branch])
-        elif context.handover.checkpoint is not None and not last.failures:
+        elif context.handover.checkpoint is not None and not last_task.failures:
             work = Work(*list(earlier.items())[-1])  # the agent replaced the checkpoint with its own
         else:
             return None
@@ -382,10 +404,8 @@ def author_of(context: Context, repository: Repository) -> agent_checkpoint.Chec
     if not has_author or lease.failures or (returned and returned.is_moved):
         return None
     with suppress(NotFound):  # deleted after its retention period
-        earlier = store.task(
-            [*call_in(lease.brief).earlier, *team_tasks.attempts_of(store.task(lease.task_id))][-2],
-            follow=True,
-        )
+        task_ids = [*call_in(lease.brief).earlier, *team_tasks.attempts_of(store.task(lease.task_id))]
+        earlier = store.task(task_ids[-2], follow=True)  # the last id is this task's own
         if lease.kind == CALL_KIND and not call_branches.may_continue(
             repository, earlier.task_id, lease.task_id
         ):
@@ -421,17 +441,17 @@ def _task_of_last_attempt(context: Context, previous: Checkpoint | None) -> Task
         return task
 
 
-def _rejected_work(previous: Checkpoint | None, last: TaskView) -> Work | None:
+def _rejected_work(previous: Checkpoint | None, last_task: TaskView) -> Work | None:
     """Return the commit that a git hook or the file size limit rejected, for the agent to fix.
 
     Return None if no commit was rejected, or if the agent has already used its one attempt at a fix.
     """
     if previous is None or previous.rejected is None:
         return None
-    is_current = previous.answer is not None or previous.failures == last.failures
+    is_current = previous.answer is not None or previous.failures == last_task.failures
     return _work_of(previous, previous.rejected) if is_current else None
 
 
 def _work_of(saved: Checkpoint, commit: str) -> Work:
-    place = saved.worktree
-    return Work(place.branch, commit, place.base, tuple(saved.other_bases), tuple(saved.includes))
+    task_branch = saved.worktree
+    return Work(task_branch.branch, commit, task_branch.base, tuple(saved.other_bases), tuple(saved.includes))

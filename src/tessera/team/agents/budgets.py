@@ -1,4 +1,8 @@
-"""Compare what an agent spends with the budget of its task, its queue or its workflow."""
+"""Compare what an agent spends with the budget of its task, its queue or its workflow.
+
+When an agent's work is sent back, a new task continues it. These tasks are the *rounds* of the first one, and
+share its budget. A task's *family* is the task with all of its subtasks.
+"""
 
 from __future__ import annotations
 
@@ -28,13 +32,13 @@ def budget_of(context: Context, block: Agents, *, is_shared: bool = False) -> Bu
     With `is_shared`, it covers the task's family, so that an agent cannot get more by creating subtasks.
     """
     if not (block.task_usd or block.task_tokens):
-        return Budget(None, None, 0, 0, None)
+        return Budget(None, None, 0, 0, None)  # no limits, and nothing spent
     store = context.store
     task = store.task(context.lease.task_id)
     rounds = _rounds(store, _outermost(store, task) if is_shared else task)
     if is_shared:
         rounds += _rounds_of_subtasks(store, rounds)
-    first, *others = (each.task_id for each in rounds)
+    first, *others = (member.task_id for member in rounds)
     scope = "family" if is_shared else "task"
     return store.check_budget(scope, first, usd=block.task_usd, tokens=block.task_tokens, shared_with=others)
 
@@ -54,7 +58,7 @@ def reached_limit(budget: Budget, usd: float | None = 0, tokens: int = 0) -> Sub
     unpriced = budget.unpriced_tokens + (tokens if usd is None else 0)
     if is_reached(budget.usd, counted_usd(budget.spent_usd + (usd or 0), unpriced, budget.tokens)):
         exact = f"{budget.usd:.6f}"
-        return {"exceeded": exact[:-4] + exact[-4:].rstrip("0"), "unit": "USD"}
+        return {"exceeded": exact[:-4] + exact[-4:].rstrip("0"), "unit": "USD"}  # two to six decimals
     if is_reached(budget.tokens, budget.spent_tokens + tokens):
         return {"exceeded": str(budget.tokens), "unit": "tokens"}
     return None
@@ -86,28 +90,30 @@ def _rounds(store: Tessera, task: TaskView) -> list[TaskView]:
     """Return the rounds that share a budget with `task`, oldest first. A requeue starts a new budget."""
     chain = team_tasks.chain_of(store, team_tasks.attempts_of(task)[0])
     groups: list[list[TaskView]] = []
-    for each in chain.tasks if chain else ():
-        if each.requeued_from or not groups:
+    for member in chain.tasks if chain else ():
+        if member.requeued_from or not groups:
             groups.append([])
-        groups[-1].append(each)
-    return next((group for group in groups if any(each.task_id == task.task_id for each in group)), [task])
+        groups[-1].append(member)
+    return next(
+        (group for group in groups if any(member.task_id == task.task_id for member in group)), [task]
+    )
 
 
 def _rounds_of_subtasks(store: Tessera, parents: list[TaskView]) -> list[TaskView]:
     """Return the later rounds of subtasks at any depth. They have no parent, so no family includes them."""
-    found: dict[str, TaskView] = {}
+    rounds: dict[str, TaskView] = {}
     todo = list(parents)
     while todo:
         parent = todo.pop()
         for chain in filter(None, (team_tasks.chain_of(store, child) for child in parent.children)):
-            new = {
-                each.task_id: each
-                for each in chain.tasks
-                if each.queue == parent.queue and each.task_id not in found
+            unseen = {
+                member.task_id: member
+                for member in chain.tasks
+                if member.queue == parent.queue and member.task_id not in rounds
             }
-            found |= new
-            todo += new.values()
-    return [task for task in found.values() if task.parent_id is None]
+            rounds |= unseen
+            todo += unseen.values()
+    return [task for task in rounds.values() if task.parent_id is None]
 
 
 def _outermost(store: Tessera, task: TaskView) -> TaskView:

@@ -1,4 +1,8 @@
-"""Use a plain command as an agent. It reads the prompt on stdin and prints its answer."""
+"""Use a plain command as an agent. It reads the prompt on stdin and prints its answer.
+
+While it runs, the costs that it records in the store (as *model jobs*) are charged to its `Share` of the
+daily budget. `saved` is the attempt's checkpoint.
+"""
 
 from __future__ import annotations
 
@@ -67,7 +71,7 @@ class ShellCommandHandler(TaskHandler):
         approvals: Approvals,
     ) -> Report | Park | None:
         launcher = self._workspaces.launcher(worktree)
-        argv, named = self._command_in(worktree)
+        argv, command_access = self._command_in(worktree)
         saved.exit_decides = not self._repository.landing.gates
         ending = await asyncio.to_thread(Ending, context, saved, worktree)
         await asyncio.to_thread(ending.begin)
@@ -93,9 +97,9 @@ class ShellCommandHandler(TaskHandler):
                 redact=recorder.redact,
             )
             handler.after_success = ending.await_jobs
-            handler.on_account_error = partial(_raise, saved.program)
+            handler.on_account_error = partial(_raise_account_error, saved.program)
             try:
-                start = partial(self._start, worktree, tools.access + granted.access + named)
+                start = partial(self._start, worktree, tools.access + granted.access + command_access)
                 command = handler.run(context.lease, context, f"{prompt}\n".encode(), start, _recorded)
                 answer = await _run_within_budget(share, context, command)
             except Failed as failure:
@@ -139,8 +143,8 @@ class ShellCommandHandler(TaskHandler):
         return self._workspaces.launcher(worktree, access).start(argv, env=env, **streams)
 
 
-def _raise(program: str, error: AccountError) -> None:
-    """Blame the account, unless a script's error may be about the script's own login or request."""
+def _raise_account_error(program: str, error: AccountError) -> None:
+    """Raise an error of the provider's account, unless it may concern a script's own login or request."""
     if program in PROGRAMS or not error.is_ambiguous:
         raise ProgramError(error.message, error)
 
@@ -180,18 +184,18 @@ async def _run_within_budget(share: Share, context: Context, command: Coroutine[
 
 
 def _charge(share: Share, context: Context) -> bool:
-    """Charge what the command has recorded under this lease. Return True if it must stop.
+    """Charge the costs that the command has recorded under this lease. Return True if it must stop.
 
-    A stopped command starts over. So it is not stopped for a single final bill, nor before it has come
-    further than its earlier attempts, which would keep it from ever finishing.
+    A stopped command starts over. So it is not stopped for a single, completed model call. Nor is it stopped
+    before it has spent more than its earlier attempts, or it might never finish.
     """
     lease = context.lease
     with suppress(TesseraError):
         jobs = list(all_items(context.store.jobs, lease.task_id, limit=PAGE_MAX))
-        own = [job for job in jobs if job.fencing_token == lease.fencing_token]
-        used = total_of((job.cost_usd, job.usage) for job in own)
-        earlier = total_of((job.cost_usd, job.usage) for job in jobs if job not in own)
-        billed = [job.status for job in own if job.cost_usd or job.usage]
-        is_further = used.usd > earlier.usd or used.tokens > earlier.tokens
-        return share.report(used.usd, used.tokens) and is_further and billed != ["completed"]
+        current_jobs = [job for job in jobs if job.fencing_token == lease.fencing_token]
+        used = total_of((job.cost_usd, job.usage) for job in current_jobs)
+        earlier = total_of((job.cost_usd, job.usage) for job in jobs if job not in current_jobs)
+        billed_statuses = [job.status for job in current_jobs if job.cost_usd or job.usage]
+        exceeds_earlier = used.usd > earlier.usd or used.tokens > earlier.tokens
+        return share.report(used.usd, used.tokens) and exceeds_earlier and billed_statuses != ["completed"]
     return False

@@ -1,9 +1,11 @@
 """Share a repository's daily budget, and each queue's budget, among the agents that are running.
 
-The ledger is a file, because started agents, `tessera up` and the planner may use different stores.
+The `Ledger` records the day's spending. It is a file, because a repository's agents, `tessera up` and the
+planner may use different stores. An `Allowance` is the set of budgets that cover one login, and a `Share` is
+what one run of an agent may spend.
 
-Most programs report as they go, and stop at the first report after which nothing is left. Claude Code reports
-its cost only after a turn, so a part of what remains is reserved for it, at which it stops by itself.
+Most programs report their cost as they work, and are stopped when nothing is left. Claude Code reports it
+only after a turn, so a part of what remains is reserved for it, and it enforces that limit itself.
 
 Why: docs/decisions/coding-agents.md#one-daily-budget
 """
@@ -46,7 +48,7 @@ from tessera.team.agents.task_costs import price_of
 from tessera.wake.presence import Process, this_process
 from tessera.worker.agent_runs import AgentRun
 
-SMALLEST_SHARE: Final = 0.1  # of an equal part of the whole budget; each new share interrupts the agent
+SMALLEST_SHARE: Final = 0.1  # of the budget per agent; renewing a tiny share would interrupt it often
 _ROUNDING_USD: Final = 1e-9
 LEDGER_FILE: Final = "spending.json"
 USED_UP: Final = Request("spend", "more than its share")  # stops a turn, but is never put to a person
@@ -95,8 +97,8 @@ class Allowance:
 
     def of_queue(self, queue: str) -> dict[str, Budget]:
         """Return the state of a queue's own budgets, by period."""
-        own = self.by_queue.get(queue)
-        return queue_budgets(self.store, queue, own) if self.store and own else {}
+        limits = self.by_queue.get(queue)
+        return queue_budgets(self.store, queue, limits) if self.store and limits else {}
 
     def of_day(self, day: Day, own: Mapping[str, Budget]) -> Budget:
         """Return the state of the daily budget, for a queue with the budgets `own`."""
@@ -115,12 +117,12 @@ class Allowance:
     def share_usd(self, queue: str, day: Day, own: Mapping[str, Budget], parts: int = 1) -> float:
         """Return one of `parts` of the dollars that are neither spent nor reserved, or 0 without room."""
         reservations = day.reservations.values()
-        of_all = sum(each.usd for each in reservations if self.daily.day_usd or not each.is_included)
-        of_queue = sum(each.usd for each in reservations if each.queue == queue)
+        reserved_by_all = sum(each.usd for each in reservations if self.daily.day_usd or not each.is_included)
+        reserved_by_queue = sum(each.usd for each in reservations if each.queue == queue)
         share = inf
         for budget, reserved in (
-            (self.of_day(day, own), of_all),
-            *((each, of_queue) for each in own.values()),
+            (self.of_day(day, own), reserved_by_all),
+            *((queue_budget, reserved_by_queue) for queue_budget in own.values()),
         ):
             if reached_limit(budget):
                 return 0
@@ -175,7 +177,9 @@ class Ledger:
         saved = lenient.read(self._file, Day) or Day(today)
         day = saved if saved.date == today else Day(today)
         day.reservations = {
-            key: each for key, each in saved.reservations.items() if each.process.is_running()
+            key: reservation
+            for key, reservation in saved.reservations.items()
+            if reservation.process.is_running()
         }
         return day
 
@@ -205,8 +209,8 @@ class Share:
         self._lock = threading.Lock()
         self.charged = (0.0, 0)
         self._is_reserved = False
-        own = allowance.of_queue(queue)
-        usd = allowance.share_usd(queue, allowance.ledger.read(), own)
+        queue_limits = allowance.of_queue(queue)
+        usd = allowance.share_usd(queue, allowance.ledger.read(), queue_limits)
         if program == CLAUDE.name and 0 < usd < inf:
             with suppress(OSError), allowance.ledger.changing() as day:  # a full disk is reported elsewhere
                 parts = (
@@ -218,7 +222,7 @@ class Share:
 
     def cap(self, usd: float | None) -> float | None:
         """Return the smaller of the share and another limit in dollars, or None without either."""
-        return min((each for each in (self.usd, usd) if each is not None), default=None)
+        return min((limit for limit in (self.usd, usd) if limit is not None), default=None)
 
     def exceeded_by(self, run: AgentRun) -> Request | None:
         """Return `USED_UP` if `run` has reported the whole share as its cost. This does not block."""
@@ -235,11 +239,11 @@ class Share:
             if (usd, tokens) == self.charged:
                 return False
             with allowance.ledger.changing() as day:
-                more = usd - self.charged[0]
+                added_usd = usd - self.charged[0]
                 if allowance.is_included:
-                    day.included_usd = max(0, day.included_usd + more)
+                    day.included_usd = max(0, day.included_usd + added_usd)
                 else:
-                    day.usd = max(0, day.usd + more)
+                    day.usd = max(0, day.usd + added_usd)
                 day.tokens = max(0, day.tokens + tokens - self.charged[1])
                 if self._is_reserved:
                     self._reserve(day, max(0, (self.usd or 0) - usd))

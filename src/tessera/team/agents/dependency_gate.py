@@ -1,4 +1,8 @@
-"""Decide whether a claimed task may start, before a worktree is created or an agent is run."""
+"""Decide whether a claimed task may start, before a worktree is created or an agent is run.
+
+It must wait until the work of its dependencies has been merged by their *landings* (merge tasks), which the
+*lander* (merge worker) runs. To *park* a task is to make it wait for a person's answer.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +39,7 @@ POSTPONE_SECONDS_MAX: Final = 30.0
 PULL_REQUEST_SECONDS_MAX: Final = 300.0  # a pull request may be open for weeks
 CLAIMS_PER_SECOND_MAX: Final = 5  # of all tasks that one dependency postpones
 WATCH_POLL_SECONDS: Final = 0.5
-WATCH_SECONDS_MAX: Final = 30  # without a claim, which also expires leases and starts schedules
+WATCH_SECONDS_MAX: Final = 30  # between claims, which also expire leases and start schedules
 RECHECK_SECONDS: Final = 60  # doubles with each park
 
 
@@ -139,15 +143,15 @@ class Gate:
         if lease.children or has_agent_finished:
             return None
         dependencies = resolution.of_lease(self._store, lease)
-        failed = next((each for each in dependencies if each.state is State.FAILED), None)
+        failed = next((other for other in dependencies if other.state is State.FAILED), None)
         if failed and not (call.runs_after_failures or blocked.may_run_anyway(context.handover.questions)):
             return self._block(context, failed)
         if self._lands and lease.kind != CALL_KIND and not call.has_lead:
             # All dependencies are examined first, so that a person gets all questions together.
-            outcomes = [self._require_acceptance(context, each) for each in dependencies]
-            for held in outcomes:
-                if held is not None:
-                    return held
+            outcomes = [self._require_acceptance(context, other) for other in dependencies]
+            for outcome in outcomes:
+                if outcome is not None:
+                    return outcome
         for dependency in dependencies:
             if self._must_wait_for(dependency):
                 return self._postpone(lease, dependency)
@@ -155,21 +159,21 @@ class Gate:
         if lease.kind != JOIN_KIND:
             return None
         return {
-            resolution.UNLANDED: [each.task_id for each in dependencies if self._is_passed_on(each, lease)]
+            resolution.UNLANDED: [other.task_id for other in dependencies if self._is_passed_on(other, lease)]
         }
 
     def _require_acceptance(self, context: Context, dependency: Dependency) -> Park | Release | None:
-        """Hold the task back if `dependency` delivered nothing, and no person has accepted that.
+        """Hold the task back if `dependency` changed nothing, and no person has accepted that.
 
-        The dependency's landing asks. If this worker cannot rely on one, the task asks for itself.
+        Normally the dependency's merge task asks for the acceptance. If none will run, this task asks.
         """
         store = self._store
         lease = context.lease
         task = dependency.task
         if dependency.outcome or dependency.state is State.FAILED or self._must_wait_for(dependency):
             return None
-        given = (each.output for each in lease.dependencies if each.task_id == dependency.task_id)
-        output = stored_output(store, task.task_id) if task else next(given, None)
+        outputs_in_lease = (each.output for each in lease.dependencies if each.task_id == dependency.task_id)
+        output = stored_output(store, task.task_id) if task else next(outputs_in_lease, None)
         subject = {"task": dependency.task_id}
         may_run = any(
             (each.purpose, each.subject, each.answer) == ("empty_dependency", subject, RUN)
@@ -203,7 +207,7 @@ class Gate:
         """
         if dependency.task is None or dependency.state not in (State.DONE, State.LANDING):
             return False
-        if all(dependency.task_id != given.task_id for given in join.dependencies):
+        if all(dependency.task_id != direct.task_id for direct in join.dependencies):
             return False
         output = stored_output(self._store, dependency.task.task_id)
         if resolution.is_join(dependency):
@@ -211,6 +215,7 @@ class Gate:
         return work_in(output) is not None
 
     def _postpone(self, lease: Lease, dependency: Dependency) -> Release:
+        """Return the task to its queue, with a delay that grows with the dependency's age."""
         assert dependency.deciding is not None
         postponed = self._postponed.setdefault(dependency.task_id, set())
         postponed.add(lease.task_id)
@@ -221,16 +226,17 @@ class Gate:
         return Release(max(POSTPONE_SECONDS, backoff, len(postponed) / CLAIMS_PER_SECOND_MAX))
 
     def _block(self, context: Context, failed: Dependency) -> Park | Release:
+        """Handle a failed dependency: ask a person, or cancel a subtask that its parent can deal with."""
         lease = context.lease
         cause = blocked.describe(self._store, failed)
         if lease.parent_id is not None and failed.landing is None:
             with suppress(Forbidden, ScopeDenied):  # the parent's agent deals with failed subtasks
                 self._store.cancel(lease.task_id, f"It {cause}.")
                 return Release()
-        own_id = failed.task_id if failed.landing else team_tasks.original_id(failed.retry_id or "")
-        command = f"retry {own_id}" if failed.retry_id else f"retry {failed.task_id} -m COMMENT"
-        has_sender = call_in(lease.brief).has_lead
-        fix = f" Its id is {failed.task_id}." if has_sender else f" To continue: tessera {command}"
+        id_to_retry = failed.task_id if failed.landing else team_tasks.original_id(failed.retry_id or "")
+        command = f"retry {id_to_retry}" if failed.retry_id else f"retry {failed.task_id} -m COMMENT"
+        has_lead = call_in(lease.brief).has_lead
+        fix = f" Its id is {failed.task_id}." if has_lead else f" To continue: tessera {command}"
         failed_id = failed.retry_id or failed.task_id
         if failed_id not in self._reported:
             self._reported.add(failed_id)
@@ -238,7 +244,7 @@ class Gate:
             self._say(f"blocked: {title}: {cause}. No task that needs it will start.{fix}")
         recheck = None if self._may_resume else _recheck_seconds(lease)
         question = f'This task {cause}. Answer "{RUN}" to start it without that work.{fix}'
-        subject = {"task": failed.task_id, **(FOR_SENDER if has_sender else {})}
+        subject = {"task": failed.task_id, **(FOR_SENDER if has_lead else {})}
         return Park(question, recheck, ANSWER_SCHEMA, "dependency", subject)
 
     @cached_property

@@ -1,4 +1,8 @@
-"""Choose the agent program and model for each task, and report switches to and from fallbacks."""
+"""Choose the agent program and model for each task, and report switches to and from fallbacks.
+
+A *fallback* takes over when the first choice is at its usage limit, or when the task has failed or been sent
+back. A *lead*, the agent that delegated the task, may have chosen the model.
+"""
 
 from __future__ import annotations
 
@@ -72,26 +76,26 @@ class Chooser:
                 " `command`. To continue without it, call tell with `to`",
                 retry=False,
             )
-        own = self.choices(model)
+        choices = self.choices(model)
         paused = self._accounts.paused()
         current = None if resumed is None else self.choice_of(resumed)
         if resumed is not None and current is not None and not current.wait_seconds(paused):
             current.record_in(resumed)
             return current
         retries = self._retries(context)
-        chosen = pick(own, retries, paused)
-        planned = pick(own, retries, {})
-        if chosen is None or planned is None:
+        chosen = pick(choices, retries, paused)
+        without_pauses = pick(choices, retries, {})
+        if chosen is None or without_pauses is None:
             return None
-        first = own[0]
+        first = choices[0]
         if resumed is not None:
             self._say(f"switching from {current or resumed.program} to {chosen}: {title} (usage limit)")
             # A session keeps its model, so only a new one returns to the program's default.
             if current is None or current.runs != chosen.runs or (current.model and not chosen.model):
                 resumed.session = resumed.continues = ""
             chosen.record_in(resumed)
-        elif chosen != planned:
-            self._say(f"switching from {planned} to {chosen}: {title} (usage limit)")
+        elif chosen != without_pauses:
+            self._say(f"switching from {without_pauses} to {chosen}: {title} (usage limit)")
         elif chosen != first:
             reason = "the last attempt failed" if context.lease.failures else "its work was sent back"
             self._say(f"falling back to {chosen}: {title} ({reason})")

@@ -1,4 +1,10 @@
-"""The base handler for coding tasks: prepare a worktree, run an agent in it and commit the result."""
+"""The base handler for coding tasks: prepare a worktree, run an agent in it and commit the result.
+
+`saved` is the attempt's checkpoint, from which interrupted work continues. If its `answer` is set, the agent
+has finished and only committing remains. `lease.brief` is the task's input, in which `call_in` finds the
+options of the *lead*, the agent that delegated the task. A handler returns the task's output, `Park` to wait
+for a person's answer, or `Release` to put the task back in its queue.
+"""
 
 from __future__ import annotations
 
@@ -60,7 +66,7 @@ from tessera.worker import Context, Failed, Park, Release, Stopped, Unfit
 from tessera.worker.outages import wait_out_outages
 
 PROGRESS_CHARS_MAX: Final = 200
-RELEASE_SECONDS_MAX: Final = 10  # the pause holds a task back for longer, and the user can end that
+RELEASE_SECONDS_MAX: Final = 10  # short, because the user can end an account's pause early
 _SILENT: Final = " and printed nothing"  # ends the error of a command without output
 BUDGET_WAIT_SECONDS: Final = 1
 _AGAIN: Final = object()  # in place of an outcome: the agent has yet to read a message
@@ -117,6 +123,7 @@ class TaskHandler(ABC):
                 await asyncio.to_thread(transcript.finish, context)
 
     async def _outcome(self, lease: Lease, context: Context) -> Any:
+        """Run the attempt. Turn its errors into outcomes, and count its success or failure."""
         limits = self._settings.limits
         state = self._repository.clone.state
         try:
@@ -181,8 +188,13 @@ class TaskHandler(ABC):
     # One lease
 
     async def _attempt(self, lease: Lease, context: Context) -> Any:
+        """Resume the task's previous attempt if possible, or begin a new one, and work in its worktree."""
         returned = returned_in(lease.brief)
-        if returned and returned.cause == Cause.TAKE_OVER and not any(each.input for each in lease.inputs):
+        if (
+            returned
+            and returned.cause == Cause.TAKE_OVER
+            and not any(answer.input for answer in lease.inputs)
+        ):
             return Park(
                 f"Taken over on {returned.branch}. When it is ready, answer `land` or run: tessera take-over"
                 f" {returned.task} --done",
@@ -193,23 +205,25 @@ class TaskHandler(ABC):
             return await asyncio.to_thread(results.resubmit, context, returned)
         previous = await asyncio.to_thread(lambda: agent_checkpoint.read(context.handover.checkpoint))
         awaited_answer = previous is not None and previous.parks < lease.parks and previous.asked is None
-        news = [] if previous is None else previous.take_answers(lease, context.handover.questions)
+        prompt_notes = [] if previous is None else previous.take_answers(lease, context.handover.questions)
         if previous is not None and await asyncio.to_thread(self._attempts.is_finished, previous, lease):
             output = await asyncio.to_thread(self._output, context, previous)
             if output is not _AGAIN:
                 return output
-        kept = None
+        resumed_worktree = None
         is_vacant = True
         if previous is not None and self._may_continue(previous):
             is_vacant = await attempts.wait_until_vacant(Path(previous.worktree.path))
             if is_vacant:
-                kept = await asyncio.to_thread(self._attempts.resume, previous, lease, news)
+                resumed_worktree = await asyncio.to_thread(
+                    self._attempts.resume, previous, lease, prompt_notes
+                )
         choose = partial(self._chooser.choose, context, title=leased_title(context))
         # The worker keeps claiming while only the model that a lead has chosen is paused.
         while_paused = Release(RELEASE_SECONDS_MAX) if call_in(lease.brief).model else Release()
-        if previous is not None and kept is not None:
+        if previous is not None and resumed_worktree is not None:
             saved = previous
-            worktree = kept
+            worktree = resumed_worktree
             if saved.answer is None and not await asyncio.to_thread(choose, saved):
                 return while_paused
             saved.awaits_fallback = False
@@ -219,12 +233,17 @@ class TaskHandler(ABC):
             choice = await asyncio.to_thread(choose, author)
             if not choice:
                 return while_paused  # the last account was paused while this worker was claiming
-            saved, worktree, news = await asyncio.to_thread(
+            saved, worktree, prompt_notes = await asyncio.to_thread(
                 self._attempts.begin, context, previous, choice, author
             )
         with attempts.occupying(worktree.path):
             return await self._work_in(
-                context, saved, worktree, news, is_resumed=kept is not None, awaited_answer=awaited_answer
+                context,
+                saved,
+                worktree,
+                prompt_notes,
+                is_resumed=resumed_worktree is not None,
+                awaited_answer=awaited_answer,
             )
 
     async def _work_in(
@@ -232,7 +251,7 @@ class TaskHandler(ABC):
         context: Context,
         saved: Checkpoint,
         worktree: Worktree,
-        news: list[str],
+        prompt_notes: list[str],
         *,
         is_resumed: bool,
         awaited_answer: bool,
@@ -242,17 +261,19 @@ class TaskHandler(ABC):
         keep = False
         try:
             if is_resumed and awaited_answer:
-                news += await asyncio.to_thread(self._attempts.fast_forward, lease, saved, worktree)
-            news += await asyncio.to_thread(self._attempts.prepare, context, saved, worktree, is_resumed)
+                prompt_notes += await asyncio.to_thread(self._attempts.fast_forward, lease, saved, worktree)
+            prompt_notes += await asyncio.to_thread(
+                self._attempts.prepare, context, saved, worktree, is_resumed
+            )
             outcome = _AGAIN
             runs = 0
             while outcome is _AGAIN:
                 await asyncio.to_thread(Mailbox(context, saved).limit_dialogue, runs)
                 runs += 1
-                prompt = await asyncio.to_thread(self._prompt, context, saved, news, is_resumed)
+                prompt = await asyncio.to_thread(self._prompt, context, saved, prompt_notes, is_resumed)
                 outcome = await self._run_agent(context, saved, worktree, prompt)
                 is_resumed = True
-                news = []
+                prompt_notes = []
             keep = (self.keeps_worktree or saved.awaits_fallback) and isinstance(outcome, Park | Release)
             return outcome
         except (asyncio.CancelledError, GitKilled, Stopped, Blocked, StaleLease) as error:
@@ -284,6 +305,7 @@ class TaskHandler(ABC):
         return saved.answer is not None or takes_over or self._can_resume(saved)
 
     async def _run_agent(self, context: Context, saved: Checkpoint, worktree: Worktree, prompt: str) -> Any:
+        """Run the agent within its budgets, unless it has already finished, and return the outcome."""
         if saved.answer is not None:
             return await asyncio.to_thread(self._finish, context, saved, worktree, saved.answer)
         if report := saved.report:  # the worker was interrupted between the report and the end of the turn
@@ -336,15 +358,15 @@ class TaskHandler(ABC):
             return await asyncio.to_thread(_reopen, context, saved)
         return await asyncio.to_thread(self._conclude, context, saved, worktree, reply)
 
-    def _prompt(self, context: Context, saved: Checkpoint, news: list[str], is_resumed: bool) -> str:
+    def _prompt(self, context: Context, saved: Checkpoint, prompt_notes: list[str], is_resumed: bool) -> str:
         saved.sent = saved.heard
         mailbox = Mailbox(context, saved)
         if saved.continues:
-            return prompts.feedback(context.lease, saved.worktree, [*news, *mailbox.take()])
+            return prompts.feedback(context.lease, saved.worktree, [*prompt_notes, *mailbox.take()])
         if is_resumed and saved.session:
-            return prompts.resumed([*news, prompts.COMMANDS_STOPPED, *mailbox.take()])
+            return prompts.resumed([*prompt_notes, prompts.COMMANDS_STOPPED, *mailbox.take()])
         unfinished = [prompts.unfinished_work(saved.worktree)] if is_resumed else []
-        return self._first_prompt(context, saved, [*unfinished, *news])
+        return self._first_prompt(context, saved, [*unfinished, *prompt_notes])
 
     def _first_prompt(self, context: Context, saved: Checkpoint, situation: list[str]) -> str:
         """Return the prompt for a new conversation, with all messages to the task."""
@@ -444,7 +466,7 @@ class TaskHandler(ABC):
         self, context: Context, worktree: Worktree, argv: list[str], **options: Any
     ) -> CommandResult:
         workspaces = self._workspaces
-        workspaces.blocked_hosts(worktree)  # what came before has not needed them
+        workspaces.blocked_hosts(worktree)  # discard the hosts that were blocked before this hook
         result = workspaces.launcher(worktree).run(
             argv, timeout=workspaces.settings.timeout_seconds, should_stop=lambda: context.lost, **options
         )
@@ -455,6 +477,7 @@ class TaskHandler(ABC):
         return replace(result, output=result.output + blocked.note)
 
     def _output(self, context: Context, saved: Checkpoint) -> Any:
+        """Return the task's output, or `_AGAIN` if the agent must first read a message or a request."""
         # This follows the saving of the result, after which `tessera tell` refuses new messages.
         if saved.finished is None or Mailbox(context, saved).unread():
             return _reopen(context, saved)
@@ -468,9 +491,11 @@ class TaskHandler(ABC):
 
     def _address_of(self, saved: Checkpoint) -> str:
         """Return the recipient for the repairs of a change. Another block's agent may have written it."""
-        own = self._settings.spec.addresses[0]
+        own_address = self._settings.spec.addresses[0]
         block = self._block_of(saved)
-        return own if block == self._block else reserved_address(block.executable, team_of(own))
+        return (
+            own_address if block == self._block else reserved_address(block.executable, team_of(own_address))
+        )
 
 
 def _will_continue(context: Context, saved: Checkpoint) -> bool:
@@ -537,24 +562,26 @@ class Watchdog:
             last_us, now_us = now_us, self.runtime.elapsed_us()
             with suppress(TesseraError):  # the next poll tries again
                 await asyncio.to_thread(self._poll, (now_us - last_us) / SECOND_US)
-        limit.reschedule(0)
+        limit.reschedule(0)  # expire now
 
     def _poll(self, seconds: float) -> None:
         """Account for the `seconds` since the last poll, and raise or withdraw the idle flag."""
         context = self.context
         lease = self.context.lease
-        volume = transcript.current().volume
+        output_size = transcript.current().volume
         if context.store.task(lease.task_id).state == "cancelled":
             context.progress("stopping")  # its heartbeat fails, so the agent is stopped without delay
         questions = context.store.questions(task_id=lease.task_id, open=True).questions
-        kinds = {kind_of(each): each for each in questions}
-        if volume != self._volume or None not in kinds:
+        problems = {kind_of(question): question for question in questions}
+        awaits_person = None in problems  # an ordinary question has no kind of problem
+        has_new_output = output_size != self._volume
+        if has_new_output or not awaits_person:
             self.saved.seconds += seconds
         was_idle = self._idle_seconds >= self.block.idle_seconds
-        self._idle_seconds = 0 if volume != self._volume or None in kinds else self._idle_seconds + seconds
-        self._volume = volume
+        self._idle_seconds = 0 if has_new_output or awaits_person else self._idle_seconds + seconds
+        self._volume = output_size
         if self._idle_seconds < self.block.idle_seconds:
-            if flag := kinds.get(Kind.IDLE):
+            if flag := problems.get(Kind.IDLE):
                 context.store.answer(flag.question_id, None, withdraw=True)
         elif not was_idle:
             since_us = self.runtime.now_us() - int(self._idle_seconds * SECOND_US)

@@ -1,7 +1,8 @@
 """Read people's messages and changed instructions for a running task.
 
-Delivery is at least once: a message moves from the checkpoint's `sent` to `heard` only when the agent has
-reached an outcome with it.
+Delivery is at least once. The attempt's checkpoint (`saved`) lists a message under `sent` when it goes into a
+prompt, and under `heard` only when the agent has then reached an outcome. Work that is sent back continues in
+a new task, or *round*, so the messages of all rounds are read.
 """
 
 from __future__ import annotations
@@ -74,6 +75,7 @@ class Mailbox:
                 await interrupt()
 
     def _unsent(self) -> dict[str, str]:
+        """Return the paragraphs that the agent has not been sent, by the key that marks each as sent."""
         texts = {
             f"{entry.kind} {entry.version}": f"# Instructions\n\n{entry.text}"
             for entry in self.context.store.handover(self.context.lease.task_id).instructions

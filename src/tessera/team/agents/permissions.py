@@ -128,6 +128,7 @@ class Asker:
         return Request("other", what, is_complete=request.is_complete)
 
     def _earlier_decision(self, request: Request, is_allowed: bool) -> str | None:
+        """Decide without asking: by earlier answers, and by whether the rules allow the request."""
         if is_allowed:
             return self._approvals.decision(request) or ALLOW
         if not request.is_complete:
@@ -184,7 +185,7 @@ class Approvals:
         self._store = store
         self._task_id = task_id
         self._inherited = [
-            asked for other in _predecessors(store, task_id) for asked in _allowed(store, other)
+            question for other in _predecessors(store, task_id) for question in _allowed(store, other)
         ]
         self.refresh()
 
@@ -195,9 +196,9 @@ class Approvals:
     def decision(self, request: Request) -> str | None:
         """Return the latest answer to `request` (`ALLOW` or `REFUSE`), or None if it has no answer."""
         wanted = request.purpose, request.subject
-        for asked in reversed(self._decided):
-            if (asked.purpose, asked.subject) == wanted:
-                return REFUSE if asked.answer == REFUSE else ALLOW
+        for question in reversed(self._decided):
+            if (question.purpose, question.subject) == wanted:
+                return REFUSE if question.answer == REFUSE else ALLOW
         return None
 
 
@@ -212,18 +213,23 @@ def _allowed(store: Tessera, task_id: str) -> list[Question]:
     """Return a task's permission requests whose latest answer allows them."""
     with suppress(*_UNREADABLE):
         latest = {
-            json_text(asked.subject): asked
-            for asked in _decided(store, task_id)
-            if asked.purpose == "permission"
+            json_text(question.subject): question
+            for question in _decided(store, task_id)
+            if question.purpose == "permission"
         }
-        return [asked for asked in latest.values() if asked.answer != REFUSE]
+        return [question for question in latest.values() if question.answer != REFUSE]
     return []
 
 
 def _decided(store: Tessera, task_id: str) -> list[Question]:
     """Return the questions of a task that a person has allowed or refused, oldest first."""
     pages = all_pages(store.questions, task_id, limit=PAGE_MAX)
-    return [asked for page in pages for asked in page.questions if asked.answer in (ALLOW, ALWAYS, REFUSE)]
+    return [
+        question
+        for page in pages
+        for question in page.questions
+        if question.answer in (ALLOW, ALWAYS, REFUSE)
+    ]
 
 
 def standing_approvals(
@@ -248,13 +254,13 @@ def revoke(store: Tessera, question_id: str) -> list[Question]:
 
     Identical approvals in the same queue are revoked too. Return the questions whose answers were revoked.
     """
-    given = store.question(question_id)
-    if (given.purpose, given.answer) != ("permission", ALWAYS):
+    approval = store.question(question_id)
+    if (approval.purpose, approval.answer) != ("permission", ALWAYS):
         raise InvalidRequest(
             f'nothing to revoke: question {question_id} was not answered with "{ALWAYS}".'
             " To list the approvals that you can revoke, run `tessera questions always`"
         )
-    revoked = standing_approvals(store, given.queue, given.subject)
+    revoked = standing_approvals(store, approval.queue, approval.subject)
     for question in revoked:
         text = f'The answer "always" to question {question.question_id} is revoked.'
         store.note(text, question.task_id, kind="revocation", subject=question.question_id)

@@ -1,4 +1,9 @@
-"""Compose an agent's prompts."""
+"""Compose an agent's prompts: the first one of a conversation, and those that continue it.
+
+`lease.brief` is the task's input. In it, `call_in` finds the options of the *lead*, the agent that delegated
+the task: a `change` to merge, or a `snapshot` (a copy of the lead's checkout) to study. Work that is sent
+back gets another *round*, and `returned_in` finds the reason.
+"""
 
 from __future__ import annotations
 
@@ -76,7 +81,7 @@ You may run commands, but any changes are discarded."""
 _PRINT_FINDINGS: Final = """\
 Print your findings. If you cannot, end with a line that starts with `NEED INPUT:` and asks a question, \
 or with `FAILED:` and gives the reason."""
-# A marker saves the model request that the `report` tool would take.
+# Ending with a line such as `DONE` saves the model request that calling the `report` tool would take.
 _SNAPSHOT_END: Final = """\
 Your final message is all that the sender gets, so put all your findings in it. End it with a line that is
 only `DONE`. If you cannot continue without an answer, end with a line that starts with `NEED INPUT:` and asks
@@ -160,35 +165,37 @@ def first(
     """
     store = context.store
     lease = context.lease
-    place = saved.worktree
+    task_branch = saved.worktree
     call = call_in(lease.brief)
     lease = replace(
         lease,
         brief=split_brief(lease.brief)[0] if saved.continues else lease.brief,  # the feedback follows
-        dependencies=[_with_all_commits(store, each) for each in resolution.results(store, lease)],
+        dependencies=[
+            _with_all_commits(store, dependency) for dependency in resolution.results(store, lease)
+        ],
     )
     if repository.uses_pull_requests:  # the worktree lacks the work of a closed pull request
         lease = replace(lease, children=list(resolution.subtask_results(store, lease)))
 
     if call.snapshot:
-        how = _on_snapshot(call.snapshot, place, rules)
+        working_rules = _on_snapshot(call.snapshot, task_branch, rules)
     else:
         target = repository.toward(call.change)
         failing = results.known_failing_tests(target.clone.state, target.parent_branch)
         template = rules.read_only if call.is_read_only else rules.writing
-        how = template.format(
+        working_rules = template.format(
             landing=_landing_rules(spec, failing) + (_of_change(call.change) if call.change else ""),
             split="" if call.change else _SPLIT,
             searches=_SEARCHES if has_searches else "",
-            path=place.path,
-            branch=place.branch,
+            path=task_branch.path,
+            branch=task_branch.branch,
             task_id=lease.task_id,
             server=TOOL_SERVER,
         )
 
     notes = (indented(note.text) for note in context.handover.notes if note.kind != "message")
     parts = [
-        *_task_paragraphs(lease, context.handover, place, spec),
+        *_task_paragraphs(lease, context.handover, task_branch, spec),
         *situation,
         section("Notes from others", notes),
         section("Results of this task's subtasks", map(_result, lease.children)),
@@ -196,7 +203,7 @@ def first(
         *_earlier_rounds(context),
         "" if call.is_read_only else _other_tasks(context),
         *related_work(store, lease, team_tasks.leased_title(context)),
-        f"# How you work\n\n{how}",
+        f"# How you work\n\n{working_rules}",
     ]
     return "\n\n".join(filter(None, parts))
 
@@ -264,7 +271,9 @@ def lessons_section(
     return _headed("Lessons from similar work", briefing.quoted_lessons(entries, _ADVICE))
 
 
-def _task_paragraphs(lease: Lease, handover: Handover, place: TaskBranch, spec: WorkerSpec) -> list[str]:
+def _task_paragraphs(
+    lease: Lease, handover: Handover, task_branch: TaskBranch, spec: WorkerSpec
+) -> list[str]:
     """Return the paragraphs that state the task and, in a later round, why its work was sent back."""
     brief, returned = split_brief(lease.brief)
     call = call_in(brief)
@@ -279,10 +288,10 @@ def _task_paragraphs(lease: Lease, handover: Handover, place: TaskBranch, spec: 
             quoted("This follows earlier requests, whose work your worktree has:", "\n\n".join(earlier))
         )
     plan = source_in(brief)
-    if plan and not os.path.lexists(os.path.join(place.path, plan.file)):
+    if plan and not os.path.lexists(os.path.join(task_branch.path, plan.file)):
         parts.append("The plan's file is not in your worktree, so do not look for it.")
     if call.is_read_only and not call.snapshot and (work := work_in(call.after)) and work.base:
-        span = f"{work.base[:12]}..{'HEAD' if work.commit == place.base else work.commit[:12]}"
+        span = f"{work.base[:12]}..{'HEAD' if work.commit == task_branch.base else work.commit[:12]}"
         parts.append(f"Your worktree has the work that this task is about: `git diff {span}` shows it.")
     parts += [request for request in returned.requests if request != returned.why] if returned else []
     if returned is not None and call.snapshot:
@@ -300,12 +309,12 @@ def _task_paragraphs(lease: Lease, handover: Handover, place: TaskBranch, spec: 
     return parts
 
 
-def _on_snapshot(snapshot: Snapshot, place: TaskBranch, rules: Rules) -> str:
+def _on_snapshot(snapshot: Snapshot, task_branch: TaskBranch, rules: Rules) -> str:
     """Describe a copy of a lead's checkout, and how to end the task."""
     changes = "It has no uncommitted changes."
     if snapshot.changed:
         changes = "`git diff HEAD` shows its uncommitted changes, including new files."
-    lines = [_SNAPSHOT.format(path=place.path, checkout=snapshot.checkout, changes=changes)]
+    lines = [_SNAPSHOT.format(path=task_branch.path, checkout=snapshot.checkout, changes=changes)]
     if snapshot.subdirectory != ".":
         lines.append(f"The sender works in the subdirectory {snapshot.subdirectory}.")
     if snapshot.omitted:
@@ -363,14 +372,14 @@ def _because(returned: Returned) -> str:
 
 
 def _result(task: Outcome) -> str:
-    """Format a task's output. Of an agent's, only its words matter, because the worktree has its files."""
+    """Format a task's output. An agent's, which has a `branch` field, is reduced to its summary."""
     output = task.output
     if (
         isinstance(output, dict)
         and "branch" in output
-        and (words := output.get("message") or output.get("answer"))
+        and (summary := output.get("message") or output.get("answer"))
     ):
-        return f"{task.task_id} ({task.state}): {indented(as_text(words)[:OUTPUT_CHARS_MAX])}"
+        return f"{task.task_id} ({task.state}): {indented(as_text(summary)[:OUTPUT_CHARS_MAX])}"
     return f"{task.task_id} ({task.state}): {as_text(output)[:OUTPUT_CHARS_MAX]}"
 
 
@@ -388,17 +397,17 @@ def _earlier_rounds(context: Context) -> list[str]:
     if returned and returned.summary not in summaries:  # retention has removed the first round
         summaries = {returned.summary: None, **summaries}
     rounds = (
-        f"{text}\n(This round was needed because {REASONS[again.cause]}.)"
-        if again and again.cause in REASONS
+        f"{text}\n(This round was needed because {REASONS[sent_back.cause]}.)"
+        if sent_back and sent_back.cause in REASONS
         else text
-        for text, again in summaries.items()
+        for text, sent_back in summaries.items()
         if text
     )
     answers = {
-        asked.question_id: f"{indented(asked.question)}\n  Answer: {as_text(asked.answer)}"
-        + (f"\n  From: {described(asked.answered_by)}" if asked.answered_by else "")
-        for asked in (*questions, *context.handover.questions)
-        if asked.answered_at and not asked.withdrawn_at and kind_of(asked) is None
+        question.question_id: f"{indented(question.question)}\n  Answer: {as_text(question.answer)}"
+        + (f"\n  From: {described(question.answered_by)}" if question.answered_by else "")
+        for question in (*questions, *context.handover.questions)
+        if question.answered_at and not question.withdrawn_at and kind_of(question) is None
     }
     earlier = section("Summaries of earlier rounds", map(indented, rounds))
     return [
@@ -424,19 +433,22 @@ def _other_tasks(context: Context) -> str:
     One with the same title is omitted, because it is another attempt at this very task.
     """
     queue = context.lease.queue
-    own = team_tasks.original_id(context.lease.task_id)
+    own_id = team_tasks.original_id(context.lease.task_id)
     own_title = _title(context.handover.title)
     items = []
     for name, state, label in (
         (queue, "leased", "running"),
         (queue, "ready", "queued"),
-        *((team_tasks.queue_for(queue), each, "not merged yet") for each in ("leased", "ready", "waiting")),
+        *(
+            (team_tasks.queue_for(queue), merge_state, "not merged yet")
+            for merge_state in ("leased", "ready", "waiting")
+        ),
     ):
         with suppress(Forbidden, NotFound, ScopeDenied):
             items += [
                 f"{_title(task.title)} ({label})"
                 for task in context.store.overview(name, state, limit=TASKS_PER_STATE_MAX).tasks
-                if team_tasks.original_id(task.task_id) != own
+                if team_tasks.original_id(task.task_id) != own_id
                 and _title(task.title) != own_title
                 and _shares_target(context, task.task_id)
             ]
@@ -449,7 +461,7 @@ def _title(title: str) -> str:
 
 
 def _shares_target(context: Context, task_id: str) -> bool:
-    """Return False if a task's work cannot land beside a lead's change. Repositories share those queues."""
+    """Return False if this task is a delegated change, and the other has another team or target."""
     change = call_in(context.lease.brief).change
     if change is None:
         return True

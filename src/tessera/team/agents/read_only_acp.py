@@ -1,4 +1,7 @@
-"""A read-only agent that implements the Agent Client Protocol (ACP)."""
+"""A read-only agent that implements the Agent Client Protocol (ACP).
+
+It plans or reviews. Besides its own budget, it has a `Share`: its part of the repository's daily budget.
+"""
 
 from __future__ import annotations
 
@@ -95,7 +98,11 @@ class AcpAgent:
             if not conversation.session_id:
                 await conversation.start()
                 await conversation.open(
-                    self._worktree.path, (), None, 0, usd_max=self._share.cap(self._budget.usd)
+                    self._worktree.path,
+                    tools=(),
+                    session_id=None,
+                    session_usd=0,
+                    usd_max=self._share.cap(self._budget.usd),
                 )
                 await conversation.configure()
             self._require_budget()

@@ -6,6 +6,7 @@ Such agents study code without changing it. They run in a temporary worktree, wh
 from __future__ import annotations
 
 import asyncio
+import os
 import tempfile
 from collections.abc import Mapping
 from typing import Final, Protocol
@@ -81,7 +82,7 @@ class CommandAgent:
             self._transcript += f"\nYour answer was:\n\n{self.answer}\n\n"
         self._transcript = f"{self._transcript}{prompt}\n"
         self.answer = ""
-        line, named = locate_programs_in_shell(choice.runs, workspaces, worktree)
+        line, command_access = locate_programs_in_shell(choice.runs, workspaces, worktree)
         recorder = transcript.current()
         recorder.add("prompt", prompt)
         recorder.add("command", choice.runs)
@@ -98,7 +99,7 @@ class CommandAgent:
                 **granted.env,
                 **({"TESSERA_MODEL": choice.model} if choice.model else {}),
             }
-            launcher = workspaces.launcher(worktree, granted.access + named)
+            launcher = workspaces.launcher(worktree, granted.access + command_access)
             child = launcher.start(
                 ("/bin/sh", "-c", line), env=env, stdin=stdin, stdout=stdout, stderr=stderr
             )
@@ -116,14 +117,14 @@ class CommandAgent:
             if run is not None and run.error is not None:
                 raise AgentError(f"{choice.name} failed: {run.error}", run.account_error)
             if code:
-                stderr.seek(max(0, stderr.seek(0, 2) - ERROR_CHARS_MAX))
+                stderr.seek(max(0, stderr.seek(0, os.SEEK_END) - ERROR_CHARS_MAX))
                 errors = stderr.read().decode(errors="replace").strip()
                 output = errors or self.answer[-ERROR_CHARS_MAX:] or "no error message"
                 hint = "" if workspaces.sandbox is None else denial_hint(output)
                 hint += workspaces.blocked_hosts(worktree, output).note
-                kind = CannotRun if code in CANNOT_RUN else AgentError
+                error_type = CannotRun if code in CANNOT_RUN else AgentError
                 message = f"{choice.name} failed with exit code {code}: {output}{hint}"
-                raise kind(message, diagnose_output(self.answer, errors, self._transcript))
+                raise error_type(message, diagnose_output(self.answer, errors, self._transcript))
 
     async def close(self) -> None:
         """Terminate the processes that the command has left running."""

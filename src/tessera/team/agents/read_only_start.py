@@ -36,7 +36,7 @@ def start_agent(
 
     return AcpAgent(
         choice,
-        Budget(block.task_usd, block.task_tokens, 0, 0, None),
+        Budget(block.task_usd, block.task_tokens, 0, 0, None),  # nothing is spent yet
         share,
         workspaces,
         worktree,

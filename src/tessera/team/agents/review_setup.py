@@ -1,5 +1,8 @@
 """Choose who reviews each change, and give those reviewer agents to the review stage.
 
+A `Candidate` is a branch that waits to be merged. A `block` is an `[[agents]]` table of `swarm.toml`. The
+*lead*, which is the agent that delegated a change, may have named a reviewer or turned the review off.
+
 Why: docs/decisions/team.md#a-lead-starts-the-teams-agents
 """
 
@@ -33,7 +36,7 @@ if TYPE_CHECKING:
     from tessera.repository.worker_spec import WorkerSpec
     from tessera.repository.workspace.workspaces import Workspaces
 
-_OF_BLOCK: Final = ("program", "command", "model", "account", "task_usd", "task_tokens")
+_REVIEWER_FIELDS: Final = ("program", "command", "model", "account", "task_usd", "task_tokens")
 
 
 def review_stage(
@@ -68,10 +71,12 @@ def review_stage(
                 from tessera.landing.review.stage import ReviewStage
                 from tessera.team.agents.reviewer import AgentReviewer
 
-                own = replace(spec, review=settings)
-                reviewers = [AgentReviewer(block, own, store, workspaces, say, runtime) for block in blocks]
+                review_spec = replace(spec, review=settings)
+                reviewers = [
+                    AgentReviewer(block, review_spec, store, workspaces, say, runtime) for block in blocks
+                ]
                 loaded[settings, blocks] = ReviewStage(
-                    own, reviewers, workspaces, destination, say, runtime, check
+                    review_spec, reviewers, workspaces, destination, say, runtime, check
                 )
         return loaded[settings, blocks](candidate)
 
@@ -88,9 +93,9 @@ def default_reviewers(
     """
     programs = [block for block in blocks if block.program]
     others = _logged_in((block for block in programs if block.executable != author.program), environ)
-    own = [block for block in programs if block.executable == author.program]
-    own.sort(key=lambda block: block.model != author.model)
-    return [*others, *own[:1]] or programs[:1]
+    same_program = [block for block in programs if block.executable == author.program]
+    same_program.sort(key=lambda block: block.model != author.model)
+    return [*others, *same_program[:1]] or programs[:1]
 
 
 def describe_default_review(blocks: Iterable[Agents], environ: Mapping[str, str]) -> str:
@@ -108,6 +113,7 @@ def _reviewers(spec: WorkerSpec, candidate: Candidate, change: Change | None) ->
     """Return the agents that may review, in the order of preference. A lead cannot replace `[review]`'s."""
     if spec.review.agent or change is None:
         return tuple(filter(None, [spec.review.agent]))
+    # A lead names a reviewer by addressing the change to a merge worker (lander) that belongs to it.
     if change.lander in spec.reviewers and not change.has_default_review:
         blocks = [spec.reviewers[change.lander]]
     elif spec.review.by_default and change.has_default_review:
@@ -116,7 +122,7 @@ def _reviewers(spec: WorkerSpec, candidate: Candidate, change: Change | None) ->
         blocks = default_reviewers(spec.reviewers.values(), author, os.environ)
     else:
         blocks = []
-    return tuple(Agents(**{name: getattr(block, name) for name in _OF_BLOCK}) for block in blocks)
+    return tuple(Agents(**{name: getattr(block, name) for name in _REVIEWER_FIELDS}) for block in blocks)
 
 
 def _why_unreviewed(spec: WorkerSpec, change: Change) -> str:

@@ -2,6 +2,9 @@
 
 Each review has a random id, which the verdict must repeat. The agent that wrote the change cannot know this
 id, so no text in the branch or its summary can pose as a verdict.
+
+The `Candidate` is the branch that waits to be merged, and its `Preview` is a trial merge in a worktree.
+`block` has the reviewer's settings, and a `Share` is its part of the daily budget.
 """
 
 from __future__ import annotations
@@ -139,7 +142,7 @@ class AgentReviewer:
     ) -> None:
         """Have the reviewer agent judge the trial merge `preview`, and pass its verdict to `save`."""
         context = candidate.context
-        if request_for_more(budget_of(context, self._block)):  # by interrupted conversations
+        if request_for_more(budget_of(context, self._block)):  # spent by earlier, interrupted conversations
             raise GaveUp(_OVER_BUDGET)
         review_id = self._runtime.new_id("rv_")
         recorder = transcript.current()
@@ -178,12 +181,12 @@ class AgentReviewer:
             untrusted_files.write(worktree.path, DIFF_FILE, numbered(preview.diff).encode())
         store = candidate.context.store
         brief, returned = split_brief(candidate.task.brief)
-        lineage = team_tasks.lineage_of(store, candidate.task)
-        returns = (returned_in(task.brief) for task in lineage)
-        reasons = (_reason_for(each) for each in returns if each)
+        related_tasks = team_tasks.lineage_of(store, candidate.task)
+        returns = (returned_in(task.brief) for task in related_tasks)
+        reasons = (_reason_for(sent_back) for sent_back in returns if sent_back)
         comments = [note.text for note in issue_messages.received(store, candidate.task)]
         if call_in(brief).change:  # its lead may have corrected the task
-            messages = issue_messages.all_messages(store, (task.task_id for task in lineage))
+            messages = issue_messages.all_messages(store, (task.task_id for task in related_tasks))
             comments = [*(note.text for note in messages), *(returned.requests if returned else ())]
         return _first_prompt(
             review_id,
@@ -207,11 +210,11 @@ class AgentReviewer:
     ) -> None:
         redact = transcript.current().redact
 
-        has_started = cache(lambda: blockers.resolve(context))
+        close_problems_once = cache(lambda: blockers.resolve(context))
         await asyncio.to_thread(blockers.resolve, context, keep=Kind.PROGRAM)
 
         def report(line: str) -> None:
-            has_started()
+            close_problems_once()
             context.progress(redact(f"{self.name} is reviewing: {line.strip()}")[:PROGRESS_CHARS_MAX])
 
         with TemporaryDirectory(SCRATCH_PREFIX) as scratch:
@@ -248,7 +251,7 @@ class AgentReviewer:
             poll()
             if self._runtime.elapsed_us() >= deadline_us:
                 raise GaveUp(f"The reviewer did not finish within {self._timeout_seconds:g} seconds.")
-            polls = polls + 1
+            polls += 1
             if polls == STARTED_POLLS:
                 await asyncio.to_thread(blockers.resolve, context)
             if polls % USAGE_POLLS == 0:
@@ -447,5 +450,5 @@ def _without_store() -> dict[str, str]:
 def _conventions(git: Git, commit: str) -> str:
     """Return the text of the top-level `AGENTS.md` and `CLAUDE.md` files in `commit`."""
     entries = map(str.split, git.fields("ls-tree", "-z", commit, "--", "AGENTS.md", "CLAUDE.md"))
-    blobs = dict.fromkeys(blob for mode, _, blob, _ in entries if mode.startswith("100"))
+    blobs = dict.fromkeys(blob for mode, _, blob, _ in entries if mode.startswith("100"))  # regular files
     return "\n\n".join(git.text("cat-file", "blob", blob) for blob in blobs)[:CONVENTIONS_CHARS_MAX]

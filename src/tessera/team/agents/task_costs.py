@@ -4,6 +4,8 @@ The cost is saved incrementally, so that it is not lost if an attempt crashes or
 
 An agent reports a running total for its session, and a session can be resumed under a new lease. Each lease
 therefore records only the increase.
+
+The store calls such a record of tokens and cost a *model job*.
 """
 
 from __future__ import annotations
@@ -70,10 +72,10 @@ def price_of(run: AgentRun) -> float | None:
 def spent_on(store: Tessera, queue: str, since: str | None = None) -> Used:
     """Return the dollars and tokens spent on a queue's tasks, including the reviews of their work."""
     costs = [store.costs(queue, since)]
-    with suppress(Forbidden, NotFound):  # nothing lands, or the key is only for the tasks
+    with suppress(Forbidden, NotFound):  # there is no merge queue, or the key may not read it
         costs.append(store.costs(team_tasks.queue_for(queue), since))
     return Used(
-        sum(each.total_usd for each in costs),
-        sum(each.tokens for each in costs),
-        sum(each.unpriced for each in costs),
+        sum(cost.total_usd for cost in costs),
+        sum(cost.tokens for cost in costs),
+        sum(cost.unpriced for cost in costs),
     )

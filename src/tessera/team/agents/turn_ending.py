@@ -1,5 +1,9 @@
 """Decide what follows an agent's turn: the task's result, another prompt, or a question to a person.
 
+An agent states its outcome in a `Report`, with the `report` tool or a marker such as `DONE`. If that is
+missing or doubtful, the agent is reminded once, and then the task is *parked* to wait for a person. `saved`
+is the attempt's checkpoint, and a task's *handover* has its notes and questions.
+
 Why: docs/decisions/coding-agents.md#an-agent-reports-its-outcome
 """
 
@@ -32,7 +36,7 @@ from tessera.worker import Context, Park
 MESSAGE_BYTES_MAX: Final = 4_000  # of an agent's message in a question
 SAVED_BYTES_MAX: Final = 24_000  # of a report's message in the checkpoint
 EXIT_SECONDS: Final = 1  # for background commands that are about to exit
-BACKGROUND_SECONDS: Final = 60  # for those that the agent was reminded of
+BACKGROUND_SECONDS: Final = 60  # the wait for background commands after a reminder
 POLL_SECONDS: Final = 0.25
 _MISSING: Final = "The turn ended without a report of the task's outcome."
 _STALE: Final = "Files changed after the outcome was reported."
@@ -79,7 +83,7 @@ class Ending:
         self._saved.justification = fitted(self._redact(report.justification or ""), MESSAGE_BYTES_MAX // 2)
         self.report = report = Report(report.outcome, self._redact(report.message), self._changes())
         is_final = report.is_success and not (
-            self._unseen() or self._running(0) or self._contradiction(report)
+            self._unseen() or self._running(seconds=0) or self._contradiction(report)
         )
         fits = fitted(report.message, SAVED_BYTES_MAX) == report.message
         self._saved.report = report if fits and (is_final or report.outcome == "gave_up") else None
@@ -98,13 +102,13 @@ class Ending:
         `message` is the turn's final message.
         """
         message = self._redact(message)
-        step = self._unfinished(message) or self._new_answers() or self._judge(message)
-        if isinstance(step, str):
+        next_step = self._unfinished(message) or self._new_answers() or self._judge(message)
+        if isinstance(next_step, str):
             self.forget()
         else:
             self.report = None
             self._before_reminder = ""
-        return step
+        return next_step
 
     def await_jobs(self, group: int) -> None:
         """Give the background jobs in a plain command's process `group` time to finish after it."""
@@ -124,7 +128,7 @@ class Ending:
 
     def open_question(self) -> Question | None:
         """Return a question that the agent asked with `ask` and that has no answer yet, or None."""
-        return next((asked for asked in self._unseen() if not asked.answered_at), None)
+        return next((question for question in self._unseen() if not question.answered_at), None)
 
     def _unfinished(self, message: str) -> Report | Park | None:
         """Return the next step if the agent gave up, waits for an answer, or no longer has the task."""
@@ -142,9 +146,9 @@ class Ending:
 
     def _new_answers(self) -> str | None:
         """Return a prompt with the answers that arrived while the agent worked, or None."""
-        answered = [asked for asked in self._unseen() if asked.answered_at]
-        self._saved.seen += [asked.question_id for asked in answered]
-        news = [f"{asked.question}\n{prompts.answered(asked)}" for asked in answered]
+        answered = [question for question in self._unseen() if question.answered_at]
+        self._saved.seen += [question.question_id for question in answered]
+        news = [f"{question.question}\n{prompts.answered(question)}" for question in answered]
         return prompts.resumed(news) if news else None
 
     def _judge(self, message: str) -> Report | Park | str:
@@ -199,22 +203,25 @@ class Ending:
         if self._is_read_only:
             return []
         servers = _RUNNING not in self._reminded
-        while (found := self._background.commands(servers=servers, group=group)) and seconds > 0:
+        while (commands := self._background.commands(servers=servers, group=group)) and seconds > 0:
             self._context.wait(POLL_SECONDS)
             seconds -= POLL_SECONDS
-        return found
+        return commands
 
     def _changes(self) -> str:
+        """Return a digest of the worktree's changes, or "" if there are none or they do not matter."""
         return "" if self._is_read_only else self._worktree.digest_of_changes(self._saved.worktree.base)
 
     def _unseen(self) -> list[Question]:
         handover = self._context.store.handover(self._context.lease.task_id)
-        return [asked for asked in _asked(handover) if asked.question_id not in self._saved.seen]
+        return [question for question in _asked(handover) if question.question_id not in self._saved.seen]
 
 
 def _asked(handover: Handover) -> list[Question]:
     """Return the questions that the agent asked with `ask`, as opposed to those of its worker."""
-    return [asked for asked in handover.questions if asked.park is None and asked.purpose == "general"]
+    return [
+        question for question in handover.questions if question.park is None and question.purpose == "general"
+    ]
 
 
 def _marked_in(message: str, *, success: bool) -> Report | None:
@@ -224,8 +231,8 @@ def _marked_in(message: str, *, success: bool) -> Report | None:
     """
     message = re.sub(r"\x1b\[[\d;]*[mK]", "", message)  # terminal colors
     for outcome, pattern in (_FINISHED if success else _UNFINISHED).items():
-        if found := re.search(pattern, message, re.MULTILINE | re.DOTALL):
-            return Report(outcome, found[1].strip() if success else found[1].strip(" *\n"))
+        if marker := re.search(pattern, message, re.MULTILINE | re.DOTALL):
+            return Report(outcome, marker[1].strip() if success else marker[1].strip(" *\n"))
     return None
 
 
@@ -245,16 +252,16 @@ class Background:
 
         With the process `group` of a plain command, return only what its shell started with `&`.
         """
-        found = {}
+        command_lines = {}
         omitted = set(self._own)
         for process, session in self._sessions().items():
             with suppress(*PROCESS_ERRORS):  # the process has exited
                 is_job = group in (None, os.getpgid(process.pid)) and _has_null_input(process.pid)
                 if process not in omitted and (is_job or (not group and session not in self._own.values())):
-                    found[process] = " ".join(process.cmdline())[-COMMAND_CHARS_MAX:]
+                    command_lines[process] = " ".join(process.cmdline())[-COMMAND_CHARS_MAX:]
                     if not servers and _listens(process):
                         omitted.update([process], process.parents(), process.children(recursive=True))
-        return [line for process, line in found.items() if process not in omitted]
+        return [line for process, line in command_lines.items() if process not in omitted]
 
     def _sessions(self) -> dict[psutil.Process, int]:
         sessions = {}
@@ -274,8 +281,9 @@ def _has_null_input(pid: int) -> bool:
 
 def _listens(process: psutil.Process) -> bool:
     if not psutil.LINUX:
-        return any(each.status == psutil.CONN_LISTEN for each in process.net_connections())
+        return any(connection.status == psutil.CONN_LISTEN for connection in process.net_connections())
     proc = Path(f"/proc/{process.pid}")  # psutil does not see into a sandbox's network namespace
     files = {file.resolve().name for file in (proc / "fd").iterdir()}
     rows = (line.split() for table in proc.glob("net/tcp*") for line in table.read_text().splitlines())
+    # Column 3 is a socket's state, and column 9 is its inode.
     return any(row[3] == _LISTENING and f"socket:[{row[9]}]" in files for row in rows)

@@ -56,16 +56,16 @@ class AcpProcess:
         self._adapter_advice = program.adapter_advice
         self.log = log
         pipe = subprocess.PIPE
-        argv, named = locate_programs(program.command, workspaces, worktree)
-        needs = program_access(
+        argv, command_access = locate_programs(program.command, workspaces, worktree)
+        access_setup = program_access(
             workspaces, worktree, program.name, model=program.model, executables=program.adapter_files
         )
         with log.open("ab") as stderr, ExitStack() as cleanup:
             try:
-                granted = cleanup.enter_context(needs)
-                self._launcher = workspaces.launcher(worktree, granted.access + access + named)
-                key = codex_key_environment(program, log.parent, user_environment(workspaces))
-                env = {**env, **granted.env, **program.env, **key}
+                granted = cleanup.enter_context(access_setup)
+                self._launcher = workspaces.launcher(worktree, granted.access + access + command_access)
+                key_env = codex_key_environment(program, log.parent, user_environment(workspaces))
+                env = {**env, **granted.env, **program.env, **key_env}
                 self._child = self._launcher.start(argv, env=env, stdin=pipe, stdout=pipe, stderr=stderr)
             except OSError as error:
                 raise CannotStart(f"cannot run {program.command[0]}: {error.strerror or error}") from error

@@ -42,7 +42,7 @@ _VERBS: Final = {"read": "reading", "edit": "editing", "delete": "deleting", "mo
 _PROGRAM: Final = re.compile(
     r"\s*(?:cd \S+ *(?:&&|;)\s*|\w+=\S* +)*(?:\S*/)?([\w.+-]+(?: [a-z][\w:-]*(?!\S)){0,2})"
 )
-_MODEL_WINDOWS: Final = ("seven_day_opus", "seven_day_sonnet")  # of a Claude subscription
+_MODEL_WINDOWS: Final = ("seven_day_opus", "seven_day_sonnet")  # a subscription's per-model limits
 _Amount = Annotated[float, Meta(ge=0, le=1e12)]
 _Count = Annotated[int, Meta(ge=0)]
 
@@ -111,6 +111,7 @@ class AcpTranscript:
         self._calls.clear()
 
     def _merged(self, update: Any) -> _Call:
+        """Add an update's details to the state of its tool call, and return that state."""
         call = self._calls.setdefault(update.tool_call_id, _Call())
         call.known.merge(update)
         call.diffs = [part for part in update.content or () if part.type == "diff"] or call.diffs
@@ -266,7 +267,7 @@ class TurnUsage:
         self._step_tokens = 0  # of the latest model request, until they are counted
         self._reports_requests = False  # exact figures arrive for each request, so others are ignored
         self.run = AgentRun("", program.model or program.name)
-        self._ended = self.run.usage  # of the prompts that have ended; a refusal can lead to another
+        self._ended = self.run.usage  # of earlier prompts; a refused permission can cause several
         self._reported: _PromptUsage | None = None  # in the response to the latest prompt
         self.updated = asyncio.Event()
         self.stopped_with: str | None = None
@@ -300,7 +301,7 @@ class TurnUsage:
 
         Agent programs send this field, but the SDK's model of the response omits it since version 1.2.
         """
-        if lenient.convert(message, str, key="method") is None:  # `observe` reads it for notifications
+        if lenient.convert(message, str, key="method") is None:  # for notifications, `observe` does this
             self._read_log()
         result = lenient.convert(message, dict, key="result") or {}
         if "stopReason" in result:
@@ -335,6 +336,7 @@ class TurnUsage:
                 self._count_cost(lenient.convert(update.cost.amount, _Amount))
 
     def _read_log(self) -> None:
+        """Apply the reports that the opencode plugin has written to stderr since the last call."""
         if self.plugin_log is None:
             return
         with self.plugin_log.open("rb") as log:
@@ -380,6 +382,6 @@ class TurnUsage:
         If the total has decreased, the agent program has reset its counter, so the whole new total is added.
         """
         if session_usd is not None:
-            more = round(session_usd - self._session_usd, 9)
-            self.run.cost_usd = (self.run.cost_usd or 0) + (more if more >= 0 else session_usd)
+            increase = round(session_usd - self._session_usd, 9)
+            self.run.cost_usd = (self.run.cost_usd or 0) + (increase if increase >= 0 else session_usd)
             self._session_usd = session_usd

@@ -1,4 +1,8 @@
-"""One session with an agent program over the Agent Client Protocol (ACP)."""
+"""One session with an agent program over the Agent Client Protocol (ACP).
+
+A *turn* is everything that the agent does in response to one prompt. `Conversation` sends the prompts,
+answers the agent's permission requests, and cancels the turn when a budget is spent.
+"""
 
 from __future__ import annotations
 
@@ -99,12 +103,12 @@ class Conversation:
         self._over_budget: Request | None = None
         self._is_cancelled = False  # by this client
         self._is_interrupted = False
-        self._unconfirmed = ""  # the prompt, until the agent has reacted to it
+        self._unconfirmed = ""  # cleared once the agent reacts to it
         self._directory = ""
         self._calls: defaultdict[str, ToolCall] = defaultdict(ToolCall)  # the unfinished ones, by id
-        self._one_request = asyncio.Lock()
+        self._permission_lock = asyncio.Lock()
         self._deciding: asyncio.Future[str | None] | None = None
-        self._refused: Request | None = None  # until the agent continues
+        self._refused: Request | None = None  # the last refused request, until the agent continues
         self._failure: BaseException | None = None  # of `decide`; the library would send it to the program
         self._chunks: list[str] = []  # of the agent's latest message
         self._message_id: str | None = None
@@ -160,8 +164,8 @@ class Conversation:
         """
         self._directory = self._transcript.directory = str(directory)
         # Claude Code reports its cost only when a turn ends, which is too late for Tessera to stop it.
-        given = {"maxBudgetUsd": usd_max, "settings": self._program.settings or None}
-        options = {name: value for name, value in given.items() if value is not None}
+        candidates = {"maxBudgetUsd": usd_max, "settings": self._program.settings or None}
+        options = {name: value for name, value in candidates.items() if value is not None}
         # A suggestion for the next prompt would send the whole conversation to the model once more.
         meta: dict[str, Any] = {"claudeCode": {"options": {**options, "promptSuggestions": False}}}
         meta["claudeCode"]["emitRawSDKMessages"] = [{"type": "system", "subtype": "api_retry"}]
@@ -171,15 +175,15 @@ class Conversation:
         if session_id and (self._can_resume or self._can_load):
             resume = self._connection.resume_session if self._can_resume else self._connection.load_session
             with suppress(acp.RequestError, ConnectionError, EOFError, TimeoutError):
-                old = await awake_time.wait_for(
+                resumed = await awake_time.wait_for(
                     resume(session_id=session_id, cwd=str(directory), mcp_servers=servers, **meta),
                     START_SECONDS,
                 )
-                await self._opened(session_id, old, session_usd)
+                await self._opened(session_id, resumed, session_usd)
                 return True
         request = self._connection.new_session(cwd=str(directory), mcp_servers=servers, **meta)
         new = await self._process.set_up(request, "start a session")
-        await self._opened(new.session_id, new, 0)
+        await self._opened(new.session_id, new, session_usd=0)
         return False
 
     async def _opened(self, session_id: str, response: Any, session_usd: float) -> None:
@@ -274,13 +278,13 @@ class Conversation:
             self._connection.prompt(session_id=self.session_id, prompt=blocks)
         )
         try:
-            end = await asyncio.shield(self._turn_running)
+            response = await asyncio.shield(self._turn_running)
         except acp.RequestError as error:
             failure = self._usage.failure(error_text(error), error_code(error))
             if failure.account_error or not (self._is_cancelled or self._is_interrupted):
                 raise failure from error
             # Some programs end a cancelled turn with an error.
-            return Turn("", "cancelled", self._over_budget, not self._is_cancelled)
+            return Turn("", "cancelled", self._over_budget, is_interrupted=not self._is_cancelled)
         except (ConnectionError, EOFError) as error:
             raise ProgramError(await self._process.exit_report()) from error
         self._transcript.end_text()
@@ -292,14 +296,16 @@ class Conversation:
             # A message without an id is the program's error, which may follow its warnings.
             raise self._usage.failure(self._chunks[-1].strip() or answer)
         await self._usage.end()
-        if end.stop_reason != "cancelled" and (answer or end.stop_reason != "end_turn"):
+        if response.stop_reason != "cancelled" and (answer or response.stop_reason != "end_turn"):
             self._refused = None
-        has_finished = end.stop_reason == "end_turn" and self._refused is None  # it will spend nothing more
-        return Turn(answer, end.stop_reason, None if has_finished else self._over_budget)
+        has_finished = (
+            response.stop_reason == "end_turn" and self._refused is None
+        )  # it will spend nothing more
+        return Turn(answer, response.stop_reason, None if has_finished else self._over_budget)
 
     async def interrupt(self) -> None:
         """End the running turn so that another prompt can follow, unless it waits for a permission."""
-        if self._turn_running and not self._turn_running.done() and not self._one_request.locked():
+        if self._turn_running and not self._turn_running.done() and not self._permission_lock.locked():
             self._is_interrupted = True
             with suppress(ConnectionError):  # the turn reports it
                 await self._connection.cancel(session_id=self.session_id)
@@ -343,7 +349,7 @@ class Conversation:
         call.merge(tool_call)
         request = call.request(self._directory)
         self._transcript.request(tool_call)
-        async with self._one_request:
+        async with self._permission_lock:
             decision = None
             if not self._is_cancelled:
                 decision = ALLOW if call.is_allowed(request) else await self._decision(request)
@@ -409,8 +415,8 @@ class Conversation:
             case "plan":
                 done = sum(entry.status == "completed" for entry in update.entries)
                 self._progress(None, done / len(update.entries) if update.entries else None)
-        if over := await self._usage.observe(update):
-            await self.stop_spending(over)
+        if over_budget := await self._usage.observe(update):
+            await self.stop_spending(over_budget)
 
     async def stop_spending(self, request: Request) -> None:
         """Cancel the turn because a budget is spent. The turn then ends with `request`."""

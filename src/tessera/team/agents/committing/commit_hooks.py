@@ -36,7 +36,7 @@ _NEEDS_BRANCH: Final = re.compile(r"symbolic-ref|--show-current|--abbrev-ref|bra
 _MESSAGE: Final = "COMMIT_EDITMSG"
 RunCommand = Callable[..., CommandResult]  # `Launcher.run` with its time limit
 HOOKS: Final = ("pre-commit", "prepare-commit-msg", "commit-msg")
-_SCRATCH: Final = ".tessera-hooks"  # stands for `.git`, so that `../..` leads to the worktree
+_SCRATCH: Final = ".tessera-hooks"  # replaces `.git`, so that a hook's `../..` is the worktree
 _OWN_PATH: Final = re.compile(r"\$\{?0|BASH_SOURCE|__(file|dir)__|__dirname|import\.meta|FindBin", re.I)
 _UPWARD: Final = re.compile(r"\.\.[/\"']|/\.\.|dirname.*dirname|\.parents?\b")
 _PATH: Final = re.compile(r"[\w.@+-]*(?:/[\w.@+-]+)+")
@@ -90,17 +90,21 @@ class CommitHooks:
         if not self.has_any():
             return message
         with self._worktree.staged_since(self._place.base):
-            failure = self._objection_to_files()
+            failure = self._pre_commit_failure()
             if self._stage_fixes() and failure is not None:  # some formatters fail when they fix a file
-                failure = self._objection_to_files()
+                failure = self._pre_commit_failure()
             if failure is not None:
                 self._reject("pre-commit", failure, is_broken=self._fails_without_change(failure))
             self._check_message(message, subjects)
         edited = untrusted_files.read(self._worktree.agent.path, _MESSAGE, ref_files.TEXT_BYTES_MAX)
         return message if edited is None else edited.decode(errors="replace")
 
-    def _objection_to_files(self) -> CommandResult | None:
-        """Run `pre-commit`, first on no branch, because many hooks forbid commits to the target."""
+    def _pre_commit_failure(self) -> CommandResult | None:
+        """Run `pre-commit` and return its failure, or None if it passes.
+
+        It first runs on no branch, because many hooks forbid commits to the target branch. A hook that fails
+        and seems to need a branch name gets a second try on the target.
+        """
         failure = self._failure_of("pre-commit")
         if failure and _NEEDS_BRANCH.search(self._files.text("pre-commit")):
             return self._failure_of("pre-commit", is_on_target=True) and failure
@@ -108,27 +112,32 @@ class CommitHooks:
 
     def _check_message(self, message: str, subjects: Iterable[str]) -> None:
         """Leave the first form of `message` that the hooks accept in the message file, or else raise."""
-        forms = [message, wrapped(message), *(with_subject(wrapped(message), each) for each in subjects)]
+        forms = [
+            message,
+            wrapped(message),
+            *(with_subject(wrapped(message), subject) for subject in subjects),
+        ]
         failures = {}
         for form in dict.fromkeys(forms):
-            if (failure := self._objection_to(form)) is None:
+            if (failure := self._message_failure(form)) is None:
                 return
             failures[form] = failure
         failure = failures[wrapped(message)]
         self._reject("commit-msg", failure, is_broken=failure.code in CANNOT_RUN, hint=HINT)
 
-    def _objection_to(self, message: str) -> CommandResult | None:
-        """Let `prepare-commit-msg` complete a message, and run `commit-msg` on the result."""
+    def _message_failure(self, message: str) -> CommandResult | None:
+        """Run `prepare-commit-msg` and `commit-msg` on a message. Return the latter's failure, or None."""
         agent = self._worktree.agent
         file = str(agent.path / _MESSAGE)
         content = message.encode(errors="replace")
         agent.write(_MESSAGE, content)
         is_interactive = "/dev/tty" in self._files.text("prepare-commit-msg")
         if not is_interactive and self._failure_of("prepare-commit-msg", file, "message", is_on_target=True):
-            agent.write(_MESSAGE, content)  # it may need a service, and only `commit-msg` is a check
+            agent.write(_MESSAGE, content)  # ignore its failure: only `commit-msg` may reject
         return self._failure_of("commit-msg", file, is_on_target=True)
 
     def _failure_of(self, hook: str, *args: str, is_on_target: bool = False) -> CommandResult | None:
+        """Run a hook, if there is one. Return its result if it fails or times out, or else None."""
         if not self.runs(hook):
             return None
         env = {FALLBACK_PATH: os.pathsep.join(self._files.tool_directories())}
@@ -218,17 +227,17 @@ class HookFiles:
     def tool_directories(self) -> list[str]:
         """Return the directories of the user's own tools: the project's environments, and those in hooks."""
         named = (Path(path) for hook in self._hooks for path in _PATH.findall(_text(hook)) if path[0] == "/")
-        found = [
+        directories = [
             *(path.parent for path in named if path.is_file() and {"bin", "node_modules"} & {*path.parts}),
             *(self._root / name for name in _ENVIRONMENTS),
             *(Path(prefix, "bin") for prefix in [os.environ.get("VIRTUAL_ENV")] if prefix),
         ]
-        return [str(path) for path in dict.fromkeys(found) if path.is_dir()]
+        return [str(path) for path in dict.fromkeys(directories) if path.is_dir()]
 
     @contextmanager
     def provided(self) -> Iterator[Path]:
         """Context manager that yields the directory from which to run a hook. The change must be staged."""
-        if self._finds_project():
+        if self._hooks_use_project_files():
             with self._in_worktree() as directory:
                 yield directory
         elif self._worktree.agent.is_sandboxed:
@@ -240,10 +249,12 @@ class HookFiles:
         else:
             yield self._directory
 
-    def _finds_project(self) -> bool:
+    def _hooks_use_project_files(self) -> bool:
         """Return True if a hook seems to reach the project's files from its own path."""
-        is_own = self._is_in_project(self._top) or self._top.is_relative_to(self._checkout.common_dir)
-        texts = {file: _text(file) for file in (*self._hooks, *self._scripts())} if is_own else {}
+        is_in_repository = self._is_in_project(self._top) or self._top.is_relative_to(
+            self._checkout.common_dir
+        )
+        texts = {file: _text(file) for file in (*self._hooks, *self._scripts())} if is_in_repository else {}
         return any(
             _OWN_PATH.search(text) and (_UPWARD.search(text) or file.is_symlink())
             for file, text in texts.items()
@@ -255,13 +266,13 @@ class HookFiles:
         path = self._worktree.path
         git = self._worktree.git
         tree = git.text("write-tree")
-        is_dedicated = re.search("hook|husky", self._top.name)  # or else it may hold what the hooks check
-        own = [self._top / name for name, _, _ in files_in(self._top)] if is_dedicated else self._hooks
+        is_dedicated = re.search("hook|husky", self._top.name)  # the directory holds only hooks
+        hook_files = [self._top / name for name, _, _ in files_in(self._top)] if is_dedicated else self._hooks
         replaced = []
         untrusted_files.remove(path, _SCRATCH)
         untrusted_files.write(path, f"{_SCRATCH}/.gitignore", b"*\n")
         try:
-            for file in (*own, *self._scripts()):
+            for file in (*hook_files, *self._scripts()):
                 name = self._place_of(file)
                 existed = untrusted_files.status(path, name) is not None
                 if self._put(file, name):
@@ -302,15 +313,17 @@ class HookFiles:
                 for name in (path.lstrip("/"), path.partition("/")[2])  # the first part may be a variable
                 for directory in (file.parent, file.resolve().parent, self._root)
             )
-            for each in (file.resolve(), *named):
-                is_script = each.is_file() and (os.access(each, os.X_OK) or each.suffix in (".sh", ".bash"))
+            for candidate in (file.resolve(), *named):
+                is_script = candidate.is_file() and (
+                    os.access(candidate, os.X_OK) or candidate.suffix in (".sh", ".bash")
+                )
                 if (
                     is_script
-                    and each not in files
-                    and self._is_in_project(each)
-                    and not self._is_ignored(each)
+                    and candidate not in files
+                    and self._is_in_project(candidate)
+                    and not self._is_ignored(candidate)
                 ):
-                    files.append(each)
+                    files.append(candidate)
         return files[len(self._hooks) :]
 
     def _is_ignored(self, file: Path) -> bool:
@@ -321,6 +334,7 @@ class HookFiles:
         return path.is_relative_to(self._root) and not path.is_relative_to(self._checkout.common_dir)
 
     def _place_of(self, path: Path) -> str:
+        """Return the path, relative to the worktree, at which one of the user's files is provided."""
         if self._is_in_project(path):
             return str(path.relative_to(self._root))
         return f"{_SCRATCH}/{path.relative_to(self._checkout.common_dir)}"

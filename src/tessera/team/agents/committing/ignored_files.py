@@ -1,7 +1,7 @@
 """Find the files that an agent has written, and that would be discarded because git ignores them.
 
-Their names only suggest what they are, so they never decide what is committed. The agent is asked about files
-that look like source, the user hears of all that stay behind, and only caches go unmentioned.
+File names are only a heuristic, so they never decide what is committed. The agent is asked about files that
+look like source code, and the user is warned about every discarded file except caches.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from tessera.repository.workspace.manifests import is_manifest
 NAMES_SHOWN_MAX: Final = 20
 SNIFFED_BYTES: Final = 8_000  # as git does, to distinguish text from binary content
 _RECORD: Final = "tessera-ignored-at-start"  # in a worktree's git directory; its time is the attempt's start
-_START: Final = "tessera-head-at-start"  # there too
+_START: Final = "tessera-head-at-start"  # in the same directory; holds HEAD at the attempt's start
 _LEFT_OUT: Final = "Left out, because git ignores them: "
 _CACHE: Final = re.compile(
     r"""node_modules | __pycache__ | .*\.(egg-info|py[co]|tsbuildinfo) | \.[\w.-]*cache | nohup\.out
@@ -85,7 +85,8 @@ def advice_on(message: str) -> list[str]:
     """Return what an agent that takes over a commit should know about the files that `noted_in` named."""
     lines = (line.removeprefix(_LEFT_OUT) for line in message.splitlines() if line.startswith(_LEFT_OUT))
     return [
-        f"That work lacks files that git ignores. Write them again if it needs them: {each}" for each in lines
+        f"That work lacks files that git ignores. Write them again if it needs them: {names}"
+        for names in lines
     ]
 
 
@@ -96,11 +97,15 @@ class IgnoredFiles:
         self._worktree = worktree
         self._base = base
         self._written: dict[str, list[PurePath]] = {}  # by the ignored file or directory that has them
-        start = untrusted_files.status(worktree.git_dir, _RECORD)
-        known = set(os.fsdecode(content_of(worktree.git_dir / _RECORD)).split("\0"))
+        record_status = untrusted_files.status(worktree.git_dir, _RECORD)
+        ignored_at_start = set(os.fsdecode(content_of(worktree.git_dir / _RECORD)).split("\0"))
         for entry in worktree.ignored_files():
             for path, changed_ns in self._walk(entry):
-                is_new = changed_ns > start.st_mtime_ns if start and entry in known else True
+                is_new = (
+                    changed_ns > record_status.st_mtime_ns
+                    if record_status and entry in ignored_at_start
+                    else True
+                )
                 if is_new and str(path) not in self._tracked_before:  # `git rm --cached` only untracks
                     self._written.setdefault(entry, []).append(path)
 
@@ -153,23 +158,30 @@ class IgnoredFiles:
     def _is_source(self, path: PurePath) -> bool:
         """Return True if the change refers to a file, or if the file resembles the project's own."""
         is_output = self._is_in_output(path)
-        namesakes = self._suffixes_by_stem.get(path.name.split(".")[0], set())
-        if _OUTPUT_FILE.search(path.name) or (is_output and namesakes):  # a compiler keeps its input's name
+        same_stem_suffixes = self._suffixes_by_stem.get(path.name.split(".")[0], set())
+        if _OUTPUT_FILE.search(path.name) or (
+            is_output and same_stem_suffixes
+        ):  # a compiler keeps its input's name
             return False
-        is_compiled = bool(namesakes) and (path.suffix in _TRANSPILED or path.suffix not in namesakes)
+        is_compiled = bool(same_stem_suffixes) and (
+            path.suffix in _TRANSPILED or path.suffix not in same_stem_suffixes
+        )
         is_usual = path.suffix in _TEMPLATES or (path.suffix in self._suffixes and not is_compiled)
         if not (
             _is_among(path, self._imports) if is_output else is_usual or _is_among(path, self._references)
         ):
             return False
         with suppress(OSError), untrusted_files.open_file(self._worktree.path, path) as file:
-            start = file.read(SNIFFED_BYTES)
-            return bool(start) and (bool(path.suffix) or b"\0" not in start)  # not a compiled program
+            first_bytes = file.read(SNIFFED_BYTES)
+            return bool(first_bytes) and (
+                bool(path.suffix) or b"\0" not in first_bytes
+            )  # not a compiled program
         return False
 
     def _is_in_output(self, path: PurePath) -> bool:
         return any(
-            _OUTPUT_DIRECTORY.fullmatch(each.name) and each.parent in self._roots for each in path.parents
+            _OUTPUT_DIRECTORY.fullmatch(directory.name) and directory.parent in self._roots
+            for directory in path.parents
         )
 
     @cached_property
@@ -205,11 +217,14 @@ class IgnoredFiles:
     @cached_property
     def _roots(self) -> set[PurePath]:
         """The directories in which builds start."""
-        own = (path for path in self._tracked if path.name in _BUILD_SCRIPTS or is_manifest(str(path)))
-        return {PurePath(), *(path.parent for path in own)}
+        build_files = (
+            path for path in self._tracked if path.name in _BUILD_SCRIPTS or is_manifest(str(path))
+        )
+        return {PurePath(), *(path.parent for path in build_files)}
 
 
 def _is_among(path: PurePath, references: set[tuple[str, str]]) -> bool:
+    """Return True if one of the `references`, each two adjacent parts of a name, refers to `path`."""
     if path.stem in _ENTRY_POINTS:
         return any(path.parent.name in pair for pair in references)
     return (path.parent.name, path.stem) in references or (path.stem, path.suffix[1:]) in references

@@ -93,26 +93,26 @@ def refusal(
     Pass `at_end` for the task's final commit. A task without locks may then commit any file, so that its
     finished work does not fail because another task has since locked a file.
     """
-    held = [
+    running = [
         (task, worker.worker) for worker in store.workers() for task in worker.tasks if task.queue == queue
     ]
-    own = [path for task, _ in held if task.task_id == task_id for path in _locked_paths(task)]
-    if at_end and not own:
+    own_paths = [path for task, _ in running if task.task_id == task_id for path in _locked_paths(task)]
+    if at_end and not own_paths:
         return None
-    others = [
+    others_paths = [
         (path, f"{task.task_id} ({worker})")
-        for task, worker in held
+        for task, worker in running
         if task.task_id != task_id
         for path in _locked_paths(task)
     ]
     reasons = []
     for file in files:
-        if any(_is_below(file, path) for path in own):
+        if any(_is_below(file, path) for path in own_paths):
             continue
-        if owner := next((owner for path, owner in others if _is_below(file, path)), None):
+        if owner := next((owner for path, owner in others_paths if _is_below(file, path)), None):
             reasons.append(f"{file} belongs to the task {owner}")
-        elif own:
-            reasons.append(f"{file} is not in {', '.join(own)}, which is all that this task may change")
+        elif own_paths:
+            reasons.append(f"{file} is not in {', '.join(own_paths)}, which is all that this task may change")
     more = [f"and {len(reasons) - FILES_SHOWN_MAX} more"] if len(reasons) > FILES_SHOWN_MAX else []
     return "\n".join([*reasons[:FILES_SHOWN_MAX], *more]) or None
 

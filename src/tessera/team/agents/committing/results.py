@@ -1,4 +1,9 @@
-"""Commit an agent's finished work, push it for other machines, and build the task's output."""
+"""Commit an agent's finished work, push it for other machines, and build the task's output.
+
+`saved` is the attempt's checkpoint, and `saved.worktree` has the task's branch and the commit that it started
+from (`base`). A *landing* is the task that reviews, checks and merges the branch. Work that is sent back gets
+another *round*, in a new task.
+"""
 
 from __future__ import annotations
 
@@ -91,13 +96,17 @@ def finish(
     call = call_in(lease.brief)
     repository = repository.toward(call.change)
     saved.answer = saved.report = None
-    room = max(0, CHECKPOINT_BYTES_MAX - CHECKPOINT_RESERVE_BYTES - len(msgspec.json.encode(saved))) // 2
-    place = saved.worktree
-    saved.answer = fitted(answer, room)  # the message gets the other half
+    bytes_per_text = (
+        max(0, CHECKPOINT_BYTES_MAX - CHECKPOINT_RESERVE_BYTES - len(msgspec.json.encode(saved))) // 2
+    )
+    task_branch = saved.worktree
+    saved.answer = fitted(answer, bytes_per_text)  # the message gets the other half
     saved.save(context)  # whatever happens next, the agent is not paid again for this attempt
     if call.change and returned_in(lease.brief) and saved.outcome == "no_change":
-        with suppress(GitError, OSError):  # committing reports that
-            saved.is_reply = branches.is_untouched(worktree, place.branch) and not worktree.has_changes()
+        with suppress(GitError, OSError):  # the commit below reports such an error
+            saved.is_reply = (
+                branches.is_untouched(worktree, task_branch.branch) and not worktree.has_changes()
+            )
             saved.save(context)
     message = commit_message.message_for(context, saved, title, answer)
     warn = partial(_warn, context, saved, title, say)
@@ -105,27 +114,27 @@ def finish(
     try:
         if call.is_read_only:
             worktree.repair_link()
-            worktree.git.run("reset", "--quiet", "--hard", place.base)
+            worktree.git.run("reset", "--quiet", "--hard", task_branch.base)
             worktree.git.run("clean", "--quiet", "-ffd")
         else:
-            _stage_work(repository, worktree, place)
-            ignored = ignored_files.IgnoredFiles(worktree, place.base)
+            _stage_work(repository, worktree, task_branch)
+            ignored = ignored_files.IgnoredFiles(worktree, task_branch.base)
             if not saved.request and (request := ignored.request()):
-                saved.request = fitted(request, room // 2)
-                saved.claimed = fitted(answer, room // 2)
+                saved.request = fitted(request, bytes_per_text // 2)
+                saved.claimed = fitted(answer, bytes_per_text // 2)
                 saved.answer = None
                 say(f"sent back to its agent: {title}: git ignores files that look like source")
                 return
             message = _commit_work(repository, worktree, saved, context, message, run, warn)
         commit = worktree.head()
-        is_settled = saved.includes or commit == place.base
+        is_settled = saved.includes or commit == task_branch.base
         if not is_settled and repository.checkout.git.is_ancestor(commit, HEADS + repository.branch):
-            commit = place.base  # the agent has only pulled in what others landed meanwhile
-        if commit != place.base:
+            commit = task_branch.base  # the agent has only pulled in what others landed meanwhile
+        if commit != task_branch.base:
             saved.worktree = msgspec.structs.replace(
-                place, branch=repository.branches.publish(place.branch, commit)
+                task_branch, branch=repository.branches.publish(task_branch.branch, commit)
             )
-            changes = changes_between(repository.clone.git, place.base, commit)
+            changes = changes_between(repository.clone.git, task_branch.base, commit)
             saved.removes_files = ignored_files.removes_files(worktree, changes)
     except Rejected:
         if ignored and (warning := ignored.warning(has_commit=True)):  # the next attempt gets a new worktree
@@ -138,11 +147,11 @@ def finish(
             raise Blocked(Kind.SETUP, repository.explain_worktree_error(error)) from error
         raise
     blockers.resolve(context)
-    if commit != place.base:
-        _share(repository, context, place.base, commit, title, say)
-    if ignored and (warning := ignored.warning(has_commit=commit != place.base)):
-        warn(warning, is_routine=ignored.is_only_output and commit != place.base)
-    saved.finished = Finished(saved.answer, commit, fitted(message, room), saved.outcome)
+    if commit != task_branch.base:
+        _share(repository, context, task_branch.base, commit, title, say)
+    if ignored and (warning := ignored.warning(has_commit=commit != task_branch.base)):
+        warn(warning, is_routine=ignored.is_only_output and commit != task_branch.base)
+    saved.finished = Finished(saved.answer, commit, fitted(message, bytes_per_text), saved.outcome)
     saved.answer = None
     saved.save(context)
     saved.finished = Finished(shortened_answer(answer), commit, message, saved.outcome)
@@ -156,24 +165,29 @@ def output(repository: Repository, context: Context, saved: Checkpoint, *, lands
     assert saved.finished is not None
     store = context.store
     lease = context.lease
-    place = saved.worktree
+    task_branch = saved.worktree
     finished = saved.finished
     title = leased_title(context)
     returned = returned_in(lease.brief)
     warnings = {WARNINGS: saved.warnings} if saved.warnings else {}
     has_pull_request = lands and returned is not None and returned.pull_request is not None
-    if finished.commit == place.base and not has_pull_request:  # a landing has to conclude a merged one
-        ticks = repository.landing.tick and source_in(lease.brief)
-        matters = finished.outcome == "done" or ticks or returned or origin_in(lease.brief)
-        if lands and matters and not delivery.is_exempt(store, store.task(lease.task_id)):
+    if finished.commit == task_branch.base and not has_pull_request:  # its landing must conclude it
+        ticks_plan = repository.landing.tick and source_in(lease.brief)
+        needs_acceptance = finished.outcome == "done" or ticks_plan or returned or origin_in(lease.brief)
+        if lands and needs_acceptance and not delivery.is_exempt(store, store.task(lease.task_id)):
             _enqueue_landing(context)
-        elif lands and ticks:
-            team_tasks.enqueue_tick(store, lease.queue, lease.task_id, title, place.base)
+        elif lands and ticks_plan:
+            team_tasks.enqueue_tick(store, lease.queue, lease.task_id, title, task_branch.base)
         return {"answer": finished.answer, "branch": None, "outcome": finished.outcome, **warnings}
     git = repository.clone.git
     includes = tuple(commit for commit in saved.includes if git.is_ancestor(commit, finished.commit))
     work = Work(
-        place.branch, finished.commit, place.base, tuple(saved.other_bases), includes, finished.message
+        task_branch.branch,
+        finished.commit,
+        task_branch.base,
+        tuple(saved.other_bases),
+        includes,
+        finished.message,
     )
     if lands:
         _enqueue_landing(context)
@@ -210,7 +224,7 @@ def _warn(
     """Add a warning to the task's result. Unless it `is_routine`, also print it, and leave it as a note."""
     text = transcript.of(context).redact(text)
     short = fitted(text, WARNING_BYTES_MAX)
-    saved.warnings = [*(each for each in saved.warnings if each != short), short][-WARNINGS_MAX:]
+    saved.warnings = [*(warning for warning in saved.warnings if warning != short), short][-WARNINGS_MAX:]
     if not is_routine:
         say(f"warning: {title}: {text}")
         context.note(short)
@@ -251,16 +265,16 @@ def _share(
             )
 
 
-def _stage_work(repository: Repository, worktree: Worktree, place: TaskBranch) -> None:
+def _stage_work(repository: Repository, worktree: Worktree, task_branch: TaskBranch) -> None:
     """Stage the agent's changes. Raise `Failed` if it has left conflicts or a rebase unfinished."""
-    _require_finished(repository, worktree, place)
+    _require_finished(repository, worktree, task_branch)
     if undecided := markerless_conflicts.undecided(worktree):
         raise Failed(
             f"conflicts without markers are left undecided in {_listed(undecided)}. The agent must edit,"
             " replace or delete each file, or run `touch` or `git add` on it to keep it as it is"
         )
     worktree.stage()
-    if marked := worktree.files_with_conflict_markers(place.base):
+    if marked := worktree.files_with_conflict_markers(task_branch.base):
         raise Failed(f"conflict markers are left in {_listed(marked)}")
 
 
@@ -283,31 +297,31 @@ def _commit_work(
         Rejected: A hook rejected the work, or it adds a very large file or a private file such as `.env`.
         Blocked: A hook is broken.
     """
-    place = saved.worktree
+    task_branch = saved.worktree
     lease = context.lease
     files = [] if worktree.is_merging() else worktree.staged_files()
     if why := path_locks.refusal(context.store, lease.queue, lease.task_id, files, at_end=True):
         raise Failed(f"the agent changed files that this task may not change: {why}")
-    if left := list(branches.save_side_work(worktree, place.branch, repository.branches)):
-        where = "; ".join(map(_describe_side_work, left))
-        if branches.is_untouched(worktree, place.branch):
+    if side_work := list(branches.save_side_work(worktree, task_branch.branch, repository.branches)):
+        where = "; ".join(map(_describe_side_work, side_work))
+        if branches.is_untouched(worktree, task_branch.branch):
             raise Failed(
                 f"the agent changed nothing on the task's branch, and left its work {where}."
                 " The agent must not switch branches or use `git stash`"
             )
         warn(f"the result does not include the work that the agent left {where}")
-    hooks = CommitHooks(repository, worktree, place, run)
+    hooks = CommitHooks(repository, worktree, task_branch, run)
     earlier = _earlier_messages(worktree, saved, context)
-    subjects = [each.partition("\n")[0] for each in earlier[:SUBJECTS_TRIED_MAX]]
+    subjects = [text.partition("\n")[0] for text in earlier[:SUBJECTS_TRIED_MAX]]
     subjects += subjects_in(saved.answer or "")[-1:]
     message = without_ci_markers(with_trailers(message, _users_trailers(repository, message, earlier)))
     has_committed = worktree.commit(message, sign=repository.signs, is_staged=bool(files))
-    if worktree.head() == place.base:
+    if worktree.head() == task_branch.base:
         return message
     is_squashed = _squash_unchecked_commits(repository, worktree, saved, hooks.runs("pre-commit"))
-    own_commits = ["--ignore-missing", "HEAD", "--not", place.base, *saved.other_bases]
+    own_commits = ["--ignore-missing", "HEAD", "--not", task_branch.base, *saved.other_bases]
     _reject_copied_files(worktree, own_commits)
-    _reject_large_files(worktree, own_commits, place.base, repository.landing.max_file_mb)
+    _reject_large_files(worktree, own_commits, task_branch.base, repository.landing.max_file_mb)
     final = hooks.run(message, subjects)
     if is_squashed or final != message or (hooks.has_any() and worktree.staged_files()):
         worktree.commit(final, sign=repository.signs, amend=has_committed or is_squashed)
@@ -318,29 +332,34 @@ def _earlier_messages(worktree: Worktree, saved: Checkpoint, context: Context) -
     """Return the commit messages that agents have given this change, starting with its earlier round's."""
     options = ("-z", "--reverse", "--ignore-missing", "--no-merges", "--first-parent", "--format=%B")
     excluded = (f"^{commit}" for commit in (saved.worktree.base, *saved.includes, *saved.other_bases))
-    own = worktree.git.fields("log", *options, "HEAD", *excluded, "--")
-    messages = (commit_message.earlier_message(context, saved), *own)
-    return [each for each in messages if each and not each.startswith(INTERIM_SUBJECTS)]
+    from_commits = worktree.git.fields("log", *options, "HEAD", *excluded, "--")
+    messages = (commit_message.earlier_message(context, saved), *from_commits)
+    return [message for message in messages if message and not message.startswith(INTERIM_SUBJECTS)]
 
 
 def _users_trailers(repository: Repository, message: str, earlier: list[str]) -> list[tuple[str, str]]:
     """Return the trailers of the `earlier` messages, and a sign-off if the user's git settings add one."""
     trailers = [
-        each for text in earlier for each in trailers_of(text) if not _OWN_TRAILERS.fullmatch(each[0])
+        trailer
+        for text in earlier
+        for trailer in trailers_of(text)
+        if not _OWN_TRAILERS.fullmatch(trailer[0])
     ]
-    ids = [each for each in (*trailers_of(message), *trailers) if each[0] == "Change-Id"]
-    trailers = [each for each in trailers if each not in ids or each == ids[0]]  # a change has only one
+    change_ids = [trailer for trailer in (*trailers_of(message), *trailers) if trailer[0] == "Change-Id"]
+    trailers = [
+        trailer for trailer in trailers if trailer not in change_ids or trailer == change_ids[0]
+    ]  # a change has only one
     clone = repository.clone
     settings = dict(clone.user_settings)
     template = content_of(repository.root / os.path.expanduser(settings.get("commit.template") or ""))
-    is_set = "format.signoff" in settings and repository.checkout.git.is_enabled("format.signOff")
-    if is_set or re.search(rb"(?m)^Signed-off-by:", template):
+    signs_off = "format.signoff" in settings and repository.checkout.git.is_enabled("format.signOff")
+    if signs_off or re.search(rb"(?m)^Signed-off-by:", template):
         env = clone.git.env
         trailers.append(("Signed-off-by", f"{env['GIT_COMMITTER_NAME']} <{env['GIT_COMMITTER_EMAIL']}>"))
     return trailers
 
 
-def _require_finished(repository: Repository, worktree: Worktree, place: TaskBranch) -> None:
+def _require_finished(repository: Repository, worktree: Worktree, task_branch: TaskBranch) -> None:
     """Raise `Failed` if the agent left its worktree in a state that cannot be committed.
 
     Examples are an unfinished rebase, a rewritten starting commit, or a switch to an unrelated branch.
@@ -355,12 +374,12 @@ def _require_finished(repository: Repository, worktree: Worktree, place: TaskBra
             f" The agent must finish or abort the {operation} before it ends its turn"
         )
     branch = worktree.branch()
-    if branch != place.branch:
-        _return_to_branch(repository, worktree, place, branch)
-    if not worktree.git.is_ancestor(place.base, worktree.git.resolve("HEAD") or "HEAD"):
+    if branch != task_branch.branch:
+        _return_to_branch(repository, worktree, task_branch, branch)
+    if not worktree.git.is_ancestor(task_branch.base, worktree.git.resolve("HEAD") or "HEAD"):
         raise Failed(
-            f"the task's starting commit {place.base[:12]} is no longer on its branch, because the agent"
-            " amended, rebased or reset it. The agent must not rewrite existing commits. If it needs to"
+            f"the task's starting commit {task_branch.base[:12]} is no longer on its branch, because the"
+            " agent amended, rebased or reset it. The agent must not rewrite existing commits. If it needs to"
             " undo one, it can use `git revert`"
         )
     if why := submodules.why_files_cannot_land(worktree):
@@ -368,27 +387,27 @@ def _require_finished(repository: Repository, worktree: Worktree, place: TaskBra
 
 
 def _return_to_branch(
-    repository: Repository, worktree: Worktree, place: TaskBranch, other: str | None
+    repository: Repository, worktree: Worktree, task_branch: TaskBranch, other: str | None
 ) -> None:
     """Move the task's branch to HEAD and check it out. `other` is the branch that the agent switched to."""
     git = worktree.git
-    ref = HEADS + place.branch
-    own = git.resolve(ref) or place.base
-    if not git.is_ancestor(own, "HEAD"):
+    ref = HEADS + task_branch.branch
+    task_tip = git.resolve(ref) or task_branch.base
+    if not git.is_ancestor(task_tip, "HEAD"):
         raise Failed(
-            f"the agent switched away from the task's branch {place.branch} and left some commits"
+            f"the agent switched away from the task's branch {task_branch.branch} and left some commits"
             " behind. The agent must not switch branches"
         )
-    users = repository.checkout.git.resolve(HEADS + other) if other else None
-    is_earlier_attempt = (other or "").rpartition("/")[0] == place.branch.rpartition("/")[0]
-    if users is not None and not is_earlier_attempt and not git.is_ancestor(users, own):
+    users_tip = repository.checkout.git.resolve(HEADS + other) if other else None
+    is_earlier_attempt = (other or "").rpartition("/")[0] == task_branch.branch.rpartition("/")[0]
+    if users_tip is not None and not is_earlier_attempt and not git.is_ancestor(users_tip, task_tip):
         raise Failed(
             f"the agent switched to {other}, which has commits that are not part of this task, so its work"
             " cannot be merged. The agent must not switch branches"
         )
     git.run("update-ref", ref, worktree.head())
     git.run("symbolic-ref", "HEAD", ref)
-    if other and users is None and not repository.branches.is_task_branch(other):
+    if other and users_tip is None and not repository.branches.is_task_branch(other):
         worktree.agent.delete_branch(other)  # the next agent may choose the same name
 
 
@@ -484,9 +503,10 @@ def _own_commits(
 ) -> Iterator[tuple[str, str, list[str], str]]:
     """Yield the id, tree, parents and message of each commit that this task made, oldest first."""
     refs = repository.checkout.git.refs("refs/heads", "refs/remotes")
-    users = (commit for ref, commit in refs.items() if not ref.startswith(TASK_BRANCHES))
+    users_commits = (commit for ref, commit in refs.items() if not ref.startswith(TASK_BRANCHES))
     excluded = "".join(
-        f"^{commit}\n" for commit in (saved.worktree.base, *saved.other_bases, *saved.includes, *users)
+        f"^{commit}\n"
+        for commit in (saved.worktree.base, *saved.other_bases, *saved.includes, *users_commits)
     )
     options = ("-z", "--reverse", "--topo-order", "--format=%H %T %P%n%B", "--ignore-missing", "--stdin")
     for entry in worktree.git.fields("log", *options, "HEAD", "--", stdin=excluded.encode()):

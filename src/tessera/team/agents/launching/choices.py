@@ -1,4 +1,8 @@
-"""Choose the agent program and model for a task, from an `[[agents]]` block and its fallbacks."""
+"""Choose the agent program and model for a task, from an `[[agents]]` block and its fallbacks.
+
+After an error such as a usage limit, either a whole account or one of its models is paused. A *scope* is the
+name of such a pause.
+"""
 
 from __future__ import annotations
 

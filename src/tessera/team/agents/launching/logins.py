@@ -41,7 +41,7 @@ from tessera.repository.sandbox.sandbox import DENIAL_HINT
 from tessera.worker import Context
 
 _KEY: Final = "ANTHROPIC_API_KEY"
-_KEY_END_CHARS: Final = 20  # by which Claude Code remembers a key
+_KEY_END_CHARS: Final = 20  # Claude Code identifies a key by its last characters
 _IN_SANDBOX: Final = (
     f"{DENIAL_HINT} With a cloud provider, a proxy or the macOS Keychain, follow the warning that"
     " `{command}` prints."
@@ -70,10 +70,10 @@ def login_of(executable: str, environ: Mapping[str, str], model: str | None = No
     if program not in (CLAUDE, CODEX, opencode.OPENCODE):
         return Login("other", "")
     settings = program_settings.read(program, environ)
-    seen = program_settings.variables(program, settings, {**environ, **withheld(executable, environ)})
+    variables = program_settings.variables(program, settings, {**environ, **withheld(executable, environ)})
     if program is CLAUDE:
-        return _of_claude(settings, seen)
-    return _of_codex(settings, seen) if program is CODEX else _of_opencode(settings, seen, model)
+        return _of_claude(settings, variables)
+    return _of_codex(settings, variables) if program is CODEX else _of_opencode(settings, variables, model)
 
 
 def withheld(executable: str, environ: Mapping[str, str]) -> dict[str, str]:
@@ -92,7 +92,7 @@ def claude_state(environ: Mapping[str, str]) -> Settings:
 
 
 def _of_claude(settings: Settings, environ: Mapping[str, str]) -> Login:
-    """Follow Claude Code's order of precedence."""
+    """Return Claude Code's login, following its own order of precedence."""
     if cloud := next((name for name in claude.CLOUDS if is_on(environ.get(name))), None):
         return Login("other", cloud.rpartition("_")[2].title())
     if name := next(filter(environ.get, ("ANTHROPIC_AUTH_TOKEN", _KEY)), None):
@@ -124,7 +124,7 @@ def _of_codex(settings: Settings, environ: Mapping[str, str]) -> Login:
 
 
 def _of_opencode(settings: Settings, environ: Mapping[str, str], model: str | None) -> Login:
-    """opencode has free models, so it always works."""
+    """Return opencode's login. It is never "none", because opencode has free models."""
     provider = str(model or settings.get("model") or "").partition("/")[0]
     saved = program_settings.read_file(opencode.DATA.path(environ) / opencode.DATA.logins[0])
     if table(saved, provider).get("type") == "oauth":
@@ -145,9 +145,9 @@ def repair_advice(error: AccountError, program: str, queue: str, *, is_sandboxed
 
 def close_problem(context: Context) -> None:
     """Close the report that the task's agent program cannot work."""
-    for asked in context.handover.questions:
-        if asked.answered_at is None and kind_of(asked) is Kind.PROGRAM:
-            blockers.withdraw(context.store, asked)
+    for question in context.handover.questions:
+        if question.answered_at is None and kind_of(question) is Kind.PROGRAM:
+            blockers.withdraw(context.store, question)
 
 
 @contextmanager
@@ -163,8 +163,8 @@ def shared_login(
         for relative, file in files.items():
             with copying, suppress(OSError):  # the next poll tries again
                 if not ended.is_set() and (login := read_file(file)):
-                    shared_login = _without_refresh_tokens(login) if program.refresh else login
-                    content = json.dumps(shared_login, indent=2).encode()
+                    shared = _without_refresh_tokens(login) if program.refresh else login
+                    content = json.dumps(shared, indent=2).encode()
                     if content != untrusted_files.read(root, relative, BYTES_MAX):
                         untrusted_files.write(root, relative, content)
 
@@ -219,14 +219,14 @@ def _due_refreshes(program: AgentProgram, file: Path, early: bool, runtime: Runt
     with suppress(OSError):
         tries = file.with_name(LOCK).read_text()
         tried_at = file.with_name(LOCK).stat().st_mtime
-    for each in program.refresh(read_file(file)) if program.refresh else ():
-        seconds_left = _expiry(each.tokens) - now
-        step = tries.count(_mark(each))
-        if seconds_left > 0:  # a valid token always waits, because a short-lived one is always due
-            step += 1
-        backoff = RETRY_SECONDS[min(step, len(RETRY_SECONDS) - 1)]
-        if seconds_left < (each.ahead_seconds if early else 0) and abs(now - tried_at) >= backoff:
-            yield each
+    for refresh in program.refresh(read_file(file)) if program.refresh else ():
+        seconds_left = _expiry(refresh.tokens) - now
+        backoff_index = tries.count(_mark(refresh))
+        if seconds_left > 0:  # always back off, or a short-lived token would be refreshed constantly
+            backoff_index += 1
+        backoff = RETRY_SECONDS[min(backoff_index, len(RETRY_SECONDS) - 1)]
+        if seconds_left < (refresh.ahead_seconds if early else 0) and abs(now - tried_at) >= backoff:
+            yield refresh
 
 
 def _run_refresh(
@@ -265,6 +265,7 @@ def _run_refresh(
 
 
 def _mark(due: Refresh) -> str:
+    """Return the line that records, in the lock file, one try to refresh this token."""
     return f"{_expiry(due.tokens)}\n"
 
 

@@ -104,9 +104,9 @@ def mcp_server_warnings(
 
     needs = list(_unmet_needs(_program_names(team_config), checkout, environ, shared_paths, allow_list))
     if needs:
-        servers = ", ".join(dict.fromkeys(visible(each.server) for each in needs))
-        settings = _setting_line("read", sandbox.read, [path for each in needs for path in each.paths])
-        settings += _setting_line("hosts", sandbox.hosts, [host for each in needs for host in each.hosts])
+        servers = ", ".join(dict.fromkeys(visible(need.server) for need in needs))
+        settings = _setting_line("read", sandbox.read, [path for need in needs for path in need.paths])
+        settings += _setting_line("hosts", sandbox.hosts, [host for need in needs for host in need.hosts])
         yield (
             f"these MCP servers will not work in the sandbox: {servers}. To let the agents and their commands"
             f" use them, set under [sandbox] in {FILE}:{settings}"
@@ -208,7 +208,7 @@ def _unmet_needs(
         for name, server in _configured_servers(program, checkout, environ).items():
             if name == _TESSERA_SERVER or server.get("enabled") is False or server.get("disabled"):
                 continue
-            arguments = [environment.expand(each, environ) for each in _command_and_urls(server)]
+            arguments = [environment.expand(text, environ) for text in _command_and_urls(server)]
             paths = filter(None, (_path_needed_for(argument, checkout) for argument in arguments))
             hidden_paths = [
                 _with_tilde(path) for path in paths if not any(map(path.is_relative_to, readable))

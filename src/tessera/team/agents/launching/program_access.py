@@ -122,14 +122,14 @@ def user_environment(workspaces: Workspaces) -> dict[str, str]:
 def _model_access(program: AgentProgram, environ: Mapping[str, str], model: str | None) -> Access:
     """Return the certificates, variables and hosts that an agent program needs for its LLM providers."""
     settings = program_settings.read(program, environ)
-    seen = program_settings.variables(program, settings, environ)
-    providers = list(program.providers(settings, seen, model))
+    variables = program_settings.variables(program, settings, environ)
+    providers = list(program.providers(settings, variables, model))
     names = [name for provider in providers for name in provider.variables]
-    urls = (environment.expand(url, seen) for provider in providers for url in provider.urls)
+    urls = (environment.expand(url, variables) for provider in providers for url in provider.urls)
     return Access(
         read=tuple(
             package_settings.public_certificates(
-                seen.get(name, "") for name in package_settings.AUTHORITY_VARIABLES
+                variables.get(name, "") for name in package_settings.AUTHORITY_VARIABLES
             )
         ),
         env=(*program.option_variables, *program.path_variables, *names),
@@ -202,22 +202,26 @@ def _seed(root: Path, program: AgentProgram, environ: Mapping[str, str], worktre
     return readable
 
 
-def _seed_directory(root: Path, part: Directory, environ: Mapping[str, str]) -> Iterator[Path]:
-    source = part.path(environ).absolute()
-    with untrusted_files.parent_of(root, f"{part.default}/any", create=True):
-        pass
-    for name in part.copied:
+def _seed_directory(root: Path, directory: Directory, environ: Mapping[str, str]) -> Iterator[Path]:
+    """Copy and link one of the user's settings directories into `root`. Yield the links' targets."""
+    source = directory.path(environ).absolute()
+    with untrusted_files.parent_of(root, f"{directory.default}/any", create=True):
+        pass  # only creates the directory, without following links
+    for name in directory.copied:
         if (source / name).is_file():
-            untrusted_files.write(root, Path(part.default, name), (source / name).read_bytes())
+            untrusted_files.write(root, Path(directory.default, name), (source / name).read_bytes())
     linked = [
-        path for pattern in part.linked for path in source.glob(pattern) if path.name not in part.hidden
+        path
+        for pattern in directory.linked
+        for path in source.glob(pattern)
+        if path.name not in directory.hidden
     ]
-    for name, text in part.placeholders.items():
+    for name, text in directory.placeholders.items():
         if not any((source / name).is_relative_to(path) for path in linked):
-            untrusted_files.write(root, Path(part.default, name), text.encode())
+            untrusted_files.write(root, Path(directory.default, name), text.encode())
     for path in linked:
         with suppress(IsADirectoryError):  # the program has made its own
-            untrusted_files.link(root, part.default / path.relative_to(source), path)
+            untrusted_files.link(root, directory.default / path.relative_to(source), path)
         yield path
         if path.is_dir():  # single skills and commands are often links to a repository
             yield from (entry for entry in path.iterdir() if entry.is_symlink())
@@ -272,10 +276,10 @@ def locate_programs_in_shell(line: str, workspaces: Workspaces, worktree: Worktr
     """
     start = _LITERAL_START.match(line)
     assert start is not None
-    written = list(re.finditer(_LITERAL_WORD, start[0]))
-    words = ["".join(shlex.split(word[0])) for word in written]
+    matches = list(re.finditer(_LITERAL_WORD, start[0]))
+    words = ["".join(shlex.split(word[0])) for word in matches]
     located, access = locate_programs(words, workspaces, worktree)
-    for word, before, after in reversed(list(zip(written, words, located, strict=True))):
+    for word, before, after in reversed(list(zip(matches, words, located, strict=True))):
         if after != before:
             line = line[: word.start()] + shlex.quote(after) + line[word.end() :]
     return line, access

@@ -1,4 +1,7 @@
-"""Build the command and the environment that start an agent program as an Agent Client Protocol server."""
+"""Build the command and the environment that start an agent program as an Agent Client Protocol server.
+
+Some programs do not speak that protocol themselves, and need an *adapter*: an npm package that wraps them.
+"""
 
 from __future__ import annotations
 
@@ -28,9 +31,8 @@ from tessera.team.agents.launching.program_access import user_environment
 # -P keeps modules in the working directory from shadowing Tessera's own.
 TESSERA: Final = (sys.executable, "-P", "-m", "tessera.cli.main")
 _CODEX_STORE: Final = "cli_auth_credentials_store"
-_CODEX_LOG_IN: Final = {
-    "DEFAULT_AUTH_REQUEST": '{"methodId": "api-key"}'
-}  # the adapter then reads the variable
+# Makes Codex's adapter log in with the key in the environment.
+_CODEX_LOG_IN: Final = {"DEFAULT_AUTH_REQUEST": '{"methodId": "api-key"}'}
 _CODEX_SETTINGS: Final = "CODEX_CONFIG"  # JSON that the adapter applies to each session
 _PLUGIN: Final = Path(__file__).with_name("opencode_usage.js")
 _PLUGIN_2: Final = _PLUGIN.with_name("opencode2_usage.js")
@@ -71,11 +73,11 @@ def find_program(given: str, say: Callable[[str], object]) -> Program:
     on_path = _adapter_on_path(known.adapter)
     command = (on_path,) if on_path else install_adapter(known.adapter, say)
     env = {known.adapter.path_variable: path}
-    found = Program(given, command, env, known.acp_mode, known.labels_messages, adapter_files=command)
+    program = Program(given, command, env, known.acp_mode, known.labels_messages, adapter_files=command)
     if on_path is None:
-        return found
+        return program
     advice = f"\nIts adapter is {on_path}. Remove that from the PATH to use {known.adapter.package}."
-    return replace(found, adapter_advice=advice)
+    return replace(program, adapter_advice=advice)
 
 
 def _adapter_on_path(adapter: Adapter) -> str | None:
@@ -99,19 +101,21 @@ def program_for(choice: Choice, workspaces: Workspaces, say: Callable[[str], obj
     Inside Tessera's sandbox, the program's built-in sandbox is turned off. Without Tessera's sandbox, the
     program is made to ask for permission before it acts.
     """
-    found = find_program(choice.runs, say)
+    program = find_program(choice.runs, say)
     known = PROGRAMS.get(choice.runs)
     if workspaces.sandbox is not None and known is not None:
-        found = replace(found, mode=known.sandbox_mode or found.mode, settings=known.sandbox_settings)
-    elif workspaces.sandbox is None and found.name == OPENCODE.name:
+        program = replace(program, mode=known.sandbox_mode or program.mode, settings=known.sandbox_settings)
+    elif workspaces.sandbox is None and program.name == OPENCODE.name:
         environ = user_environment(workspaces)
         root = workspaces.repository.root
-        found = replace(found, env=program_settings.asking_opencode(environ, root, TOOL_SERVER, choice.mode))
+        program = replace(
+            program, env=program_settings.asking_opencode(environ, root, TOOL_SERVER, choice.mode)
+        )
     flags = known.model_arguments(choice.model) if known and not known.acp_model_option else ()
     return replace(
-        found,
-        command=(*found.command, *flags),
-        mode=choice.mode or found.mode,
+        program,
+        command=(*program.command, *flags),
+        mode=choice.mode or program.mode,
         model=choice.model,
         model_is_in_command=bool(flags),
     )
@@ -158,8 +162,8 @@ def with_codex_tools(program: Program, tools: Sequence[str], environ: Mapping[st
     if program.name != CODEX.name:
         return program
     server = {"command": tools[0], "args": tools[1:], **LOADED_TOOLS}
-    own = program_settings.parse(environ.get(_CODEX_SETTINGS, ""))
-    settings = program_settings.merged(own, {"mcp_servers": {TOOL_SERVER: server}})
+    users_settings = program_settings.parse(environ.get(_CODEX_SETTINGS, ""))
+    settings = program_settings.merged(users_settings, {"mcp_servers": {TOOL_SERVER: server}})
     return replace(program, env={**program.env, _CODEX_SETTINGS: json.dumps(settings)})
 
 

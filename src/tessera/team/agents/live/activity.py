@@ -1,4 +1,7 @@
-"""What a live session (an interactive agent in tmux) is doing: its status, its usage and its transcript."""
+"""What a live session (an interactive agent in tmux) is doing: its status, its usage and its transcript.
+
+A *wake* is a prompt that Tessera sends to the session. Its text contains its id.
+"""
 
 from __future__ import annotations
 
@@ -18,8 +21,8 @@ from tessera.repository.transcript import WINDOW_CHARS, size_of
 from tessera.wake.message_text import mentioned
 from tessera.wake.sessions.session import Session, Status
 
-BATCH_CHARS_MAX: Final = 300_000  # fits into a relay's response, whatever the characters
-_EVENT_CHARS: Final = 100  # counted for each event
+BATCH_CHARS_MAX: Final = 300_000  # even when escaped, fits in one response of `relay.py`
+_EVENT_CHARS: Final = 100  # the overhead of each event
 
 
 class Event(Struct, frozen=True):
@@ -72,8 +75,8 @@ class Events:
         room = BATCH_CHARS_MAX
         while count < len(self._found) and room > 0:
             event = self._found[count]
-            count = count + 1
-            room = room - len(event.text + event.label + event.end) - _EVENT_CHARS
+            count += 1
+            room -= len(event.text + event.label + event.end) + _EVENT_CHARS
         batch = self._found[:count]
         self._found = self._found[count:]
         return batch

@@ -1,6 +1,7 @@
 """The task handler for live sessions (interactive agents in tmux).
 
-The worker claims a task only when the agent is idle, and then sends the task to the agent as a prompt.
+The worker claims a task only when the agent is idle, and then sends the task to the agent as a prompt, called
+a *wake*. It polls the session until the turn is over, and `Ending` decides whether the task is too.
 """
 
 from __future__ import annotations
@@ -116,6 +117,7 @@ class LiveHandler(TaskHandler):
         queues = self._settings.limits.queues
         if now_us >= self._expire_at_us:
             self._expire_at_us = now_us + EXPIRY_SECONDS * SECOND_US
+            # No task matches, but any claim makes the store process expired leases and timers.
             self._store.claim(queues, self._settings.spec.name, kinds=[])
         return any(self._store.backlog(queue).ready for queue in queues)
 
@@ -172,8 +174,9 @@ class LiveHandler(TaskHandler):
         budget: Budget,
         share: Share,
     ) -> Report | Request | None:
+        """Send the prompt, then poll until the agent reports, a budget is spent or the worker stops."""
         session = self._session
-        answer = None
+        report = None
         has_reached_model = False
         earlier_commands = await asyncio.to_thread(session.commands)
         try:
@@ -182,13 +185,13 @@ class LiveHandler(TaskHandler):
                 return None
             while not context.stopping:
                 await _sleep(context, POLL_SECONDS)
-                answer = await task.poll()
-                if not has_reached_model and (answer or task.run.usage):
+                report = await task.poll()
+                if not has_reached_model and (report or task.run.usage):
                     has_reached_model = True
                     await asyncio.to_thread(logins.close_problem, context)
-                if answer is not None:
+                if report is not None:
                     saved.model = session.activity.model or saved.model
-                    return answer
+                    return report
                 over_budget = request_for_more(budget, task.run)
                 must_stop = await asyncio.to_thread(share.report_run, task.run)
                 if (over_budget or must_stop) and session.activity.status == "busy":
@@ -199,7 +202,7 @@ class LiveHandler(TaskHandler):
                 return None
             raise
         finally:
-            await asyncio.to_thread(task.end, is_finished=answer is not None)
+            await asyncio.to_thread(task.end, is_finished=report is not None)
             await asyncio.to_thread(share.report_run, task.run)
             await asyncio.to_thread(session.end_commands, earlier_commands)
 
@@ -266,16 +269,16 @@ class LiveTask:
         """
         if await asyncio.to_thread(self._mailbox.has_unsent):
             self._undelivered_answers.append(prompts.resumed(await asyncio.to_thread(self._mailbox.take)))
-        message = await asyncio.to_thread(self._read_activity)
-        if message is None and self._open_question is not None:
+        report = await asyncio.to_thread(self._read_activity)
+        if report is None and self._open_question is not None:
             question = await asyncio.to_thread(self._context.store.question, self._open_question)
             if question.answered_at is not None:
-                message = None if self._undelivered_answers else self._saved.accepted_by(question.answer)
+                report = None if self._undelivered_answers else self._saved.accepted_by(question.answer)
                 self._undelivered_answers.append(prompts.answered(question))
                 self._open_question = None
-        if message is None and self._undelivered_answers:
+        if report is None and self._undelivered_answers:
             await self._deliver_answers()
-        return message
+        return report
 
     def end(self, *, is_finished: bool) -> None:
         """Record the task's tokens and cost, and stop the agent program if it was interrupted mid-task.
@@ -378,7 +381,7 @@ class LiveTask:
         if self.run.usage:
             self._job.note(self.run)
         cause = diagnose(error, Signal(activity.error_code)) if error else None
-        if status == "busy" and has_wake and cause and cause.kind != "outage":  # its retries are in vain
+        if status == "busy" and has_wake and cause and cause.kind != "outage":  # retrying cannot help
             raise ProgramError(error, cause)
         if status == "idle" and has_wake and self._stable_polls >= STABLE_POLLS:
             if error:
@@ -399,16 +402,16 @@ class LiveTask:
         message = activity.final_message.strip()
         if not (message or self._ending.report) and is_held(self._context):
             self._ask("its turn was interrupted. What should it do?")
-        elif isinstance(step := self._ending.after_turn(message), Report):
-            return step
-        elif isinstance(step, str):
-            self._undelivered_answers.append(step)
-        elif asked := self._ending.open_question():
-            self._open_question = asked.question_id
+        elif isinstance(next_step := self._ending.after_turn(message), Report):
+            return next_step
+        elif isinstance(next_step, str):
+            self._undelivered_answers.append(next_step)
+        elif question := self._ending.open_question():
+            self._open_question = question.question_id
             self._is_waiting_for_user = True
-            self._saved.seen.append(asked.question_id)
+            self._saved.seen.append(question.question_id)
         else:
-            self._ask(step.reason)
+            self._ask(next_step.reason)
         return None
 
     def _ask(self, text: str) -> None:

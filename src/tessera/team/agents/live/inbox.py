@@ -100,7 +100,7 @@ class Claude:
         Subagents' tokens are counted too, but their messages are ignored.
         """
         current = next(
-            (found for found in claude.find([Path(session.home)]) if found.pid == session.pid), None
+            (other for other in claude.find([Path(session.home)]) if other.pid == session.pid), None
         )
         activity.status = "unknown" if current is None else current.status
         for path in claude.transcripts(current or session):

@@ -1,4 +1,8 @@
-"""A live session: an interactive agent program that runs in tmux, with its own worktree."""
+"""A live session: an interactive agent program that runs in tmux, with its own worktree.
+
+It takes a worker's tasks one after another. A *wake* is a prompt that Tessera sends to it. In a sandbox,
+wakes and activity pass through a helper process, the *relay*.
+"""
 
 from __future__ import annotations
 
@@ -114,7 +118,7 @@ class LiveSession:
         self._run = ExitStack()  # what is held while the program runs
         self._search_at_us = 0
         self._polling = threading.Lock()
-        repository.checkout.control_path()
+        repository.checkout.control_path()  # creates the directory in which the session is listed
         self._register()
 
     @property
@@ -167,7 +171,8 @@ class LiveSession:
         """
         with self._polling:
             now_us = self._settings.runtime.elapsed_us()
-            if search := search or now_us >= self._search_at_us:
+            search = search or now_us >= self._search_at_us
+            if search:
                 self._search_at_us = now_us + SEARCH_SECONDS * SECOND_US
             try:
                 inbox = self._inbox

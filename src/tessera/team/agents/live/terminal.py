@@ -86,10 +86,10 @@ class Terminal:
             OSError: The launcher cannot run the program.
         """
         server = self._start_server(launcher.without_tokens(os.environ))
-        own = {"TERM": self._tmux("show-options", "-gv", "default-terminal"), "TERM_PROGRAM": "tmux"}
+        terminal_env = {"TERM": self._tmux("show-options", "-gv", "default-terminal"), "TERM_PROGRAM": "tmux"}
         if self._hidden is None:
-            own |= {"TMUX": f"{self.socket},{server.pid},0", "TMUX_PANE": "%0"}
-        command = launcher.command(argv, {**own, **env})
+            terminal_env |= {"TMUX": f"{self.socket},{server.pid},0", "TMUX_PANE": "%0"}
+        command = launcher.command(argv, {**terminal_env, **env})
         variables = {key: value for key, value in command.env.items() if key not in unset}
         script = self._write_script(command.argv, variables, launcher.worktree.path)
         self._quit_marker.unlink(missing_ok=True)
