@@ -1,6 +1,7 @@
 """Find out whether a joined agent, and not the user, is running the current `tessera` command.
 
-This keeps an agent from acting in the user's name by mistake. It is not a security boundary.
+A *joined* agent runs in one of the user's terminals and works on a queue. This check keeps it from acting in
+the user's name by mistake. It is not a security boundary.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ def calling_agent() -> str | None:
     """Return the name of the joined agent that runs this process, or None if there appears to be none."""
     members = Presence(state_directory()).running(Member)
     if thread := os.environ.get("CODEX_THREAD_ID"):  # Codex may run commands outside its terminal
-        return next((each.name for each in members if each.conversation == thread), None)
-    by_pid = {each.terminal.pid: each.name for each in members if each.terminal}
+        return next((member.name for member in members if member.conversation == thread), None)
+    by_pid = {member.terminal.pid: member.name for member in members if member.terminal}
     ancestors = psutil.Process().parents() if by_pid else []
-    return next((by_pid[each.pid] for each in ancestors if each.pid in by_pid), None)
+    return next((by_pid[parent.pid] for parent in ancestors if parent.pid in by_pid), None)

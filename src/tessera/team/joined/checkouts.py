@@ -1,7 +1,8 @@
-"""Record in which checkout each agent works on a task, and describe it to those who work elsewhere.
+"""Record in which checkout each agent works on a task, and describe it to agents that work elsewhere.
 
-A result's checkout is an entry in the task's transcript, which every machine can read. Those of a sender
-and of an unfinished attempt are in a file, because only agents on the same machine can reach their edits.
+The checkout in which a result was made is an entry in the task's transcript, which every machine can read.
+The checkouts of a task's sender and of unfinished attempts are in local files, because only agents on the
+same machine can reach their edits.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ _STATUS: Final = (
     *("git", "--no-optional-locks", "-c", "core.fsmonitor=false", "status"),
     *("--porcelain=v2", "--branch", "--no-renames", "--ignore-submodules=all", "-z"),
 )
-_FIELDS_BEFORE_PATH: Final = {"1": 8, "u": 10, "?": 1}
+_FIELDS_BEFORE_PATH: Final = {"1": 8, "u": 10, "?": 1}  # by the type of a line of that output
 Role = Literal["sent", "tried"]
 
 
@@ -63,7 +64,7 @@ class Checkouts:
 
     def note(self, task_id: str, name: str, role: Role) -> None:
         """Record that the agent has sent or claimed a task."""
-        others = [each for each in self._noted(task_id, role) if each.directory != self._root]
+        others = [checkout for checkout in self._noted(task_id, role) if checkout.directory != self._root]
         with suppress(OSError):
             lease_files.write_and_prune(
                 self._file(task_id, role), [*others, Checkout(name, self._machine, self._root)]
@@ -73,12 +74,12 @@ class Checkouts:
         """Describe where a task's sender, its earlier attempts and the `earlier` tasks were, if elsewhere."""
         task_ids = [task.task_id, *filter(None, [task.requeued_from])]
         senders = [each for task_id in task_ids for each in self._noted(task_id, "sent")][-1:]
-        found = [
+        checkouts = [
             ("sent this task", self._if_elsewhere(each)) for each in senders or self._remote_senders(task)
         ]
-        found += [each for task_id in task_ids for each in self._attempts(task_id)]
-        found += [(f"did {task_id}", each) for task_id in earlier for each in _authors(store, task_id)]
-        return self._described(found)
+        checkouts += [each for task_id in task_ids for each in self._attempts(task_id)]
+        checkouts += [(f"did {task_id}", each) for task_id in earlier for each in _authors(store, task_id)]
+        return self._described(checkouts)
 
     def of_result(self, store: Tessera, task_id: str) -> str:
         """Describe where a finished task's author was when it submitted, if elsewhere."""
@@ -88,9 +89,13 @@ class Checkouts:
         """Describe where a task's attempts may have left edits, if elsewhere."""
         return self._described(self._attempts(task_id))
 
-    def _described(self, found: list[tuple[str, Checkout]]) -> str:
-        own = self._machine, self._root
-        entries = [self._entry(what, each) for what, each in found if (each.machine, each.directory) != own]
+    def _described(self, checkouts: list[tuple[str, Checkout]]) -> str:
+        here = self._machine, self._root
+        entries = [
+            self._entry(what, checkout)
+            for what, checkout in checkouts
+            if (checkout.machine, checkout.directory) != here
+        ]
         return untrusted.block("checkouts", _INTRODUCTION, entries)
 
     def _entry(self, what: str, checkout: Checkout) -> untrusted.Entry:
@@ -100,21 +105,24 @@ class Checkouts:
         return {name: untrusted.excerpt(value) for name, value in fields.items()}
 
     def _attempts(self, task_id: str) -> list[tuple[str, Checkout]]:
-        return [("tried this task", self._if_elsewhere(each)) for each in self._noted(task_id, "tried")]
+        return [
+            ("tried this task", self._if_elsewhere(checkout)) for checkout in self._noted(task_id, "tried")
+        ]
 
     def _noted(self, task_id: str, role: Role) -> list[Checkout]:
         return lenient.read(self._file(task_id, role), list[Checkout]) or []
 
     def _remote_senders(self, task: TaskView) -> list[Checkout]:
         sender = sender_of(task.labels)
-        named = (each for each in self._roster.agents().known if each.name == sender) if sender else ()
+        named = (agent for agent in self._roster.agents().known if agent.name == sender) if sender else ()
         return [
-            Checkout(each.name, each.machine, each.directory)
-            for each in named
-            if each.machine != self._machine
+            Checkout(agent.name, agent.machine, agent.directory)
+            for agent in named
+            if agent.machine != self._machine
         ]
 
     def _if_elsewhere(self, checkout: Checkout) -> Checkout:
+        """Add git's current status to the record of a checkout, unless it is the agent's own."""
         return checkout if checkout.directory == self._root else self._current(checkout)
 
     def _current(self, checkout: Checkout) -> Checkout:
@@ -132,11 +140,13 @@ class Checkouts:
 def _authors(store: Tessera, task_id: str) -> list[Checkout]:
     """Return the checkout from which a task's last attempt has submitted, if it has recorded that."""
     with suppress(*UNREADABLE, msgspec.MsgspecError):
-        own = [
-            each for each in store.transcript(task_id).entries if (each.kind, each.label) == ("notice", LABEL)
+        notices = [
+            entry
+            for entry in store.transcript(task_id).entries
+            if (entry.kind, entry.label) == ("notice", LABEL)
         ]
-        if own and own[-1].attempt == store.task(task_id).attempts:
-            return [msgspec.json.decode(own[-1].text, type=Checkout)]
+        if notices and notices[-1].attempt == store.task(task_id).attempts:
+            return [msgspec.json.decode(notices[-1].text, type=Checkout)]
     return []
 
 

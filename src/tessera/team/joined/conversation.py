@@ -2,7 +2,8 @@
 
 `Holder` is all that the lease code needs to know about the agent that holds a lease. `Conversation`
 implements it for the known agent programs, and `JoinedSession` extends that for an agent that has joined a
-queue. To wake an agent is to send it a prompt through the wake service.
+queue. To wake an agent is to send it a prompt through the wake service, which knows each session as
+an *endpoint*. A *bridge* is a process that sends such wakes while a queue has tasks.
 """
 
 from __future__ import annotations
@@ -118,8 +119,10 @@ class Conversation(Holder):
         routes = [route for bridge in bridges for route in bridge.routes if route.kind is None]
         with suppress(WakeError):
             live = self._live() if routes else []
-            own = self._own(live)
-            served = {route.queue for route in routes if own is not None and _reaches(route, own, live)}
+            endpoint = self._own(live)
+            served = {
+                route.queue for route in routes if endpoint is not None and _reaches(route, endpoint, live)
+            }
             return None in served or served.issuperset(queues)
         return False
 
@@ -128,8 +131,8 @@ class Conversation(Holder):
 
     def has_received(self, key: str) -> bool:
         with suppress(WakeError):
-            found = self._host.wakes.call("message", **self._identified(key), include_body=False)["message"]
-            return found["state"] == ACKNOWLEDGED and not found.get("text_lost")
+            message = self._host.wakes.call("message", **self._identified(key), include_body=False)["message"]
+            return message["state"] == ACKNOWLEDGED and not message.get("text_lost")
         return False
 
     def withdraw(self, key: str) -> None:
@@ -139,17 +142,18 @@ class Conversation(Holder):
     def _send(self, key: str, text: str, **options: object) -> dict[str, Any] | None:
         """Return the wake service's response, or None if the agent cannot be reached."""
         with suppress(WakeError):
-            if own := self._own(self._live()):
+            if endpoint := self._own(self._live()):
                 return self._host.wakes.call(
                     "send",
                     **SENDER | self._identified(key) | options,
-                    target_repo=own["repos"][0],
-                    endpoint_id=own["endpoint_id"],
+                    target_repo=endpoint["repos"][0],
+                    endpoint_id=endpoint["endpoint_id"],
                     body=text,
                 )
         return None
 
     def _identified(self, key: str) -> dict[str, str]:
+        """Return the fields by which the wake service recognizes this process's prompt with `key`."""
         process = self._host.process
         return {"client_id": MCP_CLIENT_ID, "idempotency_key": f"{process.pid}:{process.started}:{key}"}
 
@@ -158,8 +162,9 @@ class Conversation(Holder):
         return live
 
     def _own(self, live: list[Endpoint]) -> Endpoint | None:
+        """Return this conversation's endpoint among the `live` ones, or None."""
         session = self._host.agent.session_name(self._thread)
-        return next((each for each in live if each.get("session") == session), None)
+        return next((endpoint for endpoint in live if endpoint.get("session") == session), None)
 
 
 def _reaches(route: Route, endpoint: Endpoint, live: list[Endpoint]) -> bool:

@@ -1,6 +1,8 @@
-"""A session that has joined queues. Its MCP server wakes it for tasks, and reports its state.
+"""A *joined* session: an agent in one of the user's terminals that takes tasks from queues.
 
-If the agent is not working, the state has one reason, which `tessera status` and the tasks' senders all show.
+Its MCP server *wakes* it for tasks, which means sending it a prompt through the wake service. That service
+knows the session as an *endpoint*. The server also reports the session's state, as a `Member` entry. If the
+agent cannot work, the entry has one `Problem`, which `tessera status` and the tasks' senders all show.
 
 Why: docs/decisions/messages.md#each-joined-session-has-its-own-bridge
 """
@@ -38,7 +40,7 @@ from tessera.wake.sessions import claude
 from tessera.wake.sessions.claude import HOLDS_WAKE
 from tessera.wake.sessions.session import Session
 
-_SHOWN: Final = {"background": "idle", "ended": "idle"}  # a turn can start
+_SHOWN: Final = {"background": "idle", "ended": "idle"}  # reported as idle, because a new turn can start
 _SENDING_TOOLS: Final = ("delegate", "send_mail")
 
 
@@ -90,13 +92,13 @@ class JoinedSession(Conversation):
         machine = identity.machine_id(state)
         self.checkouts = Checkouts(team.directory, machine, state / "checkouts" / host.store_id, self.roster)
         unnamed = Member(
-            "",
-            host.store_id,
-            team.queues,
-            host.agent.program,
-            team.directory,
-            None,
-            host.process,
+            name="",
+            store=host.store_id,
+            queues=team.queues,
+            program=host.agent.program,
+            directory=team.directory,
+            terminal=None,
+            process=host.process,
             thread=thread,
         )
         self._membership = Membership(host.presence, unnamed, team.name_prefix)
@@ -195,7 +197,8 @@ class JoinedSession(Conversation):
         if session is None or not session.address or not self.has_name:
             return False
         response = self._send(key, text, metadata=INTERRUPT_METADATA, require=[INTERRUPT])
-        return response is not None and "differs" not in response  # from an ordinary wake with this key
+        # The response has "differs" if an ordinary wake was already sent with this key.
+        return response is not None and "differs" not in response
 
     def note_call(self, tool: str) -> None:
         """Prepare for a tool call, which must use the current name and strengthens the right to it."""
@@ -205,6 +208,7 @@ class JoinedSession(Conversation):
         if self._needs_name():
             with suppress(OSError):  # a full disk must not keep the agent from submitting
                 self._follow(agent.sessions().get(self._thread))
+        # The stake decides who keeps a name that two sessions want.
         stake = Stake.SENDER if tool in _SENDING_TOOLS else Stake.KNOWN
         if stake > self.member.stake:
             self._membership.report(stake=stake)
@@ -277,7 +281,7 @@ class JoinedSession(Conversation):
 
     def _take_name(self) -> None:
         session = self._session
-        before = self.name
+        old_name = self.name
         self._membership.take_name(
             self.earlier_conversations(),
             self._names_elsewhere or (),
@@ -285,7 +289,7 @@ class JoinedSession(Conversation):
             is_wakeable=session is not None and not session.trouble,
             problem=self._wake_problem,
         )
-        if self.name != before:
+        if self.name != old_name:
             self.mailbox = Mailbox(self._team.mail, self.name, self.roster)
 
     def _avoid_duplicate_name(self) -> None:
@@ -293,7 +297,7 @@ class JoinedSession(Conversation):
         if self._names_elsewhere is not None:
             return
         agents = self.roster.agents()
-        self._names_elsewhere = {each.name for each in agents.running if not agents.is_local(each)}
+        self._names_elsewhere = {agent.name for agent in agents.running if not agents.is_local(agent)}
         if self.name in self._names_elsewhere:
             self._take_name()
             self.attach(self._session)
@@ -308,17 +312,17 @@ class JoinedSession(Conversation):
         self._membership.report(is_wakeable=self._wake_problem is None and not self._is_unregistered)
 
     def _explain_missing_endpoint(self, session: Session) -> None:
-        found = self._host.wakes.call("sessions")["sessions"]
-        own = next((each for each in found if each["session_id"] == session.session_id), None)
-        if trouble := session.trouble or (own and own["trouble"]):
+        known = self._host.wakes.call("sessions")["sessions"]
+        entry = next((other for other in known if other["session_id"] == session.session_id), None)
+        if trouble := session.trouble or (entry and entry["trouble"]):
             version = f" It is version {session.version}." if session.version else ""
             reason = (delay_reasons.explained(trouble) + version).removesuffix(".")
-        elif own is None:
+        elif entry is None:
             reason = "the wake service does not find it"
-        elif own["repo"] is None:
+        elif entry["repo"] is None:
             reason = "its repository is not in gita's list, so run `tessera team` or your set-up again"
         else:
-            self._is_unregistered = own["endpoint_id"] is None
+            self._is_unregistered = entry["endpoint_id"] is None
             return
         self._wake_problem = _cannot_be_woken(reason)
 

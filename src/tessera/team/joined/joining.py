@@ -1,5 +1,8 @@
 """Find the agent program that started this MCP server, and keep its sessions joined while the server runs.
 
+A *joined* session takes tasks from a queue, and is *woken* (sent a prompt) when there are some. A `thread`
+argument is not a Python thread, but the id with which a program tells its conversations apart.
+
 `OwnSessions` finds the program. `Joining` then runs a loop in a thread. Each pass searches for new
 sessions if that is due, and wakes the sessions that have work.
 
@@ -47,10 +50,10 @@ log = get_logger("tessera.wake")
 POLL_SECONDS: Final = 1.0
 QUIET_SECONDS: Final = 5  # between passes while nothing happens; a delayed task becomes due without a write
 CHECK_SECONDS: Final = 0.125  # between checks of the files whose change starts a pass early
-BURST_PASSES_MAX: Final = 100  # beyond one per `POLL_SECONDS`, which bounds the cost of a busy store
+BURST_PASSES_MAX: Final = 100  # early passes allowed in a burst; bounds the cost of a busy store
 SEARCH_SECONDS: Final = 15  # between searches for sessions, which also keep the wake service running
-EAGER_PASSES: Final = 30  # in which an unattached server searches every time, as after its start
-PASSES_AFTER_CHANGE: Final = 3  # in which it searches, because a program changes in several steps
+EAGER_PASSES: Final = 30  # while the wake service knows none of the sessions, this many passes all search
+PASSES_AFTER_CHANGE: Final = 3  # these search too, because a program changes in several steps
 UNLISTED_PASSES_MAX: Final = 10  # after which a server without any session lists itself, with the reason
 # Programs that may stand between an agent and its MCP server. Any other parent is itself the client.
 _LAUNCHERS: Final = frozenset({"sh", "bash", "dash", "zsh", "uv", "uvx"})
@@ -166,7 +169,7 @@ class Joining:
 
     def threads(self) -> list[str]:
         """Return the threads that have joined."""
-        return [each.member.thread for each in self._joined() if each.is_present]
+        return [session.member.thread for session in self._joined() if session.is_present]
 
     def run(self) -> None:
         """Wake the sessions until the process exits."""
@@ -225,37 +228,37 @@ class Joining:
         return (
             self._passes_since_change >= PASSES_AFTER_CHANGE
             and not self._unattached_passes
-            and all(each.is_quiet for each in self._joined() if each.is_present)
+            and all(session.is_quiet for session in self._joined() if session.is_present)
         )
 
     def _is_search_due(self, passes: float) -> bool:
         signature = self._host.agent.signature()
         self._passes_since_change = self._passes_since_change + passes if signature == self._signature else 0
         self._signature = signature
-        present = [each for each in self._joined() if each.is_present]
+        present = [session for session in self._joined() if session.is_present]
         self._unattached_passes = (
-            0 if any(each.is_attached for each in present) else self._unattached_passes + passes
+            0 if any(session.is_attached for session in present) else self._unattached_passes + passes
         )
         seconds = 2 * SEARCH_SECONDS if self._is_quiet() else SEARCH_SECONDS
         return (
             self._passes_since_change < PASSES_AFTER_CHANGE
             or 0 < self._unattached_passes <= EAGER_PASSES
-            or not all(each.has_name for each in present)
+            or not all(session.has_name for session in present)
             or self._host.runtime.elapsed_us() - self._searched_us >= seconds * SECOND_US
         )
 
     def _search(self) -> None:
         self._searched_us = self._host.runtime.elapsed_us()
         with self._lock:
-            found = self._host.agent.sessions()
-            for thread in sorted(found.keys() - self._sessions.keys()):
-                self._join(thread, found[thread])
+            running = self._host.agent.sessions()
+            for thread in sorted(running.keys() - self._sessions.keys()):
+                self._join(thread, running[thread])
             is_unlisted = not self._sessions and self._unattached_passes > UNLISTED_PASSES_MAX
             if is_unlisted and self._host.agent.problem("") not in (None, SINGLE_RUN):
                 self._join("", None)
             sessions = dict(self._sessions)
         for thread, session in sessions.items():
-            session.attach(found.get(thread))
+            session.attach(running.get(thread))
 
     def _join(self, thread: str, session: Session | None) -> None:
         placeholder = self._sessions.get("")
@@ -275,7 +278,11 @@ def find_agent(server: str, instance: str, *, joins: bool = False) -> Agent | No
     """
     with suppress(*PROCESS_ERRORS):
         parents = psutil.Process().parents()
-        clients = (each for each in parents if program_name(running_programs.name_of(each)) not in _LAUNCHERS)
+        clients = (
+            process
+            for process in parents
+            if program_name(running_programs.name_of(process)) not in _LAUNCHERS
+        )
         parent = next(clients, None)
         if parent is None:
             return None

@@ -1,4 +1,8 @@
-"""Combine this machine's agents, whose state is exact, with those that have reported to the store."""
+"""Combine this machine's agents, whose state is exact, with those that have reported to the store.
+
+An agent has *joined* a store if it runs in a user's terminal and takes that store's tasks. On its machine, it
+has a `Member` entry in the files that `Presence` reads.
+"""
 
 from __future__ import annotations
 
@@ -21,10 +25,10 @@ if TYPE_CHECKING:
 
 def read(presence: Presence, store_id: str, store: Callable[[], Tessera] | None) -> AgentList:
     """List a store's agents and workers. If it is unreachable, list only this machine's agents."""
-    found = JoinedAgents([])
+    listing = JoinedAgents([])
     with suppress(TesseraError):
-        found = store().agents_and_workers() if store else found
-    reported = found.agents
+        listing = store().agents_and_workers() if store else listing
+    reported = listing.agents
     machine = identity.machine_id(presence.directory)
     remote = [agent for agent in reported if agent.machine != machine]
     # They may reach the same store under another URL, such as that of its service.
@@ -34,7 +38,7 @@ def read(presence: Presence, store_id: str, store: Callable[[], Tessera] | None)
         for member in presence.all(Member)
         if member.store == store_id or (member.name, member.process.pid) in processes
     ]
-    return AgentList([*local, *remote], machine, found.workers or ())
+    return AgentList([*local, *remote], machine, listing.workers or ())
 
 
 def on_this_machine(presence: Presence) -> AgentList:

@@ -1,6 +1,6 @@
 """Find the recipients of a message, who are agents or the user.
 
-The user's mailbox is created when it is first needed.
+The *catalog* is the mail system's address book. The user is added to it when that is first needed.
 """
 
 from __future__ import annotations
@@ -56,12 +56,12 @@ def everyone(mail: Mail, sender: str, team: AgentList) -> tuple[list[str], list[
 
     Raise `NotFound` if there is no recipient.
     """
-    addresses = {each.agent.bus_address for each in mail.agents().subjects}
-    others = [each for each in team.running if each.name != mail.shown(sender)]
-    recipients = [each.name for each in others if team.is_local(each) and each.name in addresses]
+    addresses = {entry.agent.bus_address for entry in mail.agents().subjects}
+    others = [entry for entry in team.running if entry.name != mail.shown(sender)]
+    recipients = [entry.name for entry in others if team.is_local(entry) and entry.name in addresses]
     remarks = list(filter(None, (delay(name, team) for name in recipients)))
-    missed = [each.name for each in others if each.name not in recipients]
-    missed += [each.name for each in team.workers]
+    missed = [entry.name for entry in others if entry.name not in recipients]
+    missed += [entry.name for entry in team.workers]
     if missed:
         names = ", ".join(missed[:NAMES_SHOWN_MAX]) + ", …" * (len(missed) > NAMES_SHOWN_MAX)
         remarks.append(f"mail does not reach {names}: use `tell` or `cancel` on their tasks")
@@ -72,7 +72,7 @@ def everyone(mail: Mail, sender: str, team: AgentList) -> tuple[list[str], list[
 
 def delay(address: str, local: AgentList) -> str | None:
     """Return why mail does not wake one of the `local` agents, or None."""
-    agent = next((each for each in local.known if each.name == address), None)
+    agent = next((known for known in local.known if known.name == address), None)
     if agent is None:
         return None
     if agent.state == GONE:
@@ -89,10 +89,7 @@ def _exists(mail: Mail, address: str) -> bool:
 
 
 def _is_user(name: str) -> bool:
-    """Return True if a recipient's name stands for the user.
-
-    The user's mailbox is created when it is first needed.
-    """
+    """Return True if a recipient's name stands for the user."""
     return name.strip().removeprefix("@").lower() in (USER_NAME, "user")
 
 
@@ -106,7 +103,7 @@ def register_user(mail: Mail) -> AgentId:
     """Add the user to the catalog if necessary, and return the user's id."""
     is_taken = False
     with suppress(NotFound):  # there is no catalog yet
-        is_taken = any(each.agent.local_address == USER_NAME for each in mail.agents().subjects)
+        is_taken = any(subject.agent.local_address == USER_NAME for subject in mail.agents().subjects)
     with suppress(InvalidState):  # the user is already there
         # An agent's own address must not become ambiguous.
         mail.add_agent(f"{_HOST}.{USER_ID if is_taken else USER_NAME}", id=str(USER_ID))

@@ -1,4 +1,4 @@
-"""The `send_mail` and `read_mail` tools of a joined agent.
+"""The `send_mail` and `read_mail` tools of a joined agent (one that runs in the user's terminal).
 
 They run in the MCP server, so they also work for an agent whose commands run in a sandbox.
 """
@@ -68,8 +68,12 @@ class Mailbox:
         self.address = address
         with suppress(InvalidState):  # an earlier session had the address
             mail.add_agent(address)
-        own = (each for each in mail.catalog.book().subjects if each.agent.bus_address == address)
-        self.inbox = next((f"{mail.catalog.path}/{each.place}/{RESOURCES}/{INBOX}" for each in own), "")
+        entries = (
+            subject for subject in mail.catalog.book().subjects if subject.agent.bus_address == address
+        )
+        self.inbox = next(
+            (f"{mail.catalog.path}/{subject.place}/{RESOURCES}/{INBOX}" for subject in entries), ""
+        )
 
     def unread(self) -> list[str]:
         """Return the filenames in the inbox, oldest first."""
@@ -116,7 +120,7 @@ class Mailbox:
         if agent.known_id == mail_recipients.USER_ID:
             return "Sent. The user sees it in `tessera status`. A reply will wake you, so do not poll for it."
         local = self._roster.local_agents()
-        if all(each.name != agent.shown for each in local.known):
+        if all(known.name != agent.shown for known in local.known):
             return f"Sent. However, {agent.shown} has not joined on this machine, so it may not notice."
         if reason := mail_recipients.delay(agent.shown, local):
             return f"Sent. However, {reason}. Do not count on a reply."

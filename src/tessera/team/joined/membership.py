@@ -2,7 +2,8 @@
 
 A name such as `laptop.api-claude-1` is the session's worker name, wake endpoint and mail address. It is
 unique among the running sessions. A session gets the name that its conversation had, or else that of its
-terminal, or else one that is free, with its mail. If two want the same name, the higher `Stake` wins.
+terminal, or else one that is free, with its mail. If two want the same name, the one with the higher `Stake`
+wins: a session that has used its name goes before one that has not.
 
 Other processes also write the entry: a resumed conversation may take back its name, and `tessera wake detach`
 turns off the session's tasks.
@@ -139,24 +140,25 @@ def _assign_name(
     """
     with presence.lock():
         known = [each for each in presence.all(Member) if _has_prefix(each.name, prefix)]
-        own = [each for each in known if _is_continued(presence, each, member, earlier)]
-        taken = {each.name: each for each in known if each not in own and _is_in_use(presence, each)}
+        replaced = [each for each in known if _is_continued(presence, each, member, earlier)]
+        taken = {each.name: each for each in known if each not in replaced and _is_in_use(presence, each)}
         resumed = _resumed(presence, [member.conversation, *earlier])
-        cleared = [_carried_over(each, member) for each in own]
+        carried_over = [_carried_over(each, member) for each in replaced]
         nearby = [
             Identity(each.name, Stake.NONE, False) for each in known if each.directory == member.directory
         ]
         unused = (Identity(f"{prefix}{number}", Stake.NONE, False) for number in count(1))
+        # In order of preference: its conversation's name, its terminal's, one of its directory, a new one.
         chosen = next(
             each
-            for each in chain(resumed, cleared, nearby, unused)
+            for each in chain(resumed, carried_over, nearby, unused)
             if _has_prefix(each.name, prefix)
             and each.name not in avoided
             and _wins(each, taken.get(each.name))
         )
-        is_mail_only = member.is_mail_only or any(each.is_mail_only for each in resumed + cleared)
+        is_mail_only = member.is_mail_only or any(each.is_mail_only for each in resumed + carried_over)
         named = replace(member, name=chosen.name, stake=chosen.stake, is_mail_only=is_mail_only)
-        for each in own:
+        for each in replaced:
             if each.name != named.name:
                 presence.save(replace(each, terminal=None, process=NO_PROCESS))
         presence.save(named)
@@ -178,6 +180,7 @@ def _resumed(presence: Presence, conversations: Sequence[str | None]) -> list[Id
 
 
 def _carried_over(before: Member, member: Member) -> Identity:
+    """Return the identity that `member` inherits from the entry `before`, which it replaces."""
     identity = _identity_of(before)
     return identity if before.conversation in ("", member.conversation) else _established(identity)
 
@@ -238,7 +241,7 @@ def _remember_identity(presence: Presence, member: Member) -> None:
     path = _identity_path(presence, member.conversation)
     path.parent.mkdir(exist_ok=True)
     write_atomically(path, msgspec.json.encode(_identity_of(member)), sync=False)
-    by_age = sorted(path.parent.iterdir(), key=lambda each: each.stat().st_mtime_ns)
+    by_age = sorted(path.parent.iterdir(), key=lambda file: file.stat().st_mtime_ns)
     for oldest in by_age[:-IDENTITIES_MAX]:
         oldest.unlink()
 
@@ -263,7 +266,7 @@ def _set_mail_only(name: str, endpoint: dict[str, Any] | None, *, is_mail_only: 
 
 def _find_member(presence: Presence, name: str, endpoint: dict[str, Any] | None) -> Member | None:
     members = presence.running(Member)
-    found = [each for each in members if each.name == name]
+    matches = [member for member in members if member.name == name]
     if endpoint is not None and endpoint["kind"] == states.FOUND_KIND:
-        found += [each for each in members if each.endpoint_id == endpoint["endpoint_id"]]
-    return found[0] if found else None
+        matches += [member for member in members if member.endpoint_id == endpoint["endpoint_id"]]
+    return matches[0] if matches else None

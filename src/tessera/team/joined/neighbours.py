@@ -1,4 +1,7 @@
-"""Warn agents that work on tasks in one checkout at the same time."""
+"""Warn agents that work on tasks in one checkout at the same time.
+
+Each running session is a `Member`. A *lead* is an agent that delegates tasks to the others.
+"""
 
 from __future__ import annotations
 
@@ -30,22 +33,22 @@ class Neighbours:
 
     def notices(self) -> list[Notice]:
         """Return a warning about each other agent that holds a task in the checkout, if this one does too."""
-        own = self._session.member
-        working = [each for each in self._session.members() if each.holds_task] if own.holds_task else []
-        names = [each.name for each in working if each.name != own.name and _root(each) == _root(own)]
-        found = (Notice(f"shared with {name}", _WARNING.format(name=name), IN_TURN) for name in names)
-        return [each for each in found if each.key not in self._mentioned and _root(own)]
+        me = self._session.member
+        working = [other for other in self._session.members() if other.holds_task] if me.holds_task else []
+        names = [other.name for other in working if other.name != me.name and _root(other) == _root(me)]
+        warnings = (Notice(f"shared with {name}", _WARNING.format(name=name), IN_TURN) for name in names)
+        return [warning for warning in warnings if warning.key not in self._mentioned and _root(me)]
 
     def note_read(self, notices: Iterable[Notice]) -> None:
         """Note that the agent has got these notices."""
-        self._mentioned.update(each.key for each in notices if each.key.startswith("shared with "))
+        self._mentioned.update(notice.key for notice in notices if notice.key.startswith("shared with "))
 
     def advice(self, queue: str) -> str:
         """Return what a lead with several unfinished tasks should know about the agents that take them."""
         by_root: dict[Path | None, list[str]] = {}
-        for each in self._session.members():
-            if each.serves(queue) and each.name != self._session.name:
-                by_root.setdefault(_root(each), []).append(each.name)
+        for member in self._session.members():
+            if member.serves(queue) and member.name != self._session.name:
+                by_root.setdefault(_root(member), []).append(member.name)
         shared = next((" and ".join(names) for root, names in by_root.items() if root and len(names) > 1), "")
         if not shared or shared in self._mentioned:
             return ""

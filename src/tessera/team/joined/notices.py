@@ -1,6 +1,7 @@
-"""Bring news to an agent: as a wake, within its current turn, or with its next tool result.
+"""Bring news to an agent: in a new prompt (a *wake*), within its turn, or with its next tool result.
 
-A notice describes a state, such as unread mail. It is derived again on every poll, so a restart loses none.
+A `Notice` describes a state, such as unread mail. It is derived again on every poll, so a restart loses none.
+The `Holder` is the agent's conversation.
 """
 
 from __future__ import annotations
@@ -68,7 +69,7 @@ class Announcer:
             return False
         if earlier.wake_key:
             self._holder.withdraw(earlier.wake_key)
-        wakes = earlier.wakes + (not is_in_turn)
+        wakes = earlier.wakes if is_in_turn else earlier.wakes + 1
         wake_key = f"{self._key_prefix}:{hash(notice.key)}:{wakes}"  # the same after a lost response
         send = self._holder.interrupt if is_in_turn else self._holder.wake
         if is_sent := send(wake_key, notice.prompt or notice.text):
@@ -102,6 +103,7 @@ def attach(tool: str, result: Result, texts: Sequence[str]) -> Result:
 
 
 def _has_notes(tool: str, result: Result) -> bool:
+    """Return True if a tool's structured result has a place for notes: a heartbeat or a lease."""
     if result.text is not None:
         return False
     return tool == "heartbeat" or (tool == "claim" and _fields(result.structured).keys() == {"lease"})

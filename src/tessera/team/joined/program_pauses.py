@@ -33,7 +33,7 @@ def resource_to_pause(store: Tessera, queue: str, program: str) -> str | None:
     Return None if the queue's leased tasks use real resources, because the pause may be meant for those.
     """
     has_resources = any(
-        each.resource and each.leased for each in _resources_in_use(store, queue, limit=1_000)
+        usage.resource and usage.leased for usage in _resources_in_use(store, queue, limit=1_000)
     )
     return None if has_resources else _RESOURCE_PREFIX + program
 
@@ -41,7 +41,7 @@ def resource_to_pause(store: Tessera, queue: str, program: str) -> str | None:
 def current_pause(store: Tessera, queue: str, program: str) -> Pause | None:
     """Return a program's pause in a queue, or None if it is not paused."""
     used = _resources_in_use(store, queue, after=_RESOURCE_PREFIX, limit=_PROGRAMS_MAX)
-    until = next((each.paused_until for each in used if each.resource == _RESOURCE_PREFIX + program), None)
+    until = next((usage.paused_until for usage in used if usage.resource == _RESOURCE_PREFIX + program), None)
     if until is None:
         return None
     # The backlog omits the tasks that have a recipient, so the newest ready tasks are read too.

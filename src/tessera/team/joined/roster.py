@@ -1,4 +1,8 @@
-"""The list of the agents that have joined a store. Each reports to it, and reads it with `peers`."""
+"""The list of the agents that have joined a store. Each reports to it, and reads it with `peers`.
+
+An agent has *joined* if it runs in a user's terminal and takes the store's tasks. A `Member` is such a
+session's own description of itself.
+"""
 
 from __future__ import annotations
 
@@ -95,15 +99,15 @@ class Roster:
         """Report the agent to the store if it has changed, or if a keep-alive is due."""
         now_us = self._host.runtime.now_us()
         is_recent = 0 < self._due_us - now_us <= AGENT_KEEP_ALIVE_SECONDS * SECOND_US
-        before = self._published
-        if own == before and is_recent:
+        previous = self._published
+        if own == previous and is_recent:
             return
         self._published = own
         self._due_us = now_us + AGENT_KEEP_ALIVE_SECONDS * SECOND_US
         try:
             self._announce(own)
-            if before is not None and before.name != own.name:
-                self._announce(replace(before, activity=GONE))
+            if previous is not None and previous.name != own.name:
+                self._announce(replace(previous, activity=GONE))
         except (TesseraError, OSError):
             self._due_us = now_us + RETRY_SECONDS * SECOND_US
 
@@ -136,7 +140,7 @@ def _worker_details(worker: RunningWorker, tasks: list[HeldTask]) -> Iterator[st
     state = "busy" if tasks else "idle"
     queues = ", ".join(worker.queues)
     yield f"{worker.name} is a worker ({state}; queues: {queues}), so it takes tasks but no mail."
-    if addresses := [each for each in worker.addresses if not is_reserved(each)]:
+    if addresses := [address for address in worker.addresses if not is_reserved(address)]:
         yield f"{worker.name} also takes the tasks for: {', '.join(addresses)}"
     yield from _task_lines(worker.name, tasks)
 

@@ -3,9 +3,11 @@
 One MCP server may serve several conversations: Codex runs those of all terminals in one background server,
 with the first terminal's environment.
 
-A joined conversation is a `Teammate`. Its two background loops poll the store and prompt the agent with any
-news: mail, the results of delegated tasks, and changes to its own tasks. News that is still unread is also
-appended to the next tool result.
+A conversation that has *joined* a queue, to take its tasks, is a `Teammate`. Its two background loops poll
+the store and prompt the agent with any news: mail, the results of delegated tasks, and changes to its own
+tasks. News that is still unread is also appended to the next tool result.
+
+`Held` maps the ids of the agent's own tasks to their leases. A task delegated for one of them is its *part*.
 """
 
 from __future__ import annotations
@@ -117,8 +119,8 @@ class Teammate:
     ) -> None:
         self._session = session
         self._form = form
-        named = partial(store_tools.execute_as, execute, session)
-        self._agent = AgentSession(named, session, LeaseTokens(directory), runtime, form)
+        execute_as_agent = partial(store_tools.execute_as, execute, session)
+        self._agent = AgentSession(execute_as_agent, session, LeaseTokens(directory), runtime, form)
         self._store_tools = StoreTools(form, partial(decisions.execute, self._agent, session), session)
         self._next_tasks = NextTasks(session, self._agent, self._store_tools.call, runtime)
         self._neighbours = Neighbours(session)
@@ -151,10 +153,10 @@ class Teammate:
         if name in ("claim", NEXT_TASK) and all(
             map(self._announcer.has_prompted, self._leases.lost.values())
         ):
-            self._leases.lost.clear()  # the agent has moved on, and could take it for news of its next task
+            self._leases.lost.clear()  # the agent knows, and could mistake it for news of its next task
         warnings = await asyncio.to_thread(self._neighbours.notices)
         news = [*await self._notices(without=name), *filterfalse(self._announcer.has_prompted, warnings)]
-        texts = [*self._remarks, *(each.text for each in news)]
+        texts = [*self._remarks, *(notice.text for notice in news)]
         if notices.reaches_model(name, result):
             self._neighbours.note_read(warnings)
             self._remarks.clear()
@@ -192,6 +194,7 @@ class Teammate:
             return error_result(error)
 
     async def _send(self, tool: Declaration, request: delegation_tools.Request) -> str:
+        """Run `delegate`, `status`, `tell` or `cancel`. `status` may first wait for news."""
         await self._follow_leases()
         held = None
         if isinstance(request, delegation_tools.Delegate):
@@ -241,9 +244,12 @@ class Teammate:
         waiters = self._sender.waiters(self._held())
         for task_id, heartbeats in self._agent.leases.items():
             heartbeats.has_delegated = task_id in waiters
+        # None among the waiters means that the conversation itself, not a held task, waits for delegated
+        # ones.
         await asyncio.to_thread(self._session.note_work, holds_task=bool(self._held()), leads=None in waiters)
 
     async def _take_over(self, heartbeats: Heartbeats) -> None:
+        """Start waiting for the tasks that earlier attempts at a held task have delegated."""
         task_id = heartbeats.held.lease.task_id
         async with self._sending:
             if heartbeats not in self._known and await asyncio.to_thread(self._sender.take_over, task_id):
@@ -278,7 +284,10 @@ class Teammate:
             "read_mail": await asyncio.to_thread(self._mail),
             "status": self._sender.reporter.notice(self._held()),
         }
-        return [*self._leases.notices, *(each for tool, each in by_tool.items() if each and tool != without)]
+        return [
+            *self._leases.notices,
+            *(notice for tool, notice in by_tool.items() if notice and tool != without),
+        ]
 
     def _mail(self) -> notices.Notice | None:
         with suppress(TesseraError, OSError):  # `read_mail` reports it

@@ -1,7 +1,8 @@
-"""Wake a joined session for the tasks that it can claim.
+"""Wake a joined session (an agent in the user's terminal) with a prompt when it has tasks to claim.
 
 `TaskChoice` leaves out the tasks that are not worth a wake: those for which the session's program is paused,
-those that were queued before the user interrupted it, and those that a lead should leave to workers.
+those that were queued before the user interrupted it, and those that it should leave to workers. The last
+applies if the session *goes last*, because it is planning or has delegated tasks of its own.
 
 Why: docs/decisions/messages.md#workers-go-before-leads
 """
@@ -88,12 +89,12 @@ class _SessionWork(ReadyWork):
     def _may_wake(self, agent: str, task: Task) -> bool:
         """Let others go before the agents that have returned a task, whichever of them was woken for it."""
         decliners = self._decliners(task)
-        last = self._wakes.latest.get(agent)
+        last_wake = self._wakes.latest.get(agent)
         if self.situation.own.name in decliners:
             has_waited = not 0 <= self._now_ms() - self._tasks[task] < RESPONSE_MS
             return has_waited and super()._may_wake(agent, task)
-        if decliners and last and last.undone([task]) and last.reason.task != task:
-            return not last.is_open
+        if decliners and last_wake and last_wake.undone([task]) and last_wake.reason.task != task:
+            return not last_wake.is_open
         return super()._may_wake(agent, task)
 
     def _decliners(self, task: Task) -> set[str | None]:
@@ -127,7 +128,9 @@ class TaskWakes:
         members = situation.members
         for queue in own.queues:
             present = {
-                each.endpoint_id: each.name for each in members if each.endpoint_id and queue in each.queues
+                member.endpoint_id: member.name
+                for member in members
+                if member.endpoint_id and queue in member.queues
             }
             work = self._ready_work(queue, endpoint["repos"][0])
             work.situation = situation
@@ -181,28 +184,28 @@ class TaskChoice:
         """Return up to `limit` claimable tasks that are worth a wake."""
         self.problem = None
         considered = max(limit, TASKS_CONSIDERED_MAX) if situation.is_selective else limit
-        found = find(considered, None)
-        if found and (
-            pause := program_pauses.current_pause(self._store, found[0].queue, situation.own.program)
+        tasks = find(considered, None)
+        if tasks and (
+            pause := program_pauses.current_pause(self._store, tasks[0].queue, situation.own.program)
         ):
             self.problem = Problem(
                 f"is paused until {moment(pause.until)}, as its program has reached a limit"
             )
-            found = find(considered, pause.other_kinds) if pause.other_kinds else []
-        self._known = {task: known for task, known in self._known.items() if task in found}
+            tasks = find(considered, pause.other_kinds) if pause.other_kinds else []
+        self._known = {task: known for task, known in self._known.items() if task in tasks}
         if situation.is_selective:
             agents = cache(self._agents)
-            found = [each for each in found if not self._skips(each, situation, agents)]
-        return found[:limit]
+            tasks = [candidate for candidate in tasks if not self._skips(candidate, situation, agents)]
+        return tasks[:limit]
 
-    def _skips(self, found: ClaimableTask, situation: Situation, agents: Callable[[], AgentList]) -> bool:
+    def _skips(self, claimable: ClaimableTask, situation: Situation, agents: Callable[[], AgentList]) -> bool:
         now_us = self._runtime.elapsed_us()
-        if found not in self._known:
+        if claimable not in self._known:
             with suppress(Forbidden, NotFound, ScopeDenied):  # the key may claim the task, but not read it
-                self._known[found] = self._store.task(found.task_id), now_us
-        if found not in self._known:
+                self._known[claimable] = self._store.task(claimable.task_id), now_us
+        if claimable not in self._known:
             return False
-        task, found_us = self._known[found]
+        task, found_us = self._known[claimable]
         turn = situation.turn
         claimable_us = instant_us(max(task.updated_at, task.not_before or ""))
         if turn.stop == "interrupted" and claimable_us <= turn.interrupted_us:
@@ -215,6 +218,6 @@ class TaskChoice:
 def _has_worker(task: TaskView, situation: Situation, agents: AgentList) -> bool:
     """Return True if a task would be taken by a worker, or by an agent that does not go last."""
     route = task.queue, recipient_of(task.labels), sender_of(task.labels)
-    last = {situation.own.name, *(each.name for each in situation.members if each.goes_last)}
-    takers = [each for each in agents.takers(*route) if each.name not in last and not each.problem]
+    going_last = {situation.own.name, *(agent.name for agent in situation.members if agent.goes_last)}
+    takers = [agent for agent in agents.takers(*route) if agent.name not in going_last and not agent.problem]
     return bool(takers) or agents.has_worker(*route)

@@ -1,4 +1,8 @@
-"""The size of a joined session's terminal, which limits how much text a dialog for the user can show."""
+"""The size of a joined session's terminal, which limits how much text a dialog for the user can show.
+
+A *joined* session is an agent in the user's terminal. The dialog is a *form* that its program shows for
+Tessera's MCP server.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Have several agents attempt the same change, and present their work to the lead as one choice."""
+"""Have several agents attempt the same change, and present their work to the lead as one choice.
+
+The *lead* is the agent that delegates the change. The user picks one attempt, which is merged, and the others
+are *dropped*. A `Call` holds the options in a task's input.
+"""
 
 from __future__ import annotations
 
@@ -61,8 +65,8 @@ def tasks_for(
     assert call.change is not None
     change = replace(call.change, attempts=tuple(task_ids))
     for task_id, (recipient, model) in zip(task_ids, agents, strict=True):
-        own = new_tasks.started_fields(fields["brief"], replace(call, change=change, model=model))
-        yield fields | own | {"task_id": task_id, "recipient": recipient}
+        attempt_fields = new_tasks.started_fields(fields["brief"], replace(call, change=change, model=model))
+        yield fields | attempt_fields | {"task_id": task_id, "recipient": recipient}
 
 
 def how_to_pick(task_id: str, question_id: str) -> list[str]:
@@ -109,9 +113,15 @@ class Contests:
         undecided = (group for key, group in groups.items() if key and not all(map(_is_settled, group)))
         early = [task for group in undecided for task in group if _is_settled(task)]
         dropped = [task for task in tasks if is_dropped(task.state, task.reason)]
-        return {each for task in (*early, *dropped) for each in (task.task_id, task.question_id) if each}
+        return {
+            subject_id
+            for task in (*early, *dropped)
+            for subject_id in (task.task_id, task.question_id)
+            if subject_id
+        }
 
     def _read(self, task: SentTask) -> tuple[str, ...]:
+        """Return the ids of all attempts at a task's change, or nothing for an ordinary task."""
         with suppress(NotFound):
             change = call_in(self._store().task(task.task_id).brief).change
             return change.attempts if change else ()

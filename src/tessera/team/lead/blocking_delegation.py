@@ -1,4 +1,8 @@
-"""Enqueue, follow, steer and cancel the tasks that a user's own agent delegates to a team."""
+"""Enqueue, follow, steer and cancel the tasks that a user's own agent delegates to a team.
+
+It is for an agent that cannot be woken, and so waits in `status`. A `Chain` is a delegated task with all that
+follows from it: further *rounds* of an agent's work, and the *landings* that merge it.
+"""
 
 from __future__ import annotations
 
@@ -138,10 +142,10 @@ class Delegation:
         facts = facts_of(self.store, chain)
         if last.state == "leased":
             progress.status = "landing" if chain.landing else "working"
-        if asked := state_of(chain, facts).question:
+        if question := state_of(chain, facts).question:
             progress.waits_for = "the user's answer"
-            progress.user_action = ask_user(asked.question_id)
-            progress.question = shortened(asked.question, TEXT_CHARS_MAX)
+            progress.user_action = ask_user(question.question_id)
+            progress.question = shortened(question.question, TEXT_CHARS_MAX)
         elif last.wait_reason:
             progress.waits_for = f"its {last.wait_reason}"
         elif chain.landing:

@@ -1,4 +1,9 @@
-"""Describe what has become of a lead's change: its commits and pull request, or else where its work is."""
+"""Describe what has become of a lead's change: its commits and pull request, or else where its work is.
+
+The *lead* is the agent that delegated the change. The change's `Chain` has its *rounds* (a task for each pass
+of an agent) and its *landings* (the tasks that merge them). `Landed` is a landing's result, and a `Verdict`
+says whether that commit is still in the user's branch.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +47,7 @@ def summaries(store: Tessera, chain: Chain[TaskView]) -> str:
 
 def _rounds(store: Tessera, chain: Chain[TaskView]) -> list[str]:
     """Return the ids of the rounds that have worked on the newest commit."""
-    earlier = [each.task.task_id for each in chain.landed_rounds if each.landing != chain.landing]
+    earlier = [landed.task.task_id for landed in chain.landed_rounds if landed.landing != chain.landing]
     task_ids = [task.task_id for task in chain.tasks]
     return task_ids[task_ids.index(earlier[-1]) + 1 :] if earlier and earlier[-1] in task_ids else task_ids
 
@@ -68,10 +73,12 @@ def of_landing(store: Tessera, newest: LandedRound[TaskView], verdict: Verdict) 
     else:
         yield f"Not reviewed. {saved.why_unreviewed}".strip()
     if review and review.verdict and review.verdict.has_reasons:
-        comments = (f"{each.place}: {each.text}" for each in review.verdict.comments)
+        comments = (f"{remark.place}: {remark.text}" for remark in review.verdict.comments)
         remarks = " ".join([review.verdict.comment, *comments])
         yield f"The reviewer agent's remarks:\n{quote(shortened(remarks, TEXT_CHARS_MAX))}"
-    if tests := "\n".join(f"{each.reason}: {each.place}" for each in landed.worth_reading[:TESTS_SHOWN_MAX]):
+    if tests := "\n".join(
+        f"{remark.reason}: {remark.place}" for remark in landed.worth_reading[:TESTS_SHOWN_MAX]
+    ):
         yield f"Worth the user's attention:\n{quote(tests)}"
 
 
@@ -113,7 +120,11 @@ def of_models(store: Tessera, chain: Chain[TaskView]) -> Iterator[str]:
     """Yield a line on the models that ran a task, if its lead has chosen one. A fallback may have another."""
     if chosen := call_in(chain.tasks[0].brief).model:
         saved = (lenient.convert(store.handover(task.task_id).checkpoint, Checkpoint) for task in chain.tasks)
-        names = (f"{each.model or 'its default'} ({each.program})" for each in saved if each and each.program)
+        names = (
+            f"{checkpoint.model or 'its default'} ({checkpoint.program})"
+            for checkpoint in saved
+            if checkpoint and checkpoint.program
+        )
         if ran := ", then ".join(dict.fromkeys(names)):
             yield f"The model that ran: {ran}. You chose {chosen}."
 
@@ -133,8 +144,8 @@ def of_unlanded(
     """Return where the work of a failed, rejected or cancelled change is."""
     for task in reversed(chain.tasks):
         saved = store.handover(task.task_id).checkpoint
-        attempt = saved.get("worktree", {}).get("branch") if isinstance(saved, dict) else None
-        branch = output_of(store, task.task_id).get("branch") or attempt
+        attempt_branch = saved.get("worktree", {}).get("branch") if isinstance(saved, dict) else None
+        branch = output_of(store, task.task_id).get("branch") or attempt_branch
         if branch and has_branch(branch):
             command = shlex.join(["git", "diff", f"{target}...{branch}"])
             offer = how_to_try(chain.tasks[0].task_id)

@@ -1,4 +1,8 @@
-"""The tools with which a joined agent gives tasks to its peers. They are named like those for a team."""
+"""The tools with which an agent in the user's terminal gives tasks to others: arguments and descriptions.
+
+`sender` and `reporter` implement them. They have the same names as the tools in `blocking_tools`, which are
+for agents that cannot be woken.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Bring a lead's message to a started agent at any stage. If no agent works on the task, begin a round."""
+"""Deliver a message from a lead to the agent that was started for its task, at any stage of that task.
+
+The *lead* is the agent that delegated the task. If no agent works on it any more, or it must move, the
+message begins another *round*: a new task that continues the work. A `Call` holds a round's options, and a
+`Place` says where its change will be merged.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +51,7 @@ def send(
     task_id = request.task_id
     text = request.text
     to = request.to
-    recipient, model, dropped = _destination(session, task_id, to)
+    recipient, model, model_remark = _destination(session, task_id, to)
     message = attributed("message", text, f"The AI agent {session.name}")
     branches = Branches(session.member.directory)
     for _ in range(TRIES_MAX):
@@ -59,7 +64,7 @@ def send(
             call = replace(_options(session, current, text, place), model=model)
             await_task()
             if _begin_round(current, text, message, call, recipient):
-                sent = _MOVED + dropped if to else "Sent. The conversation continues."
+                sent = _MOVED + model_remark if to else "Sent. The conversation continues."
                 return [sent, *new_tasks.remarks_on_files(call)]
         else:
             _require_approval_if_planning(session, change)
@@ -88,11 +93,11 @@ def _options(session: JoinedSession, current: Round, text: str, place: Place | N
     call = call_in(current.task.brief)
     if call.change is None:
         return replace(session.starter.prepare("read", text), runs_after_failures=call.runs_after_failures)
-    now = session.starter.prepare("change", text, place).change
-    assert now is not None
+    fresh = session.starter.prepare("change", text, place).change
+    assert fresh is not None
     change = replace(
         call.change,
-        **{name: getattr(now, name) for name in ("target", "base", "last_rename", "missing", "ignored")},
+        **{name: getattr(fresh, name) for name in ("target", "base", "last_rename", "missing", "ignored")},
         needs_approval=call.change.needs_approval or session.is_read_only(),
     )
     return replace(call, change=change)

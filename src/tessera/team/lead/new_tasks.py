@@ -1,6 +1,10 @@
 """Turn the arguments of `delegate` into a task: what it inherits, which files it gets and where it lands.
 
 A task's *origin* is what waits for it: the task that its sender holds, or else the sender's conversation.
+
+A task with `worktree` is for a *started* agent, which Tessera runs for it. Its options are a `Call`, with
+either a `change` to merge or a `snapshot` of the sender's checkout to study. A `Place` says which branch a
+change starts from and goes to.
 """
 
 from __future__ import annotations
@@ -41,7 +45,7 @@ PER_CONVERSATION_MAX: Final = 200
 def delegated_from(store: Tessera, origin: str) -> list[str]:
     """Return the ids of the tasks with an origin, except those that a retry has replaced."""
     pages = all_pages(store.overview, labels={ORIGIN: origin})
-    return [each.task_id for page in pages for each in page.tasks if each.requeued_as is None]
+    return [task.task_id for page in pages for task in page.tasks if task.requeued_as is None]
 
 
 def parent_among(held: Mapping[str, Lease], wanted: str | None) -> Lease | None:
@@ -66,7 +70,7 @@ def may_wait(store: Tessera, parent: Lease, after: list[str]) -> bool:
     except NotFound:
         raise InvalidRequest("after: a task does not exist", next="Use ids that delegate returned.") from None
     origin = origin_of(parent.task_id)
-    return all(each.state in ENDED_STATES or (each.labels or {}).get(ORIGIN) == origin for each in earlier)
+    return all(task.state in ENDED_STATES or (task.labels or {}).get(ORIGIN) == origin for task in earlier)
 
 
 def task_fields(store: Tessera, text: str, sender: str, origin: str, parent: Lease | None) -> dict[str, Any]:
@@ -78,12 +82,12 @@ def task_fields(store: Tessera, text: str, sender: str, origin: str, parent: Lea
     if not depth.isdecimal() or int(depth) >= DEPTH_MAX:
         raise Forbidden(f"your task has already been delegated {depth} times", next="Do the work yourself.")
     labels = inherited | {ORIGIN: origin, DEPTH: str(int(depth) + 1)}
-    words = attributed("task", text.strip(), f"The AI agent {sender}")
-    own = {"kind": text_tasks.DEFAULT_KIND, "title": blocking_delegation.title_of(text), "sender": sender}
+    quoted_text = attributed("task", text.strip(), f"The AI agent {sender}")
+    basics = {"kind": text_tasks.DEFAULT_KIND, "title": blocking_delegation.title_of(text), "sender": sender}
     if parent is None:
-        return own | text_tasks.fields(words, labels)
+        return basics | text_tasks.fields(quoted_text, labels)
     scope = {"queue": parent.queue, "effect_class": parent.effect_class, "priority": parent.priority}
-    return own | scope | text_tasks.fields(words, labels)
+    return basics | scope | text_tasks.fields(quoted_text, labels)
 
 
 def require_room(store: Tessera, origin: str, *, is_task: bool) -> None:
@@ -155,12 +159,14 @@ def require_order(session: JoinedSession, earlier: Iterable[str], call: Call | N
             if call is None:  # the store decides, and may accept a task that this key cannot read
                 continue
             raise _unknown_task() from None
-        first = call_in(chain.tasks[-1].brief)
-        if chain.has_ended or first.snapshot:
+        earlier_call = call_in(chain.tasks[-1].brief)
+        if chain.has_ended or earlier_call.snapshot:
             continue
-        target = Branches(session.member.directory).target_of(first.change)
-        if (first.change and not _follows(call, first.change, target)) or (call and call.snapshot):
-            advice = " To choose who reviews a change, set its review." if first.change else ""
+        target = Branches(session.member.directory).target_of(earlier_call.change)
+        if (earlier_call.change and not _follows(call, earlier_call.change, target)) or (
+            call and call.snapshot
+        ):
+            advice = " To choose who reviews a change, set its review." if earlier_call.change else ""
             raise InvalidRequest(
                 f"the agent would get your files as they are now, without the changes of {task_id}",
                 next=f"Delegate this task once that one has ended.{advice}",
@@ -232,7 +238,7 @@ def _place_of_request(session: JoinedSession, request: Delegate) -> Place:
     earlier = list(_earlier_changes(session, request))
     if place.uncommitted:
         return place
-    applied = [each for each in earlier if each.is_uncommitted]
+    applied = [change for change in earlier if change.is_uncommitted]
     if place.uncommitted is None and applied:
         if place.branch:
             raise InvalidRequest(
@@ -240,16 +246,17 @@ def _place_of_request(session: JoinedSession, request: Delegate) -> Place:
                 next="Omit branch. Or, once the user has committed that change, set uncommitted to false.",
             )
         return _same_place(branches, applied[0])
-    present = (each for each in earlier if each.base and not branches.is_gone(each))
-    own = sorted({branches.target_of(each) or "" for each in present} - {place.branch})
-    if len(own) > 1:
+    present = (change for change in earlier if change.base and not branches.is_gone(change))
+    earlier_branches = sorted({branches.target_of(change) or "" for change in present} - {place.branch})
+    if len(earlier_branches) > 1:
         raise InvalidRequest(
-            f"the earlier changes are on different branches ({', '.join(own)}), so this one would lack some",
+            f"the earlier changes are on different branches ({', '.join(earlier_branches)}), so this one"
+            " would lack some",
             next="Give changes that belong together the same branch.",
         )
-    if own and not place.branch:
-        return replace(place, branch=own[0])
-    return replace(place, base=own[0] if own else "")
+    if earlier_branches and not place.branch:
+        return replace(place, branch=earlier_branches[0])
+    return replace(place, base=earlier_branches[0] if earlier_branches else "")
 
 
 def place_of_follow_up(branches: Branches, current: Round, branch: str | None) -> Place | None:

@@ -1,5 +1,8 @@
 """Find the open work of a repository's other leads, and take over that of a lead that has exited.
 
+A *lead* is an agent in the user's terminal that delegates tasks. The store lists each one's unfinished and
+unread tasks. A *job* is the tasks with the same `ORIGIN` label, such as those of one conversation.
+
 Why: docs/decisions/team.md#a-lead-takes-over-on-request
 """
 
@@ -56,8 +59,8 @@ class OtherLeads:
 
     def listed(self, task_id: str) -> SentTask | None:
         """Return a task as it is now, if another lead waits for it."""
-        found = [task for task in self._tasks if task.task_id == task_id]
-        return next(iter(Rounds(self._session.store).follow(found)), None)
+        matches = [task for task in self._tasks if task.task_id == task_id]
+        return next(iter(Rounds(self._session.store).follow(matches)), None)
 
     def running_lead(self, task_id: str) -> str | None:
         """Return the other lead that waits for a task, if it is running."""
@@ -69,8 +72,8 @@ class OtherLeads:
         origin = (task.labels or {}).get(ORIGIN)
         if self.running_lead(task.task_id):
             return []
-        job = (each for each in self._tasks if each.labels.get(ORIGIN) == origin)
-        return [each.task_id for each in job if each.sender not in self._running][:PAGE_MAX]
+        job = (other for other in self._tasks if other.labels.get(ORIGIN) == origin)
+        return [other.task_id for other in job if other.sender not in self._running][:PAGE_MAX]
 
     def may_continue(self, task: TaskView) -> bool:
         """Return True for a task of this repository whose lead has exited, even if it has read the result."""

@@ -1,7 +1,11 @@
-"""Report to a sender on its tasks, through `status` or a wake, and remember what it has seen.
+"""Report to an agent on the tasks that it has delegated, and remember what it has seen.
 
-A wake contains what `status` would show, which saves the sender a model request.
-A result counts as read only once the agent's transcript has the wake, so a lost wake loses nothing.
+A report is either the result of the `status` tool or a *wake*, a prompt to the idle agent. A wake contains
+what `status` would show, which saves a model request. A result counts as read only once the agent's
+transcript has the wake, so a lost wake loses nothing.
+
+A *stall* is a task that makes no progress. A *subject* is the id of a task, question or stall for which the
+agent is needed.
 """
 
 from __future__ import annotations
@@ -106,7 +110,7 @@ class Reporter:
     def status(self, request: Status, held: Held) -> str:
         """Describe the requested task, or else the most urgent ones, and any trouble with the repository."""
         text = self._status(request, held)
-        remarks = (f"Tell the user: {each}" for each in self._stalls.remarks() if each not in text)
+        remarks = (f"Tell the user: {remark}" for remark in self._stalls.remarks() if remark not in text)
         return "\n\n".join([*remarks, text])
 
     def _status(self, request: Status, held: Held) -> str:
@@ -164,22 +168,24 @@ class Reporter:
             closing = f"{unfinished} unfinished. {self.how_to_wait()}"
         else:
             closing = "All your delegated tasks have ended."
-        return "\n\n".join([*shown.values(), closing]), self._shown([tasks[each] for each in shown], held)
+        return "\n\n".join([*shown.values(), closing]), self._shown(
+            [tasks[task_id] for task_id in shown], held
+        )
 
     def _status_of(self, task_id: str, first: int, held: Held) -> str:
         store = self._session.store()
         task = store.task(task_id, follow=True)
-        taken = ""
+        takeover_line = ""
         if task.task_id not in self._list.tasks:
             others = OtherLeads(self._session)
             if (foreign := others.listed(task.task_id)) is None:
                 return Reports(self._session).of_task(task, first)
-            taken = "" if held else self.take_over(task, others)
+            takeover_line = "" if held else self.take_over(task, others)
             if task.task_id not in self._list.tasks:
                 text = self._describe(foreign, first)
                 return f"{text}\nIt belongs to {foreign.sender}. Leave its questions to that lead."
         sent = self._list.tasks[task.task_id]
-        text = taken + self._describe(sent, first)
+        text = takeover_line + self._describe(sent, first)
         self._mark_shown(self._shown([sent], held))
         return text if sent.state in ENDED_STATES else f"{text}\n{self.how_to_wait()}"
 
@@ -207,13 +213,13 @@ class Reporter:
         summary = "; ".join(dict.fromkeys(reasons.values()))
         text = f"About the Tessera tasks that you delegated: {summary}. Call the status tool, then continue."
         tasks = self._list.tasks
-        key = " ".join(
-            f"{each} {tasks[each].since}" if each in tasks else each for each in reasons
-        )  # by round
+        # A task's time is part of the key, so that the result of a later round is a new notice.
+        key = " ".join(f"{name} {tasks[name].since}" if name in tasks else name for name in reasons)
         return Notice(key, text, BETWEEN_TURNS, REMINDERS_MAX)
 
     def _reasons(self, held: Held) -> dict[str, str]:
-        found = stalls.wake_reasons(
+        """Return why the agent is needed, by subject, without what it has seen or need not hear."""
+        reasons = stalls.wake_reasons(
             list(self._list.tasks.values()),
             held,
             self._stalls.task_ids,
@@ -221,7 +227,7 @@ class Reporter:
             self._runtime.now_us(),
         )
         quiet = self._seen | self._contests.without_news(self._list.tasks.values())
-        return {subject: reason for subject, reason in found.items() if subject not in quiet}
+        return {subject: reason for subject, reason in reasons.items() if subject not in quiet}
 
 
 def _subjects(task: SentTask) -> list[str]:
@@ -261,15 +267,15 @@ class ResultWakes:
 
     def confirmed(self, tasks: Mapping[str, SentTask]) -> list[Shown]:
         """Return what has reached the agent since the last call. Omit the `tasks` that have changed since."""
-        found = []
+        received = []
         for key, shown in list(self._unconfirmed.items()):
             unchanged = [task for task in shown.tasks if _is_same(task, tasks.get(task.task_id))]
             if unchanged and self._holder.has_received(key):
-                found.append(shown._replace(tasks=unchanged))
+                received.append(shown._replace(tasks=unchanged))
                 del self._unconfirmed[key]
             elif not any(task.task_id in tasks for task in shown.tasks):
                 del self._unconfirmed[key]
-        return found
+        return received
 
     def _note_sent(self, shown: Shown, key: str) -> None:
         self._unconfirmed[key] = shown

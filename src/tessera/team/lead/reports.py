@@ -1,4 +1,9 @@
-"""Describe delegated tasks to their sender. What other agents wrote is quoted, and attributed."""
+"""Describe delegated tasks to their sender. What other agents wrote is quoted, and attributed.
+
+A task's `Chain` has its *rounds* (a task for each pass of an agent) and its *landings* (the tasks that merge
+the work). `is_started` is true if Tessera starts an agent for the task. A task's *handover* has its notes,
+progress and checkpoint.
+"""
 
 from __future__ import annotations
 
@@ -144,8 +149,8 @@ class Reports:
             step = _step(self._store.handover(chain.last.task_id))
             text += f" It is being checked and reviewed{self._duration(chain.last)}.{step}"
         else:
-            found = Delegation(self._store, [], is_running=True).progress(task.task_id)
-            text += f" It waits for {' '.join(filter(None, (found.waits_for, found.pull_request)))}"
+            progress = Delegation(self._store, [], is_running=True).progress(task.task_id)
+            text += f" It waits for {' '.join(filter(None, (progress.waits_for, progress.pull_request)))}"
         return text + _WATCH.format(task.task_id)
 
     def _question(self, task: SentTask, question_id: str, first: int, is_listed: bool) -> str:
@@ -226,7 +231,9 @@ class Reports:
     def _result(self, task_id: str, chain: Chain[TaskView], first: int) -> str:
         store = self._store
         task = chain.tasks[-1]
-        result = next((each for each in reversed(store.results(task.task_id)) if each.ok), None)
+        result = next(
+            (submitted for submitted in reversed(store.results(task.task_id)) if submitted.ok), None
+        )
         change = call_in(task.brief).change
         if result is None or (change and chain.has_expired):
             return f"{'has ended' if change else 'done'}, but its result is no longer stored"
@@ -253,11 +260,15 @@ class Reports:
         return f"done by {author}:\n{text}{self._commit(task_id) if chain.status is Status.LANDED else ''}"
 
     def _commit(self, task_id: str) -> str:
-        found = Delegation(self._store, [], is_running=True, git=self._branches.git).progress(task_id)
-        if found.status != Status.LANDED:
-            return f"\nIt is no longer in its branch. It {found.reason}."
-        where = " ".join(filter(None, (found.commit and f"as commit {found.commit}", found.pull_request)))
-        return f"\nIt has landed {where}. Changed files ({found.file_count:,}): {json_text(found.files)}"
+        progress = Delegation(self._store, [], is_running=True, git=self._branches.git).progress(task_id)
+        if progress.status != Status.LANDED:
+            return f"\nIt is no longer in its branch. It {progress.reason}."
+        where = " ".join(
+            filter(None, (progress.commit and f"as commit {progress.commit}", progress.pull_request))
+        )
+        return (
+            f"\nIt has landed {where}. Changed files ({progress.file_count:,}): {json_text(progress.files)}"
+        )
 
 
 def _step(handover: Handover) -> str:

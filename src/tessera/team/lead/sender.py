@@ -1,4 +1,9 @@
-"""Add, correct and cancel the tasks of one joined agent."""
+"""Add, correct and cancel the tasks that one agent delegates: its `delegate`, `tell` and `cancel` tools.
+
+`held` has the tasks that the agent itself works on. A task delegated for one of them is its *part*, and the
+held task is the part's *waiter*. A *started* agent is one that Tessera runs for a task, with the options in a
+`Call`. Only a *lead*, an agent that holds no task, may ask for one.
+"""
 
 from __future__ import annotations
 
@@ -118,7 +123,7 @@ class Sender:
     def _build(self, request: Delegate, held: Held) -> _NewTask:
         """Check the arguments of `delegate`, and turn them into a task."""
         session = self._session
-        agents = [self._recipient(each, held) for each in attempts.requests_in(request)]
+        agents = [self._recipient(attempt, held) for attempt in attempts.requests_in(request)]
         recipient, model = agents[0]
         after = request.earlier()
         parent = new_tasks.parent_among(held, request.part_of)
@@ -251,14 +256,14 @@ class Sender:
         task_id = request.task_id
         unread = self._list.tasks.get(task_id)
         has_ended = unread is not None and unread.state in ENDED_STATES
-        earlier = [Reports(session).of_task(session.store().task(task_id), 0)] if has_ended else []
+        unread_result = [Reports(session).of_task(session.store().task(task_id), 0)] if has_ended else []
         if has_ended or unread is None:
             _require_lead(held)
         lines = follow_ups.send(session, request, self._runtime, lambda: self._list.add([task_id]))
         self.reporter.move_on()
         self._list.rounds.forget()
         self.reporter.refresh()
-        return "\n".join([*earlier, *lines, self.reporter.how_to_wait()])
+        return "\n".join([*unread_result, *lines, self.reporter.how_to_wait()])
 
     def cancel(self, request: Cancel, held: Held) -> str:
         """Cancel a task, which then needs no reading."""
@@ -273,8 +278,10 @@ class Sender:
         """Return a task of this sender, or of a lead that has exited, whose job it then takes over."""
         session = self._session
         task = session.store().task(task_id, follow=True)
-        is_from_here = (task.labels or {}).get(ORIGIN) == origin_of(session.conversation() or self._run_id)
-        if task.task_id in self._list.tasks or is_from_here:
+        is_from_conversation = (task.labels or {}).get(ORIGIN) == origin_of(
+            session.conversation() or self._run_id
+        )
+        if task.task_id in self._list.tasks or is_from_conversation:
             return task
         others = OtherLeads(session)
         if lead := others.running_lead(task.task_id):

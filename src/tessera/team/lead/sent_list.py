@@ -1,8 +1,9 @@
-"""The delegated tasks that an agent has yet to hear about.
+"""The delegated tasks that an agent has yet to hear about: those that are unfinished or unread.
 
-The store lists them under the agent's name, which passes to the next agent while a conversation is closed.
-A file therefore remembers what the conversation itself waits for, and it gets those back when it is resumed.
-A running conversation gets back what another has taken from it, once that one has read it or exited.
+The store lists them under the agent's name. While a conversation is closed, that name can pass to another
+one. A file therefore remembers what the conversation itself waits for, and it gets those tasks back when it
+is resumed. If another conversation takes over a task of a running one, the task returns once the other has
+read it or exited.
 """
 
 from __future__ import annotations
@@ -60,19 +61,19 @@ class SentList:
         if conversation and (conversation, name) != self._owner:
             self._restore(conversation)
             self._owner = conversation, name
-        found = list(all_items(session.store().sent_tasks, name))
+        sent = list(all_items(session.store().sent_tasks, name))
         if not session.is_still_named(name):  # a resumed conversation has taken back the name and its list
             return
-        missing = self._follow_missing({each.task_id for each in found})
-        self.changes = self._changes_among(found)
-        self.tasks = {task.task_id: task for task in self.rounds.follow(found)}
+        missing = self._follow_missing({each.task_id for each in sent})
+        self.changes = self._changes_among(sent)
+        self.tasks = {task.task_id: task for task in self.rounds.follow(sent)}
         origin = origin_of(conversation)
-        own = [
+        own_ids = [
             each.task_id
-            for each in found
+            for each in sent
             if each.labels.get(ORIGIN) == origin or each.task_id in self._awaited
         ]
-        if (awaited := list(dict.fromkeys(own + missing))) != self._awaited:
+        if (awaited := list(dict.fromkeys(own_ids + missing))) != self._awaited:
             self._save(conversation, awaited)
 
     def take_over(self, task_ids: list[str]) -> None:
@@ -90,36 +91,39 @@ class SentList:
         if task_ids:
             self._session.store().mark_sent_tasks(self._session.name, task_ids, unread=False)
             self.tasks = {key: task for key, task in self.tasks.items() if key not in task_ids}
-            self._save(self._session.conversation(), [each for each in self._awaited if each not in task_ids])
+            self._save(
+                self._session.conversation(),
+                [awaited for awaited in self._awaited if awaited not in task_ids],
+            )
 
     def _follow_missing(self, listed: set[str]) -> list[str]:
         """Return the awaited tasks that another conversation has taken. Take back those that it has left."""
-        missing = [each for each in self._awaited if each not in listed]
+        missing = [task_id for task_id in self._awaited if task_id not in listed]
         if not missing:
             return []
         session = self._session
         others = (agent.name for agent in session.roster.agents().running if agent.name != session.name)
         taken = {task.task_id for name in others for task in all_items(session.store().sent_tasks, name)}
-        was_taken = self._current(each for each in missing if each in self._elsewhere - taken)
-        self.add([each for each in was_taken if each not in taken])
+        was_taken = self._current(task_id for task_id in missing if task_id in self._elsewhere - taken)
+        self.add([task_id for task_id in was_taken if task_id not in taken])
         self._elsewhere = taken.intersection(missing + was_taken)
         return sorted(self._elsewhere.union(was_taken))
 
     def _changes_among(self, tasks: list[SentTask]) -> set[str]:
         listed = {task.task_id for task in tasks}
-        pending = [each.task_id for each in tasks if is_started(each) and self._task(each.task_id).is_change]
-        found = set(pending)
+        pending = [sent.task_id for sent in tasks if is_started(sent) and self._task(sent.task_id).is_change]
+        change_ids = set(pending)
         while pending:
-            earlier = listed.intersection(self._task(pending.pop()).depends_on) - found
-            found |= earlier
+            earlier = listed.intersection(self._task(pending.pop()).depends_on) - change_ids
+            change_ids |= earlier
             pending += earlier
-        return found
+        return change_ids
 
     def _read(self, task_id: str) -> _Facts:
         try:
             task = self._session.store().task(task_id)
         except NotFound:  # retention has just removed it
-            return _Facts(False, [])
+            return _Facts(is_change=False, depends_on=[])
         return _Facts(call_in(task.brief).change is not None, task.depends_on)
 
     def _restore(self, conversation: str) -> None:

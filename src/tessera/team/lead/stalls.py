@@ -1,4 +1,9 @@
-"""Decide when delegated tasks need their sender: for a result, a question or a stall."""
+"""Decide when delegated tasks need their sender: for a result, a question or a stall.
+
+A task is *stalled* if it makes no progress. `is_started` is true if Tessera starts an agent for the task;
+what holds such a task back is an *obstacle*. Other tasks go to running agents or workers, and what holds them
+back is *trouble*. A *landing* is a task that merges finished work.
+"""
 
 from __future__ import annotations
 
@@ -66,9 +71,9 @@ def wake_reasons(
     """
     batches = group_by(sent, lambda task: task.task_id in changes).values()
     groups = (group for batch in batches for group in by_waiter(batch, held).items())
-    found = {stall_of(task.task_id): _stall_reason(task) for task in sent if task.task_id in stranded}
-    return found | dict(
-        each for waiter, group in groups for each in _group_reasons(group, waiter, stranded, now_us)
+    stalled = {stall_of(task.task_id): _stall_reason(task) for task in sent if task.task_id in stranded}
+    return stalled | dict(
+        reason for waiter, group in groups for reason in _group_reasons(group, waiter, stranded, now_us)
     )
 
 
@@ -109,7 +114,7 @@ def _group_reasons(
                 yield task.task_id, "results are ready"
         elif task.question_id:
             yield task.question_id, "one has a question"
-        elif waiter and is_stalled and task.state == "ready":  # it may need the held task's place in a limit
+        elif waiter and is_stalled and task.state == "ready":  # the held task may fill its concurrency limit
             yield stall_of(task.task_id), NOT_STARTED
 
 
@@ -157,9 +162,9 @@ class Stalls:
             self._follow(task, seen)
         # A stall that holds back no other result counts even once it is reported.
         relevant = [
-            each
-            for each in tasks
-            if is_started(each) or each.state != "ready" or stall_of(each.task_id) not in seen
+            sent
+            for sent in tasks
+            if is_started(sent) or sent.state != "ready" or stall_of(sent.task_id) not in seen
         ]
         self.task_ids = {task.task_id for task in relevant if self._is_stalled(task)}
 
@@ -197,7 +202,10 @@ class Stalls:
         ]
 
     def _follow(self, task: SentTask, seen: set[str]) -> None:
-        """Note a task's cause. A count that rises in its text does not make it a new one."""
+        """Record why a task is held up. A new cause removes its stall from `seen`, to report it again.
+
+        Digits are ignored, so that a rising count in the text is not a new cause.
+        """
         stall = stall_of(task.task_id)
         cause = (
             self._obstacle(task) if is_started(task) else task.queue + _DIGITS.sub("", self._trouble(task))
@@ -205,10 +213,10 @@ class Stalls:
         if task.question_id and self._is_interruption(task.question_id):
             cause = task.question_id
             seen.add(task.question_id)  # the user may only be correcting the agent
-        before = self._causes.get(task.task_id, cause)
-        if cause and cause != before and stall in seen:
+        previous_cause = self._causes.get(task.task_id, cause)
+        if cause and cause != previous_cause and stall in seen:
             seen.remove(stall)
-            self._reports[task.task_id, before] += 1
+            self._reports[task.task_id, previous_cause] += 1
         if cause != self._causes.get(task.task_id):
             self._since_us[task.task_id] = self._now_us
         if cause or task.state == "leased":
@@ -233,8 +241,8 @@ class Stalls:
             return f"{absence}. {_REASSIGN}" if absence else ""
         if agents.has_exited(task.worker):
             return _EXITED
-        holders = (each for each in agents.running if each.name == task.worker and each.takes_tasks)
-        stopped = next((each for each in holders if each.problem and each.state != "busy"), None)
+        holders = (agent for agent in agents.running if agent.name == task.worker and agent.takes_tasks)
+        stopped = next((agent for agent in holders if agent.problem and agent.state != "busy"), None)
         return f"{stopped.name} {agents.remark(stopped)}. Tell the user." if stopped else ""
 
     def _read_pause(self, queue: str) -> Finding | None:
@@ -250,7 +258,7 @@ class Stalls:
             return task.state != "waiting" and bool(self._obstacle(task))
         if task.question_id and self._is_interruption(task.question_id):
             return not any(
-                each.name == task.worker and each.state == "busy" for each in self._agents().running
+                agent.name == task.worker and agent.state == "busy" for agent in self._agents().running
             )
         is_late = _is_late(task, self._now_us)
         if _is_landing(task):

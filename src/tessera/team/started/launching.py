@@ -2,6 +2,9 @@
 
 The work is done by the program `supervisor/lead_requests.py`. That is a separate process, because it needs
 the environment of the user's terminal, of which Codex gives its MCP servers only a part.
+
+The *supervisor* runs the agents for the tasks that a *lead*, the agent in the user's terminal, delegates.
+`Records` are the files that both share, including the user's *consent* to starting agents.
 """
 
 from __future__ import annotations
@@ -35,7 +38,7 @@ ERROR_CHARS_MAX: Final = 800
 Response = TypeVar("Response", Started, Repaired, Offer)
 # The variables of the lead's session and terminal, with which an agent could reach the lead or pass for it.
 _PRIVATE: Final = (
-    *(name for each in PROGRAMS.values() for name in (*each.session_variables, *each.marker_variables)),
+    *(name for agent in PROGRAMS.values() for name in (*agent.session_variables, *agent.marker_variables)),
     *("AGENT", "AI_AGENT", "TMUX", "TMUX_PANE", "CLAUDE_JOB_*", "CLAUDE_PROJECT_DIR", "CLAUDE_CODE_CHILD_*"),
     *("CLAUDE_CODE_LAUNCHED_BY_*", "CLAUDE_CODE_MESSAGING_*", "CLAUDE_CODE_PERSONS_*"),
     *("CLAUDE_CODE_SESSION_*", "CLAUDE_CODE_SSE_PORT", "CODEX_INTERNAL_*", "CODEX_MANAGED_*"),

@@ -1,5 +1,9 @@
 """The records that leads, the supervisor and `tessera team` exchange, mostly as files in the git directory.
 
+A *lead* is the agent in the user's terminal that delegates tasks, and the *supervisor* is the process that
+runs agents for them. The *consent* is the settings that the user has agreed to. A *verification* is a trial
+run of the setup and the tests, before any agent is paid.
+
 Why: docs/decisions/team.md#a-lead-starts-the-teams-agents
 Why: docs/decisions/team.md#the-environment-is-verified
 """
@@ -217,7 +221,7 @@ class Verification(msgspec.Struct, frozen=True):
         yield from self.comparison
         if self.causes:
             yield "Likely causes:"
-            yield from (f"- {each}" for each in self.causes)
+            yield from (f"- {cause}" for cause in self.causes)
 
 
 class Records:
@@ -360,17 +364,17 @@ def find_unsafe_settings(settings: Mapping[str, Any]) -> list[Unsafe]:
     """Return the unsafe values among a team's settings."""
     sandbox = settings.get("sandbox") or {}
     copied = settings.get("workspace", {}).get("copy", ())
-    secrets = [each for each in copied if _is_secret(each)]
-    found = []
+    secrets = [pattern for pattern in copied if _is_secret(pattern)]
+    unsafe = []
     if sandbox.get("enabled") is False:
-        found.append(Unsafe("sandbox.enabled", False, "agents run with all of your permissions"))
+        unsafe.append(Unsafe("sandbox.enabled", False, "agents run with all of your permissions"))
     if sandbox.get("network") == "open":
-        found.append(Unsafe("sandbox.network", "open", "agents can send what they read to any server"))
+        unsafe.append(Unsafe("sandbox.network", "open", "agents can send what they read to any server"))
     if secrets:
-        others = [each for each in copied if each not in secrets]
-        found.append(Unsafe("workspace.copy", secrets, "agents can read these files", others or None))
-    return found
+        others = [pattern for pattern in copied if pattern not in secrets]
+        unsafe.append(Unsafe("workspace.copy", secrets, "agents can read these files", others or None))
+    return unsafe
 
 
 def _is_secret(pattern: str) -> bool:
-    return any(fnmatchcase(PurePosixPath(pattern).name, each) for each in _SECRET_FILES)
+    return any(fnmatchcase(PurePosixPath(pattern).name, secret) for secret in _SECRET_FILES)

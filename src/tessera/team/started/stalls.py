@@ -1,5 +1,6 @@
 """Explain why the tasks of started agents make no progress, to the lead, `tessera status` and the web UI.
 
+*Started* agents are those that the supervisor process runs for a *lead*, the agent that delegates tasks.
 Each reason is derived from the repository's files and the disk at the time of asking. It therefore needs no
 running process and no writable store, and disappears with its cause.
 
@@ -94,32 +95,35 @@ class Situation:
         """Add to a store's error the reasons that its readers would otherwise have been given."""
         has_moved = not self._records.repository.state.parent.exists()
         stalls = (self.disk, self._refusal if has_moved else None, self.checkout)
-        reasons = [each.reason for each in stalls if each]
+        reasons = [stall.reason for stall in stalls if stall]
         return Unavailable("\n".join([error.detail, *reasons]), definite=error.definite) if reasons else error
 
     def findings(self, store: Tessera) -> list[Finding]:
         """Return each stall once, as `status` and the web UI list it. They list the questions themselves."""
         self.withdraw_advice(store)
         stalls = dict.fromkeys([self.checkout, *map(self.of, unfinished(self._records, store))])
-        found = [
-            Finding("stalled", each.reason, each.command) for each in stalls if each and not each.question_id
+        findings = [
+            Finding("stalled", stall.reason, stall.command)
+            for stall in stalls
+            if stall and not stall.question_id
         ]
-        return [*found, Finding("settings", self.notice, TEAM_COMMAND)] if self.notice else found
+        return [*findings, Finding("settings", self.notice, TEAM_COMMAND)] if self.notice else findings
 
     def withdraw_advice(self, store: Tessera) -> bool:
         """While an update is incomplete, withdraw the requests to commit. Return True if there were any."""
         if self.checkout is None:
             return False
-        own = {task.task_id for task in unfinished(self._records, store)}
+        own_task_ids = {task.task_id for task in unfinished(self._records, store)}
         outdated = [
-            asked
-            for asked in all_items(store.questions, open=True, limit=PAGE_MAX)
-            if kind_of(asked) is Kind.CHECKOUT and self.checkout.reason not in asked.question
-            if asked.task_id in own or (asked.asked_by or "").endswith(f":{self._records.repository.root}")
+            question
+            for question in all_items(store.questions, open=True, limit=PAGE_MAX)
+            if kind_of(question) is Kind.CHECKOUT and self.checkout.reason not in question.question
+            if question.task_id in own_task_ids
+            or (question.asked_by or "").endswith(f":{self._records.repository.root}")
         ]
-        for asked in outdated:
+        for question in outdated:
             with suppress(TesseraError):  # the key may not, or the disk is full
-                store.answer(asked.question_id, None, withdraw=True)
+                store.answer(question.question_id, None, withdraw=True)
         return bool(outdated)
 
     @cached_property

@@ -1,5 +1,9 @@
 """Start agents for one lead, with the model that it asks for, and keep their supervisor running.
 
+The *lead* is the agent in the user's terminal that delegates tasks, and the *supervisor* is the process that
+runs the agents. The user's *consent* lists the `[[agents]]` blocks that may be started. Tasks reach a block
+through its *address*.
+
 Why: docs/decisions/team.md#a-lead-chooses-from-the-programs-own-models
 """
 
@@ -36,7 +40,7 @@ from tessera.team.started.stalls import Situation
 from tessera.wake.presence import Process, store_id
 
 RESTART_SECONDS: Final = 3  # between two starts of the supervisor
-RETRY_SECONDS: Final = 60  # the same, after it has failed, or to replace another lead's
+RETRY_SECONDS: Final = 60  # between starts after a failure, or to replace another lead's supervisor
 _NOT_SET_UP: Final = "the user has not allowed you to start agents in this repository"
 _SET_UP: Final = "Ask the user to run `tessera team` in a terminal of their own. Do not run it yourself."
 _FOR_USER: Final = "Tell the user, and call again once they have fixed it. Do not run that command yourself."
@@ -68,7 +72,7 @@ class Starter:
         self._started_us = self._polled_us = runtime.elapsed_us() - RETRY_SECONDS * SECOND_US
         self._own: Process | None = None  # the supervisor that has this lead's environment
         self.notice = ""  # of the last `prepare`: edits of `swarm.toml` that are not in effect, and failures
-        self._baselines: set[str] = set()  # that the lead has received
+        self._baselines: set[str] = set()  # the reports of failing tests that the lead has already received
 
     @property
     def is_set_up(self) -> bool:
@@ -95,8 +99,8 @@ class Starter:
         The default is the lead's own program, because the others may be installed but never used.
         """
         consent = self._consent()
-        own = next((agent.program for agent in consent.agents if agent.program == own_program), ANY)
-        return consent.address(_known_name(consent, "to", to or own))
+        default_name = next((agent.program for agent in consent.agents if agent.program == own_program), ANY)
+        return consent.address(_known_name(consent, "to", to or default_name))
 
     def with_model(self, to: str | None, model: str, own_program: str | None = None) -> tuple[str, str]:
         """Return the address of agents that have a model, and the value for `Call.model`.
@@ -108,10 +112,10 @@ class Starter:
         name = _known_name(consent, "to", to or ANY)
         agents = [agent for agent in consent.agents if name in (ANY, agent.name, agent.program)]
         agents.sort(key=lambda agent: agent.program != own_program)
-        found = select_model(
+        selection = select_model(
             agents, model, lambda block: list_models(block, self._directory, self._environ())
         )
-        return consent.address(found.agent.name), found.model
+        return consent.address(selection.agent.name), selection.model
 
     def lander(self, review: str | None) -> str:
         """Return the address of the landings that `review` reviews. Raise an error if it cannot."""
@@ -145,7 +149,7 @@ class Starter:
                 next="Ask the user to restart you in a checkout of the repository.",
             )
         before = self._supervisor()
-        request = Start(worktree, before != self._own, text, place or Place())
+        request = Start(worktree, renews=before != self._own, text=text, place=place or Place())
         started = self._launcher.launch(request, self._environ())
         self._note_start(before)
         news = "" if started.baseline in self._baselines else started.baseline
@@ -262,12 +266,12 @@ def _find_model(offer: Offer, wanted: str, agent: Startable) -> str | None:
     if wanted in offer.models:
         return wanted
     key = _model_key(wanted, agent)
-    found = [
-        each
-        for each, name in offer.models.items()
-        if key in (_model_key(each, agent), _model_key(name, agent))
+    matches = [
+        model_id
+        for model_id, name in offer.models.items()
+        if key in (_model_key(model_id, agent), _model_key(name, agent))
     ]
-    return found[0] if len(found) == 1 else None
+    return matches[0] if len(matches) == 1 else None
 
 
 def _model_key(name: str, agent: Startable) -> list[str]:
@@ -282,10 +286,10 @@ def _words(name: str) -> list[str]:
 def _listed_models(offer: Offer, wanted: str) -> str:
     """List the ids, with those first that share the most letters with `wanted` in whole words."""
     words = set(_words(wanted))
-    ids = sorted(offer.models, key=lambda each: -len("".join(words.intersection(_words(each)))))
+    ids = sorted(offer.models, key=lambda model_id: -len("".join(words.intersection(_words(model_id)))))
     more = f" and {len(ids) - MODELS_SHOWN_MAX:,} more" if len(ids) > MODELS_SHOWN_MAX else ""
     described = {
-        each: f"{each} ({shortened(text, DESCRIPTION_CHARS_MAX)})"
-        for each, text in offer.descriptions.items()
+        model_id: f"{model_id} ({shortened(text, DESCRIPTION_CHARS_MAX)})"
+        for model_id, text in offer.descriptions.items()
     }
-    return ", ".join(described.get(each, each) for each in ids[:MODELS_SHOWN_MAX]) + more
+    return ", ".join(described.get(model_id, model_id) for model_id in ids[:MODELS_SHOWN_MAX]) + more

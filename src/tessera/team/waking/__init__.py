@@ -1,7 +1,7 @@
 """The bridge between a task store and the wake service, which know nothing of each other.
 
-`rules` says whom to wake. `ready_work` wakes idle agents while tasks are claimable, `events` sends one wake
-per matching event, and `bridge` keeps both running through outages.
+A *wake* is a prompt to an idle agent. `rules` says whom to wake, and `ready_work` wakes them while tasks are
+claimable. `bridge` also sends one wake per matching event, and keeps both running through outages.
 
 Why: docs/decisions/messages.md#the-bridge-follows-claimable-work
 """

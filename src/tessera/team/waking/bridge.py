@@ -1,6 +1,7 @@
 """The loop of `tessera wake bridge`. It applies all rules, and outlasts outages of either service.
 
-`EventWakes` sends one wake for each event that matches a rule.
+The bridge reads the task store, and has the wake service send *wakes*: prompts to idle agents. An *endpoint*
+is an agent's session in that service. `EventWakes` sends one wake for each event that matches a rule.
 The position in the event log, and any unsent wakes, are saved in a file. After a crash, a send may be
 repeated, which the wake service ignores because the idempotency key is the same.
 """
@@ -124,19 +125,19 @@ def announced(directory: Path, url: str, rules: Sequence[Rule]) -> Iterator[Call
     routes = [
         Route(rule.queue, rule.kind, rule.wake, rule.endpoint) for rule in rules if READY in rule.triggers
     ]
-    own = RunningBridge(str(process.pid), store_id(url), routes, process)
+    entry = RunningBridge(str(process.pid), store_id(url), routes, process)
 
     def report(problems: list[str]) -> None:
         with suppress(OSError):  # a full disk must not stop the wakes
-            entries.save(replace(own, problems=problems))
+            entries.save(replace(entry, problems=problems))
 
-    for killed in [each for each in entries.all(RunningBridge) if not each.process.is_running()]:
+    for killed in [bridge for bridge in entries.all(RunningBridge) if not bridge.process.is_running()]:
         entries.remove(killed)
     report([])
     try:
         yield report
     finally:
-        entries.remove(own)
+        entries.remove(entry)
 
 
 @contextmanager
@@ -263,7 +264,7 @@ class EventWakes:
             agents = recipients(
                 self._client.call("endpoints", live=True)["endpoints"], wake.repo, wake.endpoint
             )
-            least_busy = min(agents, key=lambda each: (reports_busy(each), each["pending"]))
+            least_busy = min(agents, key=lambda agent: (reports_busy(agent), agent["pending"]))
             self._client.call(
                 "send",
                 idempotency_key=wake.key,

@@ -1,7 +1,8 @@
-"""Wake idle agents while tasks are claimable.
+"""Wake idle agents, by sending them a prompt, while tasks are claimable.
 
-Each pass compares the claimable tasks with the wakes that were sent, and corrects the difference. The wake
-service stores those wakes, so a bridge can stop at any moment, and several can apply the same rule.
+Each pass compares the claimable tasks with the *wakes* (prompts) that were sent, and corrects the difference.
+The wake service stores those wakes, so a *bridge*, the process that runs this code, can stop at any moment,
+and several can apply the same rule. An *endpoint* is an agent's session in the wake service.
 """
 
 from __future__ import annotations
@@ -58,16 +59,19 @@ class ReadyWork:
             self._wakes.withdraw(self._wakes.open)
             raise
         idle = self._idle(agents)
-        present = {each["endpoint_id"]: each["name"] for each in agents}
+        present = {endpoint["endpoint_id"]: endpoint["name"] for endpoint in agents}
         if idle or self._wakes.open:  # else asking would reserve locks and resources that no agent can use
             self._find_tasks(len(agents))
             self._wakes.withdraw(
-                w for w in self._wakes.open if w.endpoint_id not in present or self._is_obsolete(w)
+                wake
+                for wake in self._wakes.open
+                if wake.endpoint_id not in present or self._is_obsolete(wake)
             )
             while self._wake_one({agent: present[agent] for agent in idle}, present):
                 self._wakes.read()
         troubles = {
-            each["name"]: self._approval_problem(each) or self.trouble(each["endpoint_id"]) for each in agents
+            endpoint["name"]: self._approval_problem(endpoint) or self.trouble(endpoint["endpoint_id"])
+            for endpoint in agents
         }
         return [f"{name} {trouble}" for name, trouble in troubles.items() if trouble]
 
@@ -96,20 +100,23 @@ class ReadyWork:
         return last is None or last.allows_another(self._tasks, self._now_ms())
 
     def _find_tasks(self, agents: int) -> None:
-        found = self._claimable(min(agents, CLAIMS_PER_BATCH_MAX))
+        claimable = self._claimable(min(agents, CLAIMS_PER_BATCH_MAX))
         known = {(task.task_id, task.attempts): task for task in self._tasks}
-        tasks = [known.get((each.task_id, each.attempts)) or self._with_progress(each) for each in found]
+        tasks = [
+            known.get((candidate.task_id, candidate.attempts)) or self._with_progress(candidate)
+            for candidate in claimable
+        ]
         self._tasks = {task: self._tasks.get(task, self._now_ms()) for task in tasks}
 
-    def _with_progress(self, found: ClaimableTask) -> Task:
-        if not found.attempts:
-            return Task(found.queue, found.task_id, 0)
+    def _with_progress(self, claimable: ClaimableTask) -> Task:
+        if not claimable.attempts:
+            return Task(claimable.queue, claimable.task_id, 0)
         try:
-            task = self._store.task(found.task_id)
+            task = self._store.task(claimable.task_id)
             progress = task.failures + task.parks + len(task.children)
         except (Forbidden, NotFound, ScopeDenied):  # the key may claim the task, but not read it
-            progress = found.attempts
-        return Task(found.queue, found.task_id, found.attempts, progress)
+            progress = claimable.attempts
+        return Task(claimable.queue, claimable.task_id, claimable.attempts, progress)
 
     def _is_obsolete(self, wake: Wake) -> bool:
         return all(task.queue != wake.reason.task.queue for task in self._tasks)
@@ -128,13 +135,15 @@ class ReadyWork:
         now_ms = self._now_ms()
         latest = self._wakes.latest
         covered = [
-            w.reason.task for w in latest.values() if w.endpoint_id in trusted and w.may_lead_to_claim(now_ms)
+            wake.reason.task
+            for wake in latest.values()
+            if wake.endpoint_id in trusted and wake.may_lead_to_claim(now_ms)
         ]
         task = next((task for task in self._tasks if task not in covered), None)
-        free = [each for each in idle if task is not None and self._may_wake(each, task)]
+        free = [endpoint_id for endpoint_id in idle if task is not None and self._may_wake(endpoint_id, task)]
         if task is None or not free:
             return False
-        agent = min(free, key=lambda each: latest[each].seq if each in latest else 0)
+        agent = min(free, key=lambda endpoint_id: latest[endpoint_id].seq if endpoint_id in latest else 0)
         if not self._wakes.send(agent, Reason(task, self._ignored_wakes(agent))):
             return False
         log.info("rule %s: waking %s for task %s", self._rule.name, idle[agent], task.task_id)
@@ -146,13 +155,15 @@ class ReadyWork:
         before = self._busy_since_ms
         self._busy_since_ms = {
             # The status of a session comes from its program, and is always current.
-            each["endpoint_id"]: now_ms if each.get("session") else before.get(each["endpoint_id"], now_ms)
-            for each in filter(reports_busy, agents)
+            endpoint["endpoint_id"]: now_ms
+            if endpoint.get("session")
+            else before.get(endpoint["endpoint_id"], now_ms)
+            for endpoint in filter(reports_busy, agents)
         }
         busy = {
             agent for agent, since_ms in self._busy_since_ms.items() if now_ms - since_ms < BUSY_REPORT_MS
         }
-        return [each["endpoint_id"] for each in agents if each["endpoint_id"] not in busy]
+        return [endpoint["endpoint_id"] for endpoint in agents if endpoint["endpoint_id"] not in busy]
 
     def _now_ms(self) -> int:
         return self._runtime.now_us() // 1_000
@@ -202,9 +213,11 @@ class Wake(msgspec.Struct, frozen=True, rename={"reason": "metadata"}):
 
     def undone(self, tasks: Iterable[Task]) -> Task | None:
         """Return the wake's task if it is among `tasks`, although the wake may have reached its agent."""
-        own = self.reason.task
-        found = (each for each in tasks if (each.task_id, each.progress) == (own.task_id, own.progress))
-        return next(found, None) if self.total_attempts else None
+        woken_for = self.reason.task
+        matches = (
+            task for task in tasks if (task.task_id, task.progress) == (woken_for.task_id, woken_for.progress)
+        )
+        return next(matches, None) if self.total_attempts else None
 
     def allows_another(self, tasks: dict[Task, int], now_ms: int) -> bool:
         """Return True if the wake's agent may be woken again. `tasks` maps each to when it was found."""
@@ -240,9 +253,9 @@ class SentWakes:
         """Read the wakes that are new, or were still open."""
         after = min([self._last_seq, *(wake.seq - 1 for wake in self.open)])
         wakes = list[Wake]()
-        own = {"client_id": SENDER["client_id"], "correlation_id": self._id}
+        selection = {"client_id": SENDER["client_id"], "correlation_id": self._id}
         while True:
-            page = self._client.call("history", after=after, limit=PAGE_MAX, **own)
+            page = self._client.call("history", after=after, limit=PAGE_MAX, **selection)
             wakes += msgspec.convert(page["messages"], list[Wake])
             after = page["next"]
             if after is None:

@@ -1,4 +1,7 @@
-"""The rules that say which agents to wake, when, and with what text."""
+"""The rules that say which agents to wake, when, and with what text.
+
+A *wake* is a prompt to an idle agent, and an *endpoint* is an agent's session in the wake service.
+"""
 
 from __future__ import annotations
 
@@ -89,22 +92,22 @@ def recipients(live: list[Endpoint], repo: str, wanted: str | None) -> list[Endp
 
     Raises `Unavailable` if there are none, and `AmbiguousEndpoint` if the rule does not allow a choice.
     """
-    found = [each for each in live if repo in each["repos"]]
+    matches = [endpoint for endpoint in live if repo in endpoint["repos"]]
     if wanted in (None, ANY):
-        found = [each for each in found if states.MAIL_ONLY not in each.get("target", ())]
+        matches = [endpoint for endpoint in matches if states.MAIL_ONLY not in endpoint.get("target", ())]
     if wanted is None:
-        found = [each for each in found if each["kind"] != states.FOUND_KIND] or found
+        matches = [endpoint for endpoint in matches if endpoint["kind"] != states.FOUND_KIND] or matches
     elif wanted != ANY:
-        found = client.endpoints_named(found, wanted)
-    if not found:
+        matches = client.endpoints_named(matches, wanted)
+    if not matches:
         agent = "agent" if wanted in (None, ANY) else f"agent named {wanted}"
         raise Unavailable(f"no {agent} is running in the repository {repo} yet: start one there")
-    if len(found) > 1 and wanted != ANY:
+    if len(matches) > 1 and wanted != ANY:
         raise AmbiguousEndpoint(
-            f'{len(found)} agents are running in the repository {repo}: set `endpoint = "any"` in the rule, '
-            f"or name one of them: {', '.join(each['name'] for each in found)}"
+            f'{len(matches)} agents are running in the repository {repo}: set `endpoint = "any"` in the '
+            f"rule, or name one of them: {', '.join(endpoint['name'] for endpoint in matches)}"
         )
-    return found
+    return matches
 
 
 def reports_busy(endpoint: Endpoint) -> bool:

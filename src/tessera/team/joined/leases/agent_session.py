@@ -2,6 +2,9 @@
 
 Each claimed task gets `Heartbeats`, which run in the background until its lease ends. A later call with the
 fencing token that the agent knows is sent with the lease's current token.
+
+The `Holder` is the agent's conversation. A task's *handover* has its notes and questions, and *news* is the
+part of it that arrived after the claim. `tool.row` is the operation behind a tool.
 """
 
 from __future__ import annotations
@@ -42,7 +45,7 @@ class AgentSession:
         self._holder = holder
         self._tokens = tokens
         self._runtime = runtime
-        self._shows_news = form not in ("core", "all")  # their `heartbeat` returns no notes or answers
+        self._shows_news = form not in ("core", "all")  # those tool sets cannot show notes or answers
         self.execute = OwnQuestions(self._run).execute
         self.leases: dict[str, Heartbeats] = {}  # by task id
         self._timers: dict[str, asyncio.Task[None]] = {}
@@ -110,13 +113,13 @@ class AgentSession:
             return WillBeWoken(response.retry_after_seconds) if is_woken else response
         token = response.fencing_token
         heartbeats = self.leases.get(response.task_id)
-        if (
-            heartbeats is None or heartbeats.held.lease.attempts != response.attempts
-        ):  # else a repeated idempotency key
+        # A repeated idempotency key returns a lease that already has heartbeats.
+        if heartbeats is None or heartbeats.held.lease.attempts != response.attempts:
             await self._keep(response, TokenChain.starting_at(token))
         return response
 
     async def _under_lease(self, tool: Tool, arguments: dict[str, Any], task_id: str, token: int) -> Any:
+        """Run an operation that names a lease. If it returns a lease without heartbeats, start them."""
         heartbeats = self.leases.get(task_id)
         if heartbeats is not None and heartbeats.held.chain.first <= token <= heartbeats.held.chain.last:
             heartbeats.conversation = self._holder.conversation()
@@ -164,6 +167,7 @@ class AgentSession:
         return await held_lease.decline(self._execute, held, reason, arguments.get("delay_seconds") or 0)
 
     async def _keep(self, lease: Lease, chain: TokenChain, claimed_at: str | None = None) -> Heartbeats:
+        """Start the heartbeats of a lease, in place of any earlier ones for its task."""
         await self.stop(lease.task_id)
         held = HeldLease(self._execute, self._tokens, lease, chain)
         news = News(lease, self._own_notes, claimed_at) if self._shows_news else None
@@ -229,8 +233,10 @@ class OwnQuestions:
                 task = await self._execute(internal("task"), {"task_id": arguments["task_id"]})
                 self._refuse_own(task.task_id, task.park_reason)
             case "answer" if self._asked and "question_id" in arguments:
-                asked = await self._execute(internal("question"), {"question_id": arguments["question_id"]})
-                self._refuse_own(asked.task_id, asked.question)
+                question = await self._execute(
+                    internal("question"), {"question_id": arguments["question_id"]}
+                )
+                self._refuse_own(question.task_id, question.question)
 
     def _refuse_own(self, task_id: str, question: str | None) -> None:
         if (task_id, question) in self._asked:

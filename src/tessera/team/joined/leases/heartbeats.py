@@ -3,6 +3,9 @@
 `judge` decides, and `Heartbeats` acts: it sends heartbeats, renews, reminds and releases. While it
 does, it watches for `News` (notes and answers on the task) and for `Interruptions` by the user.
 
+Heartbeats keep a lease only until its hard deadline. A *renewal* moves that deadline. The `Holder` is the
+agent's conversation, and a task's *handover* has its notes and questions.
+
 Why: docs/decisions/clients-and-workers.md#the-lease-follows-the-work
 """
 
@@ -201,10 +204,10 @@ class Heartbeats:
         if self._question is not None:
             # With a schema, the store reuses the open question instead of asking it again.
             schema = json.loads(bytes(self._question.answer_schema)) or {}
-            asked = {"reason": self._question.question, "input_schema": schema}
+            park_request = {"reason": self._question.question, "input_schema": schema}
             if self._question.purpose == "session":
-                asked |= {"purpose": "session", "subject": self._question.subject}
-            await self.held.run(internal("park"), asked)
+                park_request |= {"purpose": "session", "subject": self._question.subject}
+            await self.held.run(internal("park"), park_request)
         elif activity == "ended":
             await held_lease.decline(self._execute, self.held, "its conversation was cleared or closed.")
         elif self.has_delegated:
@@ -274,12 +277,16 @@ class News:
         """Return the ids of the task's own notes and answers that the agent has not seen."""
         notes = [note.note_id for note in self._notes(handover) if note.task_id is not None]
         answers = [question.question_id for question in self._answers(handover)]
-        return [each for each in notes + answers if each not in self._seen]
+        return [item_id for item_id in notes + answers if item_id not in self._seen]
 
     def open_question(self, handover: Handover) -> Question | None:
         """Return the last question that the agent has asked and that has no answer yet."""
-        asked = [each for each in handover.questions if each.asked_at >= self.since and each.park is None]
-        return next((each for each in reversed(asked) if each.answered_at is None), None)
+        asked = [
+            question
+            for question in handover.questions
+            if question.asked_at >= self.since and question.park is None
+        ]
+        return next((question for question in reversed(asked) if question.answered_at is None), None)
 
     def _notes(self, handover: Handover) -> list[Note]:
         # The store credits the holder with any unsigned note under its key, or without a key.
@@ -290,8 +297,8 @@ class News:
         ]
 
     def _answers(self, handover: Handover) -> list[Question]:
-        answered = (each for each in handover.questions if (each.answered_at or "") > self.since)
-        return [each for each in answered if not each.withdrawn_at]
+        answered = (question for question in handover.questions if (question.answered_at or "") > self.since)
+        return [question for question in answered if not question.withdrawn_at]
 
 
 class Interruptions:
@@ -329,12 +336,12 @@ class Interruptions:
 
     def read(self, questions: list[Question]) -> None:
         """Note which interruptions the task's questions are about, and which have an answer."""
-        own = [each for each in questions if INTERRUPTED_AT in each.subject]
-        self._open = {each.question_id for each in own if not each.answered_at}
-        for each in own:
-            at_us = int(each.subject[INTERRUPTED_AT])
+        about_interruptions = [question for question in questions if INTERRUPTED_AT in question.subject]
+        self._open = {question.question_id for question in about_interruptions if not question.answered_at}
+        for question in about_interruptions:
+            at_us = int(question.subject[INTERRUPTED_AT])
             self._asked_us = max(self._asked_us, at_us)
-            if each.answered_at:
+            if question.answered_at:
                 self._decided_us = max(self._decided_us, at_us)
 
     async def ask(self) -> bool:
@@ -425,9 +432,9 @@ def _by_activity(work: Work, activity: Activity, now: float) -> Verdict:
     if activity == "unknown":
         return Verdict.RENEW if now < work.reported_until else Verdict.LET_EXPIRE
     patience = BACKGROUND_SECONDS << work.reminders if activity == "background" else IDLE_SECONDS
-    excess = now - max(work.active_at + patience, work.reported_until)
-    if excess < 0:
+    overdue_seconds = now - max(work.active_at + patience, work.reported_until)
+    if overdue_seconds < 0:
         return Verdict.RENEW
-    if work.is_reminded or excess >= UNREACHABLE_SECONDS:
+    if work.is_reminded or overdue_seconds >= UNREACHABLE_SECONDS:
         return Verdict.RELEASE
     return Verdict.REMIND

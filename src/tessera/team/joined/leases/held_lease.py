@@ -118,9 +118,8 @@ async def decline(execute: Execute, held: HeldLease, reason: str, delay_seconds:
     task_id = held.lease.task_id
     worker = held.lease.worker
     reason = shortened(redact(reason), REASON_CHARS_MAX)
-    earlier = await _count_declines(execute, task_id) % (
-        len(DELAYS_SECONDS) + 1
-    )  # an answer starts a new round
+    declines_per_question = len(DELAYS_SECONDS) + 1  # the count starts again after the user's answer
+    earlier = await _count_declines(execute, task_id) % declines_per_question
     if earlier < len(DELAYS_SECONDS):
         delay = max(delay_seconds, DELAYS_SECONDS[earlier])
         task = await held.run(internal("release"), {"delay_seconds": delay})
@@ -153,7 +152,7 @@ def last_reason(notes: Sequence[Note]) -> str:
     """Return the latest note on why a task was released, or an empty string."""
     prefixes = (NOTE_PREFIX, _UNCOUNTED_PREFIX)
     return next(
-        (each.text for each in reversed(notes) if each.task_id and each.text.startswith(prefixes)), ""
+        (note.text for note in reversed(notes) if note.task_id and note.text.startswith(prefixes)), ""
     )
 
 

@@ -80,9 +80,9 @@ def write_and_prune(file: Path, value: object) -> None:
 
 
 def _remove_older(newest: Path) -> None:
-    oldest = newest.stat().st_mtime - KEPT_SECONDS
+    cutoff = newest.stat().st_mtime - KEPT_SECONDS
     for file in newest.parent.iterdir():
-        if file.stat().st_mtime < oldest:
+        if file.stat().st_mtime < cutoff:
             file.unlink()
 
 

@@ -1,6 +1,7 @@
-"""Track a joined conversation's leases: adopt those of an earlier MCP server, and notice when one is lost.
+"""Track a conversation's leases: adopt those of an earlier MCP server, and notice when one is lost.
 
-A conversation gets a new server when it is resumed or moves to the background. The old one may still run.
+A conversation gets a new MCP server when it is resumed or moves to the background, and the old one may still
+run. A `Record` is a file that says which server keeps a lease. A `Notice` is news for the agent.
 """
 
 from __future__ import annotations
@@ -52,19 +53,19 @@ class OwnLeases:
             await self._adopt()
             for heartbeats in self._session.leases.values():
                 self._follow(heartbeats)
-            found = [
+            notices = [
                 await self._check(heartbeats, record) for heartbeats, record in list(self._followed.values())
             ]
-            self._unseen = list(filter(None, found))
+            self._unseen = list(filter(None, notices))
 
     async def _adopt(self) -> None:
         conversation = self._holder.conversation()
         if conversation in ("", self._conversation):
             return
         self.lost.clear()
-        own = [conversation, *await asyncio.to_thread(self._holder.earlier_conversations)]
+        conversation_ids = [conversation, *await asyncio.to_thread(self._holder.earlier_conversations)]
         for record in self._records.all():
-            if record.conversation not in own or record.task_id in self._session.leases:
+            if record.conversation not in conversation_ids or record.task_id in self._session.leases:
                 continue
             if not await self._session.adopt(record.task_id, record.token, record.claimed_at):
                 await self._check_loss(record.task_id, None)
@@ -87,6 +88,7 @@ class OwnLeases:
         self.lost.pop(task_id, None)
 
     async def _check(self, heartbeats: Heartbeats, record: Record) -> Notice | None:
+        """Return a notice of a lease's unseen notes and answers. Stop following it if it is over."""
         task_id = record.task_id
         is_taken_over = self._records.is_taken_over(record)
         if not (is_taken_over or await self._is_over(heartbeats)):

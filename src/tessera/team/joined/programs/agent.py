@@ -1,6 +1,7 @@
-"""The interface to the program that started this MCP server.
+"""The interface to the agent program, such as Claude Code, that started this MCP server.
 
-`Turns` reads from a conversation's transcript how its last turn ended. Anything unfamiliar counts as unknown.
+A *turn* is the agent's response to one prompt. `Turns` reads from a conversation's transcript how its last
+turn ended. Anything unfamiliar counts as unknown. To *wake* a session is to send it a prompt.
 """
 
 from __future__ import annotations
@@ -213,7 +214,7 @@ class CodexTurns(Turns):
             case "token_count":
                 windows = (table(event, "rate_limits", name) for name in ("primary", "secondary"))
                 resets = [
-                    each.get("resets_at") or 0 for each in windows if each.get("used_percent", 0) >= 100
+                    window.get("resets_at") or 0 for window in windows if window.get("used_percent", 0) >= 100
                 ]
                 self._resets_us = round(max(resets, default=0) * SECOND_US)
                 return turn

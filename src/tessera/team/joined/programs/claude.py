@@ -1,4 +1,8 @@
-"""Claude Code, as its MCP server sees it."""
+"""Claude Code, as its MCP server sees it: its conversation, its activity, and how its last turn ended.
+
+Most of this comes from the *record*, a JSON file that each Claude Code process keeps about itself. The
+methods are documented in the base class.
+"""
 
 from __future__ import annotations
 
@@ -86,6 +90,7 @@ class Claude(Agent):
         return {**hidden, **os.environ}
 
     def _is_vacant(self) -> bool:
+        """Return True if the process has no conversation: it has moved elsewhere, or this is a spare."""
         record = self._record()
         return bool(record.get("parkedJobId") or record.get("spare"))
 

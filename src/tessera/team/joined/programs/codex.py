@@ -1,4 +1,7 @@
-"""Codex, as its MCP server sees it. One server can serve all of a directory's conversations."""
+"""Codex, as its MCP server sees it. One server can serve all of a directory's conversations.
+
+Codex calls a conversation a *thread*. The methods are documented in the base class.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +49,9 @@ class Codex(Agent):
         self._closed: set[str] = set()  # those of them that had none when terminals were last listed
 
     def sessions(self) -> dict[str, Session]:
-        return {thread: each for thread, each in self._terminals().items() if self._is_served_here(each)}
+        return {
+            thread: session for thread, session in self._terminals().items() if self._is_served_here(session)
+        }
 
     def signature(self) -> object:
         return codex.open_threads(self._home)
@@ -80,7 +85,7 @@ class Codex(Agent):
 
     def is_read_only(self, thread: str, runtime: Runtime) -> bool:
         threads = {thread, self._root(thread)}  # a subagent is bound by its user's mode
-        return any(codex.is_read_only(self._home, each) for each in threads)
+        return any(codex.is_read_only(self._home, thread_id) for thread_id in threads)
 
     def terminal_variable(self, thread: str, name: str) -> str | None:
         is_configured = os.environ.get(name) != self._inherited.get(name)  # or deliberately not passed on
@@ -104,12 +109,13 @@ class Codex(Agent):
     def _terminals(self) -> dict[str, Session]:
         home = self._home
         sessions = codex.find([home]) if self._is_shared else codex.in_process(home, self._process.pid)
-        found = {each.session_id: each for each in sessions}
-        self._shown.update(found)
-        self._closed = self._shown - found.keys()
-        return found
+        by_id = {session.session_id: session for session in sessions}
+        self._shown.update(by_id)
+        self._closed = self._shown - by_id.keys()
+        return by_id
 
     def _is_served_here(self, session: Session) -> bool:
+        """Return True if a conversation uses this very MCP server."""
         if self._serves_editor:
             return session.session_id in self._callers or self._was_opened_with_tools(session)
         if not self._is_shared:

@@ -1,4 +1,8 @@
-"""opencode, as its MCP server sees it."""
+"""opencode, as its MCP server sees it: its conversation, its activity, and how its last turn ended.
+
+The methods are documented in the base class. opencode's tool calls name no thread, so its only session has
+the key "".
+"""
 
 from __future__ import annotations
 
@@ -37,15 +41,15 @@ class Opencode(Agent):
     def sessions(self) -> dict[str, Session]:
         home = opencode.home_of(os.environ)
         if self._is_shared:
-            here = (each for each in opencode.find([home]) if each.folder == os.getcwd())
-            return next(({"": each} for each in here if each.trouble == "not_standalone"), {})
-        found = opencode.in_process(home, self._process.pid)
-        self._reachable = next((each for each in found if not each.trouble), None)
+            here = (session for session in opencode.find([home]) if session.folder == os.getcwd())
+            return next(({"": session} for session in here if session.trouble == "not_standalone"), {})
+        in_process = opencode.in_process(home, self._process.pid)
+        self._reachable = next((session for session in in_process if not session.trouble), None)
         if self._reachable and opencode.is_version_2(self._reachable) and self._listener is None:
             self._listener = Thread(target=self._listen, args=[self._reachable], name="turns", daemon=True)
             self._listener.start()
         self._follow_conversation()
-        return {"": found[0]} if found and (self._conversation or self._listener is None) else {}
+        return {"": in_process[0]} if in_process and (self._conversation or self._listener is None) else {}
 
     def signature(self) -> object:
         self._follow_conversation()

@@ -1,6 +1,9 @@
 """Look up the background of a claimed task: earlier failures, lessons, checkouts and related titles.
 
 Every lookup is optional. The task is already leased, so its agent must get it even if one fails or stalls.
+
+*Lessons* are what the store knows about similar work. A task's *handover* has its title, notes and
+questions.
 """
 
 from __future__ import annotations
@@ -56,7 +59,7 @@ class Briefing:
         if not shows_notes and (reason := held_lease.last_reason(handover.notes)):
             self._failures.append(briefing.Failure("an earlier attempt", [task.task_id], reason))
         self._failures += briefing.failed_relatives(store, claim.children, claim.dependencies)
-        earlier = [each.task_id for each in (*claim.dependencies, *claim.children)][:CHECKOUTS_MAX]
+        earlier = [outcome.task_id for outcome in (*claim.dependencies, *claim.children)][:CHECKOUTS_MAX]
         self._places = self._checkouts.for_claim(store, task, earlier)
         title, text = briefing.subject_of(handover.title, task.kind, task.brief)
         self._lessons += briefing.similar_lessons(store, task.queue, title, text, self._failures)
@@ -64,29 +67,25 @@ class Briefing:
     def notes(self, bytes_max: int) -> list[str]:
         """Return notes that take at most `bytes_max` as JSON. Lessons go first, and failures last."""
         failed = list(self._failures)
-        entries = list(self._lessons)
+        lessons = list(self._lessons)
         places = [self._places] if self._places else []
         while True:
             more = _MORE_FAILURES if len(failed) < len(self._failures) else ""
             advice = (
                 f"{_READ_ADVICE} {_SEARCH_ADVICE}"
-                if any("error" in each for each in entries)
+                if any("error" in lesson for lesson in lessons)
                 else _READ_ADVICE
             )
-            notes = list(
-                filter(
-                    None,
-                    [
-                        briefing.quoted_failures(failed),
-                        more,
-                        *places,
-                        briefing.quoted_lessons(entries, advice),
-                    ],
-                )
-            )
-            if len(msgspec.json.encode(notes)) <= bytes_max or not (entries or places or failed):
+            parts = [
+                briefing.quoted_failures(failed),
+                more,
+                *places,
+                briefing.quoted_lessons(lessons, advice),
+            ]
+            notes = list(filter(None, parts))
+            if len(msgspec.json.encode(notes)) <= bytes_max or not (lessons or places or failed):
                 return notes
-            (entries or places or failed).pop()
+            (lessons or places or failed).pop()
 
 
 async def titles_of(task_ids: Sequence[str], execute: Execute) -> dict[str, str]:
@@ -100,7 +99,7 @@ async def titles_of(task_ids: Sequence[str], execute: Execute) -> dict[str, str]
                 titles[task_id] = (await execute(internal("handover"), {"task_id": task_id})).title
                 if remaining := min(len(task_ids) - number, PAGE_MAX):  # siblings usually follow each other
                     page = await execute(internal("overview"), {"after": task_id, "limit": remaining})
-                    titles |= {each.task_id: each.title for each in page.tasks}
+                    titles |= {task.task_id: task.title for task in page.tasks}
     return titles
 
 
@@ -108,7 +107,9 @@ async def titles_in_chunk(chunk: str, execute: Execute) -> list[str]:
     """Return lines with the titles of the children or dependencies that start in a chunk of their JSON."""
     task_ids = _OUTCOME.findall(chunk)
     titles = await titles_of(task_ids, execute)
-    lines = [f"Title of {each}: {json_text(titles[each])}" for each in task_ids if titles.get(each)]
+    lines = [
+        f"Title of {task_id}: {json_text(titles[task_id])}" for task_id in task_ids if titles.get(task_id)
+    ]
     shown = text_sizes.fitting((len(line.encode()) + 1 for line in lines), LISTED_BYTES_MAX)
     return lines if shown == len(lines) else [*lines[:shown], "For all titles, read with a smaller length."]
 

@@ -2,6 +2,9 @@
 
 The store cannot do this, because an agent often has its user's rights.
 
+`tool.row` is the operation behind a tool. A *parked* task waits for the answer to a question, and `resume`
+gives that answer. A *joined* agent takes tasks from the queues of its session.
+
 Why: docs/decisions/questions.md#agents-answer-only-ordinary-questions
 """
 
@@ -32,11 +35,11 @@ async def execute(agent: AgentSession, session: JoinedSession, tool: Tool, argum
     if tool.row.name == "resume":
         return await _resume(agent, session, tool, arguments)
     if tool.row.name == "answer":
-        asked = await agent.execute(internal("question"), {"question_id": arguments["question_id"]})
-        if await _is_for_person(agent, asked):
+        question = await agent.execute(internal("question"), {"question_id": arguments["question_id"]})
+        if await _is_for_person(agent, question):
             raise Forbidden(
                 "only a person may answer this question",
-                next=f"Show it to the user, then call answer with only question_id {asked.question_id}, "
+                next=f"Show it to the user, then call answer with only question_id {question.question_id}, "
                 "which asks them.",
             )
     for queue in await _queues(agent, arguments) - {*session.member.queues}:
@@ -69,18 +72,22 @@ async def _answered_by(agent: AgentSession, tool: Tool, arguments: dict[str, Any
     if tool.row.name == "answer":
         return [await agent.execute(internal("question"), {"question_id": arguments["question_id"]})]
     request = {"task_id": arguments["task_id"], "open": True, "limit": PAGE_MAX}
-    return [each for each in (await agent.execute(internal("questions"), request)).questions if each.park]
+    return [
+        question
+        for question in (await agent.execute(internal("questions"), request)).questions
+        if question.park
+    ]
 
 
-async def _is_for_person(agent: AgentSession, asked: Question) -> bool:
-    if asked.purpose != "dependency":
-        return is_for_person(asked.purpose, asked.subject)
-    task = await agent.execute(internal("task"), {"task_id": asked.task_id})
-    return is_for_person(asked.purpose, asked.subject, is_delegated=bool(sender_of(task.labels)))
+async def _is_for_person(agent: AgentSession, question: Question) -> bool:
+    if question.purpose != "dependency":
+        return is_for_person(question.purpose, question.subject)
+    task = await agent.execute(internal("task"), {"task_id": question.task_id})
+    return is_for_person(question.purpose, question.subject, is_delegated=bool(sender_of(task.labels)))
 
 
 def _coding_queues(store: Tessera) -> list[str]:
-    return with_landings({each.name for each in store.queues()})
+    return with_landings({queue.name for queue in store.queues()})
 
 
 def _is_helper_queue(store: Tessera, queue: str) -> bool:
@@ -102,9 +109,13 @@ async def _resume(agent: AgentSession, session: JoinedSession, tool: Tool, argum
     request = {"task_id": arguments["task_id"]}
     task = await agent.execute(internal("task"), request)
     page = await agent.execute(internal("questions"), {**request, "open": True, "limit": PAGE_MAX})
-    for asked in page.questions:
-        if asked.park and not asked.timed_out and arguments.get("park") in (None, asked.park):
-            answer = {"question_id": asked.question_id, "answer": arguments["input"], "worker": session.name}
+    for question in page.questions:
+        if question.park and not question.timed_out and arguments.get("park") in (None, question.park):
+            answer = {
+                "question_id": question.question_id,
+                "answer": arguments["input"],
+                "worker": session.name,
+            }
             await execute(agent, session, internal("answer"), answer)
             return await agent.execute(internal("task"), request)
     if task.wait_reason != "input":

@@ -107,6 +107,7 @@ class NextTasks:
         await cancel_all(self._watches)
 
     async def _how_to_submit(self, heartbeats: Heartbeats) -> str:
+        """Return how the agent should submit. If its final message will do, start watching for that."""
         lease = heartbeats.held.lease
         may_write = self._session.records_messages and text_tasks.is_text(lease.labels)
         if not may_write or await asyncio.to_thread(self._has_more):
@@ -121,20 +122,20 @@ class NextTasks:
         addresses = task_wakes.addresses(member)
         try:
             return any(
-                self._session.store().claimable(each, addresses=addresses, runner="program")
-                for each in member.queues
+                self._session.store().claimable(queue, addresses=addresses, runner="program")
+                for queue in member.queues
             )
         except TesseraError:  # the task is leased, so the agent must get it
             return True
 
     async def _submit_messages(self, heartbeats: Heartbeats) -> None:
+        """While the agent holds the task, submit each new final message that is marked as its result."""
         task_id = heartbeats.held.lease.task_id
         read_us = self._runtime.now_us()
         while self._agent.leases.get(task_id) is heartbeats:
             turn = await asyncio.to_thread(self._session.last_turn, heartbeats.conversation)
-            output = (
-                _marked(turn.message, self._marked_ids).get(task_id) if turn.finished_us > read_us else ""
-            )
+            is_new = turn.finished_us > read_us
+            output = _marked(turn.message, self._marked_ids).get(task_id) if is_new else ""
             read_us = max(read_us, turn.finished_us)
             if output:
                 await self._submit(heartbeats, output)
@@ -156,7 +157,8 @@ def _marked(message: str, task_ids: set[str]) -> dict[str, str]:
     is_code = False
     for line in message.splitlines(keepends=True):
         mark = None if is_code else _MARK.match(line)
-        is_code ^= bool(_FENCE.match(line, mark.end() if mark else 0))
+        if _FENCE.match(line, mark.end() if mark else 0):
+            is_code = not is_code
         if mark and mark["task_id"] in task_ids:
             task_id = mark["task_id"]
             parts[task_id] = line[mark.end() :]

@@ -1,10 +1,12 @@
-"""The `search` tool, with which a joined agent searches what its team knows, and reads a hit in slices.
+"""The `search` tool, with which an agent searches what its team knows, and reads a hit in slices.
 
 Other agents wrote the hits. Each is listed as one line of JSON, so that its text cannot pass for another hit
 or for advice. Secrets are redacted from a hit that is read.
 
 An agent names a hit with one string, its ref. A record's is `store/key`, and the others start with their
 kind, as in `result:t_1`. No store has a colon in its name.
+
+A *dead end* is the record of a failed task. The store's `read_noun` reads a record or a file.
 """
 
 from __future__ import annotations
@@ -64,9 +66,9 @@ def run(store: Tessera, request: Search) -> str:
 
 
 def _search(store: Tessera, query: str) -> str:
-    found = store.search(query, limit=HITS_MAX)
-    lines = [_UNTRUSTED, *map(_line, found.hits)] if found.hits else ["No matches."]
-    if not found.store_searched:
+    results = store.search(query, limit=HITS_MAX)
+    lines = [_UNTRUSTED, *map(_line, results.hits)] if results.hits else ["No matches."]
+    if not results.store_searched:
         lines.append("[Only results and notes were searched: your key lacks the store scope.]")
     return "\n".join(lines)
 
@@ -173,6 +175,7 @@ def _feed_item(store: Tessera, ref: str) -> str:
 
 
 def _slice(text: str, first: int, brief: str = "") -> Part:
+    """Return a slice of `text`, with its secrets and those of the task's input `brief` redacted."""
     data = text.encode()
     part = text_sizes.decode_slice(data[first:], SLICE_BYTES_DEFAULT, first)
     start = len(data[:first].decode())

@@ -1,6 +1,8 @@
-"""The `propose_settings` tool, with which a lead tries changes to `swarm.toml` and has the user accept them.
+"""The `propose_settings` tool, with which an agent tries settings and has the user accept them.
 
-The dialog's text is made from the very values that are applied, and the reply comes from the client.
+The user decides in a dialog (a *form*) of the agent's program. Its text is made from the very values that go
+into `swarm.toml`, and the reply comes from the program, not the model. The program repeats the tool call with
+that reply.
 """
 
 from __future__ import annotations

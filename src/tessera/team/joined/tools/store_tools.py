@@ -1,4 +1,9 @@
-"""Call a joined agent's tools on the store under its name, and add a briefing to each task that it claims."""
+"""Call an agent's tools on the store under its name, and add a briefing to each task that it claims.
+
+A *briefing* has the task's background, such as earlier failures. A `form` is a set of MCP tools. `claim_next`
+makes a *lite claim*, a second kind of claim whose result lists in `to_read` what the agent can fetch with
+`read`.
+"""
 
 from __future__ import annotations
 
@@ -80,14 +85,15 @@ class StoreTools:
     async def _record_checkout(self, task_id: object, token: object) -> None:
         session = self._session
         async with optional_lookup():
-            if own := await asyncio.to_thread(session.checkouts.own, session.name):
+            if checkout := await asyncio.to_thread(session.checkouts.own, session.name):
                 append = internal("append_transcript")
                 request = {"task_id": task_id, "fencing_token": token, "first_number": 1, "entries": []}
+                # Appending nothing returns the number of the transcript's last entry.
                 stored = await self._execute(append, request)
                 entry = {
                     "kind": "notice",
                     "label": checkouts.LABEL,
-                    "text": msgspec.json.encode(own).decode(),
+                    "text": msgspec.json.encode(checkout).decode(),
                 }
                 await self._execute(append, request | {"first_number": stored.number + 1, "entries": [entry]})
 
@@ -132,14 +138,14 @@ def _unpaused_claims(session: JoinedSession, arguments: dict[str, Any]) -> list[
     """Return the claims that leave out what the agent's program is paused for. Usually that is nothing."""
     queues = arguments.get("queues") or [arguments["queue"]]
     pauses = {
-        each: program_pauses.current_pause(session.store(), each, session.member.program) for each in queues
+        name: program_pauses.current_pause(session.store(), name, session.member.program) for name in queues
     }
     if not any(pauses.values()):
         return [arguments]
     requests = []
     for queue, pause in pauses.items():
         wanted = arguments.get("kinds")
-        kinds = [each for each in pause.other_kinds if each in (wanted or [each])] if pause else wanted
+        kinds = [kind for kind in pause.other_kinds if kind in (wanted or [kind])] if pause else wanted
         if kinds or not pause:
             requests.append({**arguments, "queue": queue, "queues": None, "kinds": kinds})
     return requests

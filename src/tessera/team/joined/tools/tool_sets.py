@@ -1,7 +1,8 @@
 """List and call the tools of an MCP tool set (`Form`), and define the set for joined agents.
 
-A joined agent gets the tools of `short_tools`, with shared records, and without the arguments that the server
-supplies, such as its name and queue. It also gets `own_tools`, which the MCP server itself carries out.
+A *joined* agent runs in the user's terminal and takes a queue's tasks. It gets the tools of `short_tools`,
+with shared records, and without the arguments that the server supplies, such as its name and queue. It also
+gets `own_tools`, which the MCP server itself carries out.
 """
 
 from __future__ import annotations
@@ -80,7 +81,7 @@ async def _claimed(response: Any, arguments: dict[str, Any], execute: Execute) -
     if isinstance(response, models.Empty):
         backlog: Claimed = await short_tools.with_backlog(response, arguments, execute)
         return JoinedClaim(None, _WAIT if backlog.leased or backlog.waiting else _DONE)
-    related = [each.task_id for each in (*response.children, *response.dependencies)]
+    related = [outcome.task_id for outcome in (*response.children, *response.dependencies)]
     titles = await titles_of(related, execute) if len(related) <= TITLES_MAX else {}
     lease = short_tools.compact_lease(response, titles)
     if authors := _authors(response.handover.questions if response.handover else []):

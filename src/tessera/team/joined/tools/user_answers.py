@@ -1,6 +1,9 @@
 """Have the user answer a question: in a dialog of the agent's program, or else with a command.
 
 The model only names the question. The dialog's text comes from the store, and the reply from the client.
+
+MCP calls such a dialog an *elicitation* or *form*. The client shows it, and then repeats the tool call with
+the reply.
 """
 
 from __future__ import annotations
@@ -110,6 +113,7 @@ def _with_review(store: Tessera, asked: Question) -> QuestionForm:
 
 
 def _record(store: Tessera, question: QuestionForm, reply: FormReply) -> str:
+    """Store the answer in the user's reply, and return the tool's result."""
     answer = question.answer_in((reply.action == "accept" and reply.content) or {})
     store.answer(question.asked.question_id, answer, worker=f"{user_name()} (tessera dialog)")
     is_landing = question.asked.queue == TEAM_LANDINGS
@@ -148,14 +152,14 @@ class QuestionForm:
 
     def answer_in(self, content: Mapping[str, Any]) -> Any:
         """Return the answer in a filled-in form. Raise `InvalidRequest` if it has none, or an invalid one."""
-        given = content.get("answer")
+        entered = content.get("answer")
         choices = self._choices()
-        if not isinstance(given, str) or not (given in choices if choices else given.strip()):
+        if not isinstance(entered, str) or not (entered in choices if choices else entered.strip()):
             raise InvalidRequest("the user has not decided, or the program did not show the dialog")
         if self.review:
             comment = str(content.get("comment") or "")
-            return questions.answer_for(self.review, Verdict(choices[given], comment))
-        return choices.get(given, given)
+            return questions.answer_for(self.review, Verdict(choices[entered], comment))
+        return choices.get(entered, entered)
 
     def command(self) -> str:
         """Return the command that answers the question. The user replaces the word ANSWER."""
@@ -175,7 +179,7 @@ class QuestionForm:
         """Return the possible answers by their labels, or nothing if they are not a fixed list."""
         schema = self.asked.answer_schema if isinstance(self.asked.answer_schema, dict) else {}
         values = schema.get("enum", [True, False] if schema.get("type") == "boolean" else [])
-        return {_label(each): each for each in (get_args(Decision) if self.review else values)}
+        return {_label(value): value for value in (get_args(Decision) if self.review else values)}
 
     def _show(self) -> str:
         return f"tessera answer {self.asked.question_id}"
@@ -185,10 +189,10 @@ class QuestionForm:
         width = terminal.message_width
         room = terminal.message_lines
         text = "\n".join(_review_lines(self.review, width)) if self.review else self.asked.question
-        start = redaction.for_process().redact(text).strip()[: (width + 1) * (room + 1)]
+        beginning = redaction.for_process().redact(text).strip()[: (width + 1) * (room + 1)]
         lines = [
             part
-            for line in display.revealed(start).split("\n")
+            for line in display.revealed(beginning).split("\n")
             for part in textwrap.wrap(line, width, drop_whitespace=False, break_on_hyphens=False) or [""]
         ]
         if len(lines) > room:
