@@ -96,12 +96,12 @@ def _sandboxed_workspaces(repository: Repository, saved: Checkpoint) -> Workspac
     from tessera.team.agents.launching.program_access import private_directory
 
     file = repository.root / config.FILE
-    ran_inside = private_directory(repository, Path(saved.worktree.path).name, saved.program).is_dir()
-    if not ran_inside and not repository.clone.is_sandboxed:
+    ran_in_sandbox = private_directory(repository, Path(saved.worktree.path).name, saved.program).is_dir()
+    if not ran_in_sandbox and not repository.clone.is_sandboxed:
         return None
     team_config = config.read(file) if file.exists() else None
     settings = team_config.sandbox if team_config else config.Sandbox()
-    if not ran_inside:
+    if not ran_in_sandbox:
         if not settings.enabled:
             return None
         raise NotFound(  # the worktree may have settings that a sandboxed agent wrote

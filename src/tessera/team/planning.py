@@ -1,4 +1,7 @@
-"""`tessera plan`: an agent studies the repository in a temporary worktree, and drafts a plan."""
+"""`tessera plan`: an agent studies the repository in a temporary worktree, and drafts a plan.
+
+A *plan* is a Markdown checklist of tasks. An invalid draft goes back to the agent with the error.
+"""
 
 from __future__ import annotations
 
@@ -95,7 +98,9 @@ class Planner:
         the agent. Raise `InvalidRequest` if the agent fails or writes `ROUNDS_MAX` invalid drafts.
         """
         try:
-            with closing(Share(self.allowance, "", self.block.program, can_resume=False)) as share:
+            with closing(
+                Share(self.allowance, queue="", program=self.block.program, can_resume=False)
+            ) as share:
                 if share.usd == 0:
                     raise ShareUsedUp("the daily budget is spent, or reserved for running agents")
                 return asyncio.run(self._run(goal, commit, share))
@@ -133,28 +138,28 @@ class Planner:
 
     async def _converse(self, agent: Agent, goal: str) -> Path:
         request = _first_prompt(goal)
-        rounds = 0
-        saved = ""
+        answers = 0
+        saved_answer = ""
         while True:
-            rounds += 1
+            answers += 1
             try:
                 await agent.ask(request)
             except BaseException:
-                if agent.answer not in ("", saved):
+                if agent.answer not in ("", saved_answer):
                     self.say(f"the unfinished answer is in {self._save(agent.answer)}")
                 raise
-            saved = agent.answer
+            saved_answer = agent.answer
             draft = self._save(agent.answer)
             try:
-                self.validate(draft, rounds == ROUNDS_MAX)
+                self.validate(draft, answers == ROUNDS_MAX)
             except InvalidRequest as error:
-                if rounds == ROUNDS_MAX:
+                if answers == ROUNDS_MAX:
                     raise InvalidRequest(
-                        f"the plan is still invalid after {rounds} answers from the agent: {error}\n"
+                        f"the plan is still invalid after {answers} answers from the agent: {error}\n"
                         f"The drafts are in {draft.parent}. Fix one by hand, and check it with:"
                         f" tessera up {shlex.quote(str(draft))} --dry-run"
                     ) from None
-                self.say(f"answer {rounds} of at most {ROUNDS_MAX} is invalid: {visible(str(error))}")
+                self.say(f"answer {answers} of at most {ROUNDS_MAX} is invalid: {visible(str(error))}")
                 request = _correction_prompt(str(error).replace(f"{draft}:", "line "))
             else:
                 return draft
@@ -219,7 +224,7 @@ def validate_draft(settings: TeamConfig, draft: Path, allow_warnings: bool) -> N
 
     Warnings from parsing the plan also count as errors, unless `allow_warnings` is set.
     """
-    plan = doubts.settled(importer.read_plan(draft))
+    plan = doubts.settled(importer.read_plan(draft))  # raises if the draft may have been misread
     if not any(item.is_open and item.box is not None for item in plan.items):
         raise InvalidRequest(f"{draft}:1: the plan has no open task. Start each task with `- [ ]`")
     planned = tasks.of(plan, settings.queues[0])

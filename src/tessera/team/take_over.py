@@ -1,6 +1,7 @@
 """Give a task's branch to a person, and return it to the merge queue.
 
-Each step starts a new round of the task. Only a new branch is added to the user's repository: its files,
+Each of the two steps starts a new *round*: a task that continues the earlier one's work. A round's `returned`
+says why it was started, and on which branch. Only a new branch is added to the user's repository: its files,
 index and HEAD are never touched.
 """
 
@@ -36,7 +37,7 @@ def start_take_over(current: Round, repository: Repository) -> str:
     branch = str(current.returned["branch"])
     git = repository.checkout.git
     if git.resolve(HEADS + branch) is None:
-        task = next(each for each in reversed(current.earlier) if each.queue == current.task.queue)
+        task = next(earlier for earlier in reversed(current.earlier) if earlier.queue == current.task.queue)
         saved = agent_checkpoint.read(current.checkpoint(task))
         commit = current.returned["start"]
         if saved is not None:
@@ -82,11 +83,11 @@ def _start_round(current: Round, repository: Repository) -> Round:
         work |= {"base": saved.worktree.base, "other_bases": saved.other_bases, "includes": saved.includes}
     elif task.state != "done" and not current.returned:
         raise InvalidState(f"no agent has started {task_id}, so there is no branch to take over")
-    if given := work_in(work):
-        given = earlier_work.pinned(repository, given)
-        if not repository.obtain(given.commit):
-            raise InvalidState(earlier_work.missing(repository, given))
-    start = given.commit if given else work.get("base") or repository.local_target()
+    if finished_work := work_in(work):
+        finished_work = earlier_work.pinned(repository, finished_work)
+        if not repository.obtain(finished_work.commit):
+            raise InvalidState(earlier_work.missing(repository, finished_work))
+    start = finished_work.commit if finished_work else work.get("base") or repository.local_target()
     branch = f"{TAKE_OVER_PREFIX}{name_of(task_id)}-{current.returned.get('times', 0) + 1}"
     if repository.checkout.git.resolve(HEADS + branch):
         raise InvalidState(f"the branch {branch} already exists: rename or delete it, and try again")

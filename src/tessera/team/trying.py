@@ -1,4 +1,8 @@
-"""`tessera try`: find the newest version of a task's change, and prepare a directory that has it."""
+"""`tessera try`: find the newest version of a task's change, and prepare a directory that has it.
+
+A `Round` is the task's latest pass by an agent, with its earlier ones. The newest version may be a commit
+that has *landed* (been merged), finished work, or the files of an agent that is still working.
+"""
 
 from __future__ import annotations
 
@@ -91,11 +95,10 @@ def _workspaces(
 ) -> Workspaces:
     root, settings = _settings(current, directory)
     repository = Repository(root, runtime, settings.landing if settings else None, say)
-    if settings is None or not (
-        settings.workspace.commands or settings.workspace.teardown
-    ):  # no command runs
+    # Without a command to run, no sandbox is needed.
+    if settings is None or not (settings.workspace.commands or settings.workspace.teardown):
         return Workspaces(repository, settings.workspace if settings else config.Workspace(), say)
-    # An edit of the file does not release code that was written in a sandbox.
+    # Code that was written in a sandbox is set up in one, even if `swarm.toml` now turns it off.
     sandbox = structs.replace(
         settings.sandbox, enabled=settings.sandbox.enabled or repository.clone.is_sandboxed
     )
@@ -129,14 +132,18 @@ def _unfinished_work(current: Round, task: TaskView, repository: Repository) -> 
     saved = agent_checkpoint.read(current.checkpoint(task))
     if saved is None:
         return None
-    place = saved.worktree
-    worktree = repository.worktrees.find(Path(place.path).name)
-    if worktree and repository.worktrees.branch_of(worktree) == place.branch and not worktree.is_empty():
+    task_branch = saved.worktree
+    worktree = repository.worktrees.find(Path(task_branch.path).name)
+    if (
+        worktree
+        and repository.worktrees.branch_of(worktree) == task_branch.branch
+        and not worktree.is_empty()
+    ):
         with suppress(GitError):  # its worker has just removed it
-            if commit := _commit_files(worktree, place.base):
+            if commit := _commit_files(worktree, task_branch.base):
                 return commit
     for tip in reversed(repository.branches.of_task(name_of(task.task_id)).values()):
-        if repository.obtain(tip) and not repository.clone.git.is_ancestor(tip, place.base):
+        if repository.obtain(tip) and not repository.clone.git.is_ancestor(tip, task_branch.base):
             return tip
     return None
 

@@ -88,7 +88,10 @@ def _step(task: dict[str, Any], prompt: str) -> Any:
 def _review(prompt: str) -> str:
     """Return a verdict, which requests changes if the files match an `objection` of the script."""
     objections = [task["objection"] for task in SCRIPT["tasks"] if "objection" in task]
-    comment = next((each["comment"] for each in objections if each["to"] in _read(each["file"])), None)
+    comment = next(
+        (objection["comment"] for objection in objections if objection["to"] in _read(objection["file"])),
+        None,
+    )
     verdict = {
         "review": re.findall(r'"review": "(rv_\w+)"', prompt)[-1],
         "decision": "request-changes" if comment else "approve",

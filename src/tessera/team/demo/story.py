@@ -1,8 +1,9 @@
-"""The demo's story: a lead delegates three changes, which land despite a crash, a bug and a conflict.
+"""The demo's story: three delegated changes are merged despite a crash, a bug and a conflict.
 
-The story takes the place of the lead's model, kills an agent, and lets the agents finish one at a time.
-Tessera does the rest. Each line comes from the supervisor's log, the store, an agent or the lead's wakes.
-Everything that the demo writes is in one directory, its `Scratch`.
+The story takes the place of the model of the *lead*, the agent that the user talks to. It kills one agent,
+and lets the agents finish one at a time. Tessera does the rest. Each line shown comes from the supervisor's
+log, the store, an agent, or a *wake*: a prompt that Tessera sends to the idle lead. Everything that the demo
+writes is in one directory, its `Scratch`.
 """
 
 from __future__ import annotations
@@ -192,11 +193,17 @@ class Story(ExitStack):
     def cost(self) -> Used:
         """Return what all the agents and reviewers have reported."""
         chains = (chain_of(self.store, task_id) for task_id in self.task_ids.values())
-        return used_by(self.store, *(task.task_id for each in chains for task in each.tasks + each.landings))
+        return used_by(
+            self.store, *(task.task_id for chain in chains for task in chain.tasks + chain.landings)
+        )
 
     def questions(self) -> list[Question]:
         """Return the reviews that wait for the user."""
-        return [asked for asked in blockers.all_open_questions(self.store, None) if asked.purpose == "review"]
+        return [
+            question
+            for question in blockers.all_open_questions(self.store, None)
+            if question.purpose == "review"
+        ]
 
     def _until(self, condition: Callable[[], object]) -> None:
         """Show the supervisor's events until `condition` is met."""
@@ -229,14 +236,17 @@ class Story(ExitStack):
         return process
 
     def _relayed_reviews(self) -> list[Question]:
-        return [asked for asked in self.questions() if asked.question_id in self._woken_with()]
+        """Return the open reviews that a wake has mentioned to the lead."""
+        return [question for question in self.questions() if question.question_id in self._woken_with()]
 
     def _woken_with(self) -> str:
+        """Receive any new wake, and return the text of all the lead's wakes so far."""
         if wake := self._lead.receive():
             self.wakes.append(wake)
         return "\n".join(self.wakes)
 
     def _agent_of(self, title: str) -> Any:
+        """Return what the agent of a change has written to its cue file, or None if it has not yet."""
         path = self._place.cues / f"{title}.json"
         return json.loads(path.read_bytes()) if path.exists() else None
 

@@ -1,6 +1,9 @@
 """Keep the settings that the user has agreed to. Started agents run with these, whatever `swarm.toml` says.
 
 `swarm.toml` names commands. Without this, a `git pull`, or an agent that may only edit files, could run any.
+
+The stored copy is the user's *consent*, which `tessera team` asks for. It covers the agents that a *lead*,
+the agent in the user's terminal, starts. Lower limits take effect without a new consent.
 """
 
 from __future__ import annotations
@@ -61,8 +64,8 @@ def _with_included(settings: TeamConfig, root: Path) -> TeamConfig:
 
 def with_budget(settings: TeamConfig) -> TeamConfig:
     """Return the settings with only the leads' queue under `budgets`, by default like the first queue."""
-    own = settings.budgets.get(TEAM_QUEUE) or settings.budgets.get(settings.queues[0]) or Budget()
-    return replace(settings, budgets={TEAM_QUEUE: own}, port=None)
+    budget = settings.budgets.get(TEAM_QUEUE) or settings.budgets.get(settings.queues[0]) or Budget()
+    return replace(settings, budgets={TEAM_QUEUE: budget}, port=None)
 
 
 def startable(settings: TeamConfig) -> list[Startable]:
@@ -110,9 +113,9 @@ def agreed(consent: Consent) -> TeamConfig:
     if "budget" in consent.settings:
         return settings
     # Version 0.8 stored the defaults as limits of the leads' queue.
-    own = settings.budgets.get(TEAM_QUEUE, Budget())
-    defaults = {name: None for name in ("day_usd", "day_tokens") if getattr(own, name) == _DEFAULTS[name]}
-    return replace(settings, budgets={TEAM_QUEUE: replace(own, **defaults)})
+    budget = settings.budgets.get(TEAM_QUEUE, Budget())
+    defaults = {name: None for name in ("day_usd", "day_tokens") if getattr(budget, name) == _DEFAULTS[name]}
+    return replace(settings, budgets={TEAM_QUEUE: replace(budget, **defaults)})
 
 
 def changes(consent: Consent, settings: TeamConfig) -> list[str]:
@@ -147,7 +150,7 @@ def approved(records: Records) -> Approved:
 
 
 def _without_nulls(settings: Any) -> Any:
-    """A setting that was absent is stored as null, even if it has since been given a default."""
+    """Drop the nulls, which stand for absent settings, so that any newer defaults apply."""
     if not isinstance(settings, dict):
         return settings
     return {name: _without_nulls(value) for name, value in settings.items() if value is not None}
@@ -158,6 +161,7 @@ def _notice(what: str, purpose: str) -> str:
 
 
 def _tightened(consent: Consent, current: TeamConfig) -> TeamConfig:
+    """Return the agreed settings, with each limit that `current` has lowered."""
     limited = _with_lower_limits(msgspec.to_builtins(agreed(consent)), msgspec.to_builtins(current))
     try:
         return msgspec.convert(limited, TeamConfig)
@@ -171,7 +175,7 @@ def _with_lower_limits(agreed: Any, current: Any, name: str = "") -> Any:
     if name == "agents" and isinstance(agreed, list | tuple):
         edited = {key: iter(blocks) for key, blocks in group_by(current, _identity).items()}
         return [
-            _with_lower_limits(each, next(edited.get(_identity(each), iter(())), each)) for each in agreed
+            _with_lower_limits(block, next(edited.get(_identity(block), iter(())), block)) for block in agreed
         ]
     highest = _DEFAULTS.get(name, inf) if agreed is None else agreed
     is_lower = name in _LIMITS and isinstance(current, int | float) and current <= highest

@@ -1,4 +1,8 @@
-"""Detect Cargo, Go, Meson, Make and CMake."""
+"""Detect Cargo, Go, Meson, Make and CMake projects.
+
+Each function returns a `Toolchain`: the commands that set the project up, and the *check* that tests it.
+`jobs` are the project's CI jobs, from which build options are taken.
+"""
 
 from __future__ import annotations
 
@@ -62,7 +66,7 @@ def go(directory: Directory) -> Toolchain | None:
         directives = re.findall(r"^use\s*(\([^)]*|.*)", re.sub("//.*", "", directory.text(manifest)), re.M)
         modules = re.findall(r'[^\s("]+', " ".join(directives)) or modules
     packages = ["./" + posixpath.normpath(f"{module}/...") for module in modules]
-    others = tuple(f"{path}/" for path in directory.holding("go.mod") if not matches(path, modules))
+    other_modules = tuple(f"{path}/" for path in directory.holding("go.mod") if not matches(path, modules))
     return Toolchain(
         name="Go workspace" if manifest == "go.work" else "Go",
         program="go",
@@ -73,7 +77,9 @@ def go(directory: Directory) -> Toolchain | None:
         downloads={"GOMODCACHE": "go-modules", "GOCACHE": "go-build"},
         registry_files=(".config/go/env",),
         language="Go",
-        has_tests=any(name.endswith("_test.go") for name in directory.files if not name.startswith(others)),
+        has_tests=any(
+            name.endswith("_test.go") for name in directory.files if not name.startswith(other_modules)
+        ),
         covers=tuple(modules),
     )
 
@@ -106,7 +112,11 @@ def make(directory: Directory, target: str) -> Toolchain | None:
     recipes: list[str] = []
     for name in targets:  # the list grows with the prerequisites
         if rule := _rule(text, name):
-            targets += [each for each in rule["needs"].partition("#")[0].split() if each not in targets]
+            targets += [
+                prerequisite
+                for prerequisite in rule["needs"].partition("#")[0].split()
+                if prerequisite not in targets
+            ]
             recipes += filter(None, rule["recipe"].splitlines())
     return Toolchain("Make", "make", manifest, check=(f"make {target}",), script="\n".join(recipes))
 

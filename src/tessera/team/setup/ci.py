@@ -2,6 +2,9 @@
 
 It reads GitHub, Gitea and Forgejo Actions, GitLab CI, and tox. A workflow can do anything, so only commands
 of a known form are adopted.
+
+The *check* is the test command that a change must pass, and a `Toolchain` has a project's setup and check
+commands. A CI command is *portable* if it can run as it is outside CI.
 """
 
 from __future__ import annotations
@@ -167,12 +170,12 @@ def build_options(jobs: Sequence[Job], configures: str) -> dict[str, str]:
 
 
 def _jobs(file: str, workflow: dict[str, Any]) -> dict[str, Any]:
+    """Return a workflow's jobs by name, or none if it does not run for changes."""
     if file == _GITLAB:
         return {name: job for name, job in workflow.items() if not name.startswith(".")}
     events = _EVENTS.intersection(strings(workflow.get("on")))
-    is_delivery = _DELIVERY.search(file.replace("push", "")) or list(table(workflow, "on", "push")) == [
-        "tags"
-    ]
+    has_delivery_name = _DELIVERY.search(file.replace("push", ""))
+    is_delivery = has_delivery_name or list(table(workflow, "on", "push")) == ["tags"]
     return table(workflow, "jobs") if events - ({"push", "workflow_call"} if is_delivery else set()) else {}
 
 
@@ -304,6 +307,7 @@ def not_covered(check: str, jobs: Sequence[Job]) -> Iterator[str]:
 
 
 def _canonical(command: str) -> str:
+    """Normalize a command, so that different ways to write it compare equal."""
     for pattern, replacement in _SPELLINGS:
         command = re.sub(pattern, replacement, command)
     return command
@@ -315,7 +319,7 @@ def _with_selection(toolchain: Toolchain, steps: Sequence[JobCommand]) -> Toolch
         return toolchain
     installs, selects = _SELECTION[toolchain.program]
     commands = " ".join(
-        found[0] for step in steps if step.is_portable and (found := re.search(installs, step.command))
+        match[0] for step in steps if step.is_portable and (match := re.search(installs, step.command))
     )
     options = re.findall(r"--all-(?:extras|groups|packages)", commands) + [
         f"{option.replace('-E', '--extras')}={name}"

@@ -1,4 +1,8 @@
-"""Find a repository's projects and their tools, and derive its setup and test commands."""
+"""Find a repository's projects and their tools, and derive its setup and test commands.
+
+A `Toolchain` is one package manager or build tool in one directory. Its *check* is the command that runs its
+tests. `install` is the part of the setup that only installs dependencies, and whose result is reused.
+"""
 
 from __future__ import annotations
 
@@ -141,13 +145,15 @@ def _hook_commands(checkout: Checkout, root: Directory) -> str:
 
 def _check(toolchain: Toolchain, toolchains: Sequence[Toolchain]) -> tuple[str, ...]:
     """Return a toolchain's check. It activates the project's environment, if another is first on PATH."""
-    first = {each.language: each for each in reversed(toolchains) if each.path}
+    first_on_path = {tool.language: tool for tool in reversed(toolchains) if tool.path}
     runs = [
-        each
-        for each in toolchains
-        if each is toolchain or (each.is_needed and each.directory == toolchain.directory)
+        tool
+        for tool in toolchains
+        if tool is toolchain or (tool.is_needed and tool.directory == toolchain.directory)
     ]
-    activations = [each.activation for each in runs if each.activation and first[each.language] is not each]
+    activations = [
+        tool.activation for tool in runs if tool.activation and first_on_path[tool.language] is not tool
+    ]
     return (*activations, *toolchain.check) if toolchain.check else ()
 
 
@@ -186,8 +192,8 @@ def _split_setup(toolchain: Toolchain) -> _SetupCommands:
     if toolchain.name == "pip":  # it cannot leave out the project, but always installs that again
         words = shlex.split(" ".join(commands))
         paths = [re.sub(r"\[.*", "", path) for option, path in pairwise(words) if option == "-e"]
-        own = " ".join(f"-e {shlex.quote(path)}" for path in dict.fromkeys(paths))
-        return _SetupCommands(commands, [f"{PIP} --no-deps {own}"] if own else [])
+        editable = " ".join(f"-e {shlex.quote(path)}" for path in dict.fromkeys(paths))
+        return _SetupCommands(commands, [f"{PIP} --no-deps {editable}"] if editable else [])
     if toolchain.name == "uv" and commands:
         sync, *additions = commands
         # Bytecode that the tests write is not kept.
@@ -205,17 +211,18 @@ def _outside_dependencies(root: Directory) -> list[str]:
     """Return the packages outside the repository that it depends on, as entries of `read`."""
     names = [name for name in sorted(root.files) if _DECLARES.search(name)]
     files = [root.path / name for name in names if not NOT_PROJECTS.search(os.path.dirname(name))]
-    found: dict[Path, str] = {}
+    entries: dict[Path, str] = {}
     for file in files:  # the list grows with the manifests of the dependencies
         for path, is_absolute in _named_in(root, file):
-            if path not in found and _is_outside(path, root) and _is_package(path):
+            if path not in entries and _is_outside(path, root) and _is_package(path):
                 whole = _with_workspace(path, root)
-                found[path] = str(whole) if is_absolute else os.path.relpath(whole, root.path)
+                entries[path] = str(whole) if is_absolute else os.path.relpath(whole, root.path)
                 files += [path / name for name in _MANIFESTS]
-    return sorted(set(found.values()))
+    return sorted(set(entries.values()))
 
 
 def _named_in(root: Directory, file: Path) -> Iterator[tuple[Path, bool]]:
+    """Yield each path in a manifest that may lead out of its directory, and whether it is absolute."""
     text = re.sub(r"(?m)(^|\s)(#|//).*", "", root.text(str(file)))
     if file.name == "package.json":
         text = str([value for key, value in root.json(str(file)).items() if key != "scripts"])
@@ -254,46 +261,46 @@ def _with_workspace(path: Path, root: Directory) -> Path:
 def _find_projects(root: Directory, hooks: str) -> list[Toolchain]:
     """Return the toolchains of all projects, parents first. `hooks` is the text of the commit hooks."""
     nested = _nested(root)
-    own = _at_root(root.without(_python_tests(nested)), nested)
-    paths = dict.fromkeys(each.directory for each in nested)
-    below = [each for path in paths for each in _completed(root, path, nested)]
-    found = [python.ignoring(each, _python_tests(nested)) for each in (*own, *below)]
-    if not any(each.is_tested for each in found):
-        return own or below
-    uses = "\n".join([hooks, *(each.script for each in found if each.is_tested)])
+    at_root = _at_root(root.without(_python_tests(nested)), nested)
+    paths = dict.fromkeys(tool.directory for tool in nested)
+    below = [tool for path in paths for tool in _completed(root, path, nested)]
+    toolchains = [python.ignoring(tool, _python_tests(nested)) for tool in (*at_root, *below)]
+    if not any(tool.is_tested for tool in toolchains):
+        return at_root or below
+    uses = "\n".join([hooks, *(tool.script for tool in toolchains if tool.is_tested)])
     return [
-        each if each.is_tested or not each.language else replace(each, check=(), test_commands=())
-        for each in found
-        if each.is_tested or not each.language or _is_needed(each, found, uses)
+        tool if tool.is_tested or not tool.language else replace(tool, check=(), test_commands=())
+        for tool in toolchains
+        if tool.is_tested or not tool.language or _is_needed(tool, toolchains, uses)
     ]
 
 
 def _nested(root: Directory) -> list[Toolchain]:
     """Return the toolchains below the root, except for those that a project above them includes."""
     has_commits = any(_PROJECT_FILE.fullmatch(f"./{name}") for name in root.committed)
-    signs = filter(None, map(_PROJECT_FILE.fullmatch, root.committed if has_commits else root.files))
-    paths = sorted({sign[1] for sign in signs if not NOT_PROJECTS.search(sign[1])})
+    project_files = filter(None, map(_PROJECT_FILE.fullmatch, root.committed if has_commits else root.files))
+    paths = sorted({match[1] for match in project_files if not NOT_PROJECTS.search(match[1])})
     above = _toolchains_in(root)
-    found: list[Toolchain] = []
+    nested: list[Toolchain] = []
     for path in paths:
-        parents = [each for each in (*above, *found) if each.contains(path)]
-        found += [
+        parents = [each for each in (*above, *nested) if each.contains(path)]
+        nested += [
             each for tool in _toolchains_in(root.subdirectory(path)) if (each := _beside(tool, parents))
         ]
-    return found
+    return nested
 
 
 def _completed(root: Directory, path: str, nested: Sequence[Toolchain]) -> list[Toolchain]:
     """Return the toolchains of a directory below the root, with the commands of its CI and its Makefile."""
-    inner = [each for each in nested if each.directory.startswith(f"{path}/")]
+    inner = [tool for tool in nested if tool.directory.startswith(f"{path}/")]
     directory = root.subdirectory(path).without(_python_tests(inner))
     jobs = ci.jobs_in(root, directory)
-    found = [ci.complete_toolchain(each, directory, jobs) for each in nested if each.directory == path]
+    toolchains = [ci.complete_toolchain(tool, directory, jobs) for tool in nested if tool.directory == path]
     if _python_tests(inner) and not python.test_files(directory):
-        found = [replace(each, check=()) if each.language == "Python" else each for each in found]
+        toolchains = [replace(tool, check=()) if tool.language == "Python" else tool for tool in toolchains]
     make = build_tools.make(directory, "test")
-    is_own = make and all(each.setup for each in found) and not _only_delegates(make, inner)
-    return _run_by(replace(make, directory=path), found) if make and is_own else found
+    make_runs_tests = make and all(tool.setup for tool in toolchains) and not _only_delegates(make, inner)
+    return _run_by(replace(make, directory=path), toolchains) if make and make_runs_tests else toolchains
 
 
 def _beside(toolchain: Toolchain, parents: Sequence[Toolchain]) -> Toolchain | None:
@@ -314,66 +321,77 @@ def _beside(toolchain: Toolchain, parents: Sequence[Toolchain]) -> Toolchain | N
 def _at_root(root: Directory, nested: Sequence[Toolchain]) -> list[Toolchain]:
     """Return the root's toolchains in the order in which their commands run."""
     jobs = tuple(ci.read_jobs(root))
-    found = [ci.complete_toolchain(toolchain, root, jobs) for toolchain in _toolchains_in(root)]
+    toolchains = [ci.complete_toolchain(toolchain, root, jobs) for toolchain in _toolchains_in(root)]
     native = build_tools.cmake(root, jobs) or build_tools.meson(root, jobs)
-    has_check = any(toolchain.check for toolchain in found)
+    has_check = any(toolchain.check for toolchain in toolchains)
     is_tested = has_check or any(toolchain.is_tested for toolchain in nested)
     make = build_tools.make(root, "test") or (None if is_tested else build_tools.make(root, "check"))
     if native and not has_check and not (make and native.gaps):
-        return [*found, replace(native, gaps=(f"the Makefile's own `{make.check[0]}`",)) if make else native]
+        return [
+            *toolchains,
+            replace(native, gaps=(f"the Makefile's own `{make.check[0]}`",)) if make else native,
+        ]
     if make and not _only_delegates(make, nested):
-        found = _run_by(make, found)
+        toolchains = _run_by(make, toolchains)
     elif not is_tested:
-        found += ci.other_tests(jobs)
+        toolchains += ci.other_tests(jobs)
     if native:  # it may need the package manager to configure it, as in a Python extension
-        found.append(replace(native, setup=(), check=(), gaps=(f"the {native.name} build and its tests",)))
-    return found
+        toolchains.append(
+            replace(native, setup=(), check=(), gaps=(f"the {native.name} build and its tests",))
+        )
+    return toolchains
 
 
 def _toolchains_in(directory: Directory) -> list[Toolchain]:
-    found = (detector(directory) for detector in _DETECTORS)
-    return [replace(toolchain, directory=directory.name) for toolchain in found if toolchain]
+    detected = (detector(directory) for detector in _DETECTORS)
+    return [replace(toolchain, directory=directory.name) for toolchain in detected if toolchain]
 
 
-def _run_by(make: Toolchain, found: Sequence[Toolchain]) -> list[Toolchain]:
+def _run_by(make: Toolchain, toolchains: Sequence[Toolchain]) -> list[Toolchain]:
     """Let Make run a directory's tests, except in a language that its recipe leaves out."""
-    tested = [each for each in found if each.is_tested]
-    needed = [each for each in tested if re.search(_PROGRAMS[each.language], make.script)] or tested or found
-    others = [each for each in tested if each not in needed]
-    tools = (each if each in others else replace(each, check=(), is_needed=each in needed) for each in found)
+    tested = [tool for tool in toolchains if tool.is_tested]
+    needed = (
+        [tool for tool in tested if re.search(_PROGRAMS[tool.language], make.script)] or tested or toolchains
+    )
+    others = [tool for tool in tested if tool not in needed]
+    tools = (
+        tool if tool in others else replace(tool, check=(), is_needed=tool in needed) for tool in toolchains
+    )
     return [*tools, make]
 
 
 def _only_delegates(make: Toolchain, nested: Sequence[Toolchain]) -> bool:
     """Return True if each command of a recipe names a project that has its own part of the check."""
-    tested = [each.directory for each in nested if each.is_tested]
+    tested = [tool.directory for tool in nested if tool.is_tested]
     lines = [line for line in make.script.splitlines() if not re.match(r"\s*@?(echo|#)", line)]
     return bool(lines) and all(any(_mentions(line, path) for path in tested) for line in lines)
 
 
-def _is_needed(toolchain: Toolchain, found: Sequence[Toolchain], uses: str) -> bool:
+def _is_needed(toolchain: Toolchain, toolchains: Sequence[Toolchain], uses: str) -> bool:
     """Return True if tests or hooks seem to use a project that has no tests. `uses` has their commands."""
     if toolchain.is_needed:
         return True
     is_javascript = toolchain.language == "JavaScript"  # Node searches parents, and links have own packages
-    tested = [each.directory for each in found if each.is_tested and each.language == toolchain.language]
+    tested = [
+        other.directory for other in toolchains if other.is_tested and other.language == toolchain.language
+    ]
     if (is_javascript or toolchain.members) and any(map(toolchain.contains, tested)):
         return True
-    if is_javascript and toolchain.directory in _linked(found):
+    if is_javascript and toolchain.directory in _linked(toolchains):
         return True
     is_named = toolchain.directory == "." or _mentions(uses, toolchain.directory)
     return is_named and bool(re.search(_PROGRAMS[toolchain.language], uses))
 
 
-def _linked(found: Sequence[Toolchain]) -> Iterator[str]:
+def _linked(toolchains: Sequence[Toolchain]) -> Iterator[str]:
     """Yield the directories that tested projects depend on by path, directly or not."""
     seen: set[str] = set()
-    pending = [each for each in found if each.is_tested]
+    pending = [other for other in toolchains if other.is_tested]
     while pending:
         toolchain = pending.pop()
         paths = {posixpath.normpath(f"{toolchain.directory}/{link}") for link in toolchain.links} - seen
         seen |= paths
-        pending += [each for each in found if each.directory in paths]
+        pending += [other for other in toolchains if other.directory in paths]
         yield from paths
 
 
@@ -382,4 +400,5 @@ def _mentions(text: str, path: str) -> bool:
 
 
 def _python_tests(toolchains: Sequence[Toolchain]) -> list[str]:
-    return [each.directory for each in toolchains if each.language == "Python" and each.is_tested]
+    """Return the directories of the Python projects that have tests."""
+    return [tool.directory for tool in toolchains if tool.language == "Python" and tool.is_tested]

@@ -1,4 +1,8 @@
-"""Draft a new `swarm.toml` for `tessera init` and `tessera team`, with comments on its main settings."""
+"""Draft a new `swarm.toml` for `tessera init` and `tessera team`, with comments on its main settings.
+
+The settings come from the user's `Choices` and from what is `Detected` in the checkout. The end of the file
+identifies the *forge*, the service such as GitHub that hosts the repository.
+"""
 
 from __future__ import annotations
 
@@ -144,7 +148,11 @@ def plan_sandbox(
         if wanted:
             raise
         return SandboxPlan(problem=error.detail, registry_files=files)
-    return SandboxPlan(backend=sandbox.backend.name, registry_files=files) if sandbox else SandboxPlan(False)
+    return (
+        SandboxPlan(backend=sandbox.backend.name, registry_files=files)
+        if sandbox
+        else SandboxPlan(is_wanted=False)
+    )
 
 
 def _require_forge(forge: Forge | None, remote: str | None) -> None:
@@ -352,17 +360,17 @@ def detect_forge(checkout: Checkout, remote: str, env: Mapping[str, str]) -> con
     rewritten = checkout.git.text("ls-remote", "--get-url", "--", remote)  # applies `insteadOf`, offline
     written = checkout.git.text("config", "--get", f"remote.{remote}.url", exit_codes=(0, 1))
     # A rewritten URL can be a mirror's, and a written one can be an abbreviation.
-    remotes = [found for url in (rewritten, written) if (found := _parse_remote(url))]
-    for found in remotes:
-        if forge := _recognize_forge(found, env):
+    remotes = [parsed for url in (rewritten, written) if (parsed := _parse_remote(url))]
+    for parsed in remotes:
+        if forge := _recognize_forge(parsed, env):
             return forge
     if not remotes:
         return None
-    found = _without_alias(remotes[0], env)
-    if forge := _recognize_forge(found, env):
+    parsed = _without_alias(remotes[0], env)
+    if forge := _recognize_forge(parsed, env):
         return forge
-    url = f"{found.origin}/{found.path}"
-    if _UNSUPPORTED_FORGES.fullmatch(found.name) or not (guess := _forge_settings("gitea", url)):
+    url = f"{parsed.origin}/{parsed.path}"
+    if _UNSUPPORTED_FORGES.fullmatch(parsed.name) or not (guess := _forge_settings("gitea", url)):
         return None
     kind = probe_forge(guess.address.root)
     return _forge_settings(kind, url) if kind else None
@@ -408,7 +416,8 @@ def _parse_remote(url: str) -> _Remote | None:
     name = parts.hostname
     path = parts.path.strip("/").removesuffix(".git")
     if name and parts.scheme in ("http", "https"):
-        return _Remote(False, name, f"{parts.scheme}://{parts.netloc.rpartition('@')[2].lower()}", path)
+        origin = f"{parts.scheme}://{parts.netloc.rpartition('@')[2].lower()}"
+        return _Remote(is_ssh=False, name=name, origin=origin, path=path)
     if name and parts.scheme in ("ssh", "git+ssh", "ssh+git", "git"):
         return _over_ssh(name, path)
     return None
@@ -416,7 +425,8 @@ def _parse_remote(url: str) -> _Remote | None:
 
 def _over_ssh(name: str, path: str) -> _Remote:
     name = GITHUB if name == f"ssh.{GITHUB}" else name
-    return _Remote(True, name, f"https://[{name}]" if ":" in name else f"https://{name}", path)
+    origin = f"https://[{name}]" if ":" in name else f"https://{name}"
+    return _Remote(is_ssh=True, name=name, origin=origin, path=path)
 
 
 def _without_alias(remote: _Remote, env: Mapping[str, str]) -> _Remote:

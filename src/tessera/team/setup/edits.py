@@ -1,5 +1,8 @@
 """Change settings of `swarm.toml` as the user requests or a lead proposes, and keep its comments and layout.
 
+A *lead* is the agent that the user talks to. The *consent* is the stored copy of the settings that the user
+has agreed to, and a *trial* runs proposed settings in the sandbox before the user accepts them.
+
 Why: docs/decisions/team.md#the-lead-repairs-the-settings
 """
 

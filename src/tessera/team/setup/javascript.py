@@ -1,4 +1,8 @@
-"""Detect JavaScript projects and workspaces: npm, pnpm, Yarn (classic and Berry) and Bun."""
+"""Detect JavaScript projects and workspaces: npm, pnpm, Yarn (classic and Berry) and Bun.
+
+`detect` returns a `Toolchain`: the commands that install the dependencies, and the *check* that runs the
+tests. A *member* is one package of a workspace.
+"""
 
 from __future__ import annotations
 
@@ -147,18 +151,18 @@ def _install_scripts(
     directory: Directory, manager: _Manager, package: dict[str, Any], members: dict[str, dict[str, Any]]
 ) -> tuple[str, ...] | None:
     """Return commands that rerun the project's own install scripts, or None if that is not possible."""
-    own = table(package, "scripts")
-    others = [table(member, "scripts") for member in members.values()]
-    of_members = [name for name in REPEATED_SCRIPTS if any(name in scripts for scripts in others)]
-    if manager is _BERRY or not all(
-        map(can_repeat_install, (own, *others))
-    ):  # Berry keeps its state elsewhere
+    root_scripts = table(package, "scripts")
+    member_scripts = [table(member, "scripts") for member in members.values()]
+    of_members = [name for name in REPEATED_SCRIPTS if any(name in scripts for scripts in member_scripts)]
+    if manager is _BERRY:  # it keeps its state elsewhere
+        return None
+    if not all(map(can_repeat_install, (root_scripts, *member_scripts))):
         return None
     if of_members and manager.run_members is None:
         return None
     commands = (
         *((manager.run_members or "").format(script=name) for name in of_members),
-        *(f"{manager.program} run {name}" for name in REPEATED_SCRIPTS if name in own),
+        *(f"{manager.program} run {name}" for name in REPEATED_SCRIPTS if name in root_scripts),
     )
     return None if commands and "ignore-scripts" in directory.text(".npmrc") else commands
 
@@ -201,12 +205,15 @@ def _script(package: dict[str, Any], name: str) -> str:
     """Return the text of a script, and of the scripts that it may run."""
     scripts = {key: str(value) for key, value in table(package, "scripts").items()}
     names = [name, f"pre{name}"]
-    for each in names:  # the list grows
+    for script_name in names:  # the list grows
         called = (
-            " ".join(_CALLS_SCRIPT.findall(scripts.get(each, ""))).replace('"', " ").replace("'", " ").split()
+            " ".join(_CALLS_SCRIPT.findall(scripts.get(script_name, "")))
+            .replace('"', " ")
+            .replace("'", " ")
+            .split()
         )
         names += [key for key in scripts if key not in names and matches(key, called)]
-    return "\n".join(scripts[each] for each in names if each in scripts)
+    return "\n".join(scripts[script_name] for script_name in names if script_name in scripts)
 
 
 def _once(manager: _Manager, package: dict[str, Any], command: str) -> str:
@@ -253,6 +260,7 @@ def _member_tests(manager: _Manager, members: dict[str, dict[str, Any]]) -> list
     """Return the commands that test the packages of a monorepo, skipping placeholder test scripts."""
     tested = [path for path, package in members.items() if _has_tests(package)]
     with_script = [path for path, package in members.items() if table(package, "scripts").get("test")]
+    # For an empty command, `_once` returns something only if the script would keep watching files.
     watches = any(_once(manager, members[path], "") for path in tested)
     if tested and tested == with_script and manager.test_members and not watches:
         return [manager.test_members]

@@ -1,7 +1,9 @@
 """Edit the settings that connect Claude Code, opencode (both JSON) and Codex (TOML) to Tessera's MCP server.
 
-The settings include permission rules.
-These make a program ask before it runs a command that decides for the user, such as `tessera accept`.
+`client` is the name of one of these programs, and an `Entry` describes one server in its settings. The
+functions return the new text of a file, and write nothing.
+
+Permission rules make a program ask before a command that decides for the user, such as `tessera accept`.
 Codex has no such rules, so its shell can never decide. Claude Code also gets permission to use the MCP tools.
 Its rules are in the local settings of the main checkout, which also apply in subdirectories and worktrees.
 
@@ -64,9 +66,9 @@ EXCLUDED_FILES: Final = {**CHECKOUT_FILES, "claude": CLAUDE_FILE}
 def asks_before(program: str, command: str, directory: Path) -> bool:
     """Return True if the settings of the repository in `directory` make `program` ask about `command`."""
     repository = repository_of(directory)
-    patterns = [each for each in PATTERNS if fnmatchcase(command, each)]
+    patterns = [pattern for pattern in PATTERNS if fnmatchcase(command, pattern)]
     with suppress(InvalidRequest, OSError):  # the program cannot read such a file either
-        return repository is not None and any(_has_rule(program, repository, each) for each in patterns)
+        return repository is not None and any(_has_rule(program, repository, pattern) for pattern in patterns)
     return False
 
 
@@ -102,8 +104,11 @@ def claude_text_with(path: Path, name: str) -> str:
         settings["permissions"] = table(settings, "permissions") | {
             "allow": [*_claude_rules(path), f"mcp__{name}"]
         }
-    asked = _claude_rules(path, "ask")
-    settings["permissions"]["ask"] = [*asked, *(rule for rule in CLAUDE_ASK_RULES if rule not in asked)]
+    ask_rules = _claude_rules(path, "ask")
+    settings["permissions"]["ask"] = [
+        *ask_rules,
+        *(rule for rule in CLAUDE_ASK_RULES if rule not in ask_rules),
+    ]
     return with_json(path, settings)
 
 
@@ -114,8 +119,8 @@ def claude_text_without(path: Path, name: str, earlier: Before | None, *, keeps_
     """
     settings = json_object(path)
     permissions = settings.get("permissions", {})
-    if not keeps_asking and (asked := _claude_rules(path, "ask")):
-        permissions["ask"] = [rule for rule in asked if rule not in CLAUDE_ASK_RULES]
+    if not keeps_asking and (ask_rules := _claude_rules(path, "ask")):
+        permissions["ask"] = [rule for rule in ask_rules if rule not in CLAUDE_ASK_RULES]
         if not permissions["ask"]:
             del permissions["ask"]
     if earlier is None or claude_settings_before(path, name):
@@ -141,8 +146,8 @@ def opencode_text_with(text: str) -> str:
     settings = json.loads(text)
     permission = settings.get("permission", {})
     rules = permission if isinstance(permission, dict) else {"*": permission}
-    own = {shell: table(rules, shell) | _OPENCODE_ASKS for shell in OPENCODE_SHELLS}
-    return edited_json(text, settings | {"permission": rules | own})
+    shell_rules = {shell: table(rules, shell) | _OPENCODE_ASKS for shell in OPENCODE_SHELLS}
+    return edited_json(text, settings | {"permission": rules | shell_rules})
 
 
 def opencode_text_without(text: str) -> str:
@@ -212,7 +217,7 @@ def joining_entry(
     """
     joins = [word for queue in queues for word in ("--queue", queue)]
     server = _entry(client, [*joins, "--name", name, *_tool_set(wide)], url, key_file)
-    return server | LOADED_TOOLS if client == "codex" else server  # which saves a request for a look-up
+    return server | LOADED_TOOLS if client == "codex" else server  # preloaded tools save a model request
 
 
 def servers_in(client: str, path: Path, project: Path | None = None) -> Mapping[str, Any]:
@@ -228,8 +233,12 @@ def servers_in(client: str, path: Path, project: Path | None = None) -> Mapping[
 def worker_stores(client: str, path: Path) -> list[str]:
     """Return the stores that the worker tools in a configuration file name."""
     commands = [table(server).get("args") for server in servers_in(client, path).values()]
-    own = [args for args in commands if isinstance(args, list) and args[:3] == ["mcp", "stdio", "--short"]]
-    return [str(value) for args in own for option, value in pairwise(args) if option == "--store"]
+    tessera_commands = [
+        args for args in commands if isinstance(args, list) and args[:3] == ["mcp", "stdio", "--short"]
+    ]
+    return [
+        str(value) for args in tessera_commands for option, value in pairwise(args) if option == "--store"
+    ]
 
 
 def _tool_set(wide: bool) -> list[str]:
@@ -247,7 +256,7 @@ def _entry(client: str, arguments: list[str], url: str, key_file: str | None) ->
         return {**server, "startup_timeout_sec": START_SECONDS, "tool_timeout_sec": TOOL_SECONDS}
     if client == "opencode":  # it passes on its whole environment
         server = {"type": "local", "command": [program(), *server["args"]], "timeout": TOOL_SECONDS * 1_000}
-        return server | {"codemode": False} if is_version_2() else server  # or they need JavaScript
+        return server | {"codemode": False} if is_version_2() else server  # offer the tools directly
     if needs_variable:
         server["env"] = {KEY_VARIABLE: f"${{{KEY_VARIABLE}:-}}"}
     return server
@@ -305,14 +314,14 @@ def _opencode(path: Path, name: str, entry: Entry | None) -> str:
 
 def _joins(settings: dict[str, Any]) -> bool:
     """Return True if opencode's settings have a server that joins a queue."""
-    return any("--queue" in table(each).get("command", ()) for each in table(settings, "mcp").values())
+    return any("--queue" in table(server).get("command", ()) for server in table(settings, "mcp").values())
 
 
 def _with_startup_wait(text: str, path: Path) -> str:
     """Make Codex wait for MCP servers while it has one of Tessera's, unless the user has set a time."""
     settings = _toml(text, path)
     arguments = [table(server).get("args") for server in table(settings, _TABLE).values()]
-    if not any(isinstance(each, list) and each[:2] == ["mcp", "stdio"] for each in arguments):
+    if not any(isinstance(args, list) and args[:2] == ["mcp", "stdio"] for args in arguments):
         return re.sub(rf"(?m)^{_WAIT_LINE}\r?\n?", "", text)
     return text if _WAIT_KEY in settings else _WAIT_LINE + ("\r\n" if "\r\n" in text else "\n") + text
 

@@ -1,4 +1,8 @@
-"""Detect Python projects. With uv, Poetry and pip alike, each worktree gets its own `.venv`."""
+"""Detect Python projects. With uv, Poetry and pip alike, each worktree gets its own `.venv`.
+
+`detect` returns a `Toolchain`: the commands that create that environment, and the *check* that runs the tests
+in it.
+"""
 
 from __future__ import annotations
 
@@ -135,9 +139,8 @@ def _uv(directory: Directory, python: str) -> tuple[Toolchain, bool] | None:
     installed = [groups.get(str(name)) for name in defaults], test_groups, test_extras
     has_pytest = _has_pytest(installed, settings.get("dev-dependencies"), _dependencies(directory))
     gaps = ("a stale uv.lock, because you use another package index",) if "--frozen" in words else ()
-    return Toolchain(
-        "uv", "uv", _PYPROJECT, (shlex.join(words),), env=env, gaps=gaps, members=members
-    ), has_pytest
+    toolchain = Toolchain("uv", "uv", _PYPROJECT, (shlex.join(words),), env=env, gaps=gaps, members=members)
+    return toolchain, has_pytest
 
 
 def _poetry(directory: Directory, python: str) -> tuple[Toolchain, bool] | None:
@@ -287,13 +290,13 @@ def _choose_interpreter(directory: Directory) -> str:
     if lowest and not versions and not _is_at_least(int(lowest[1]), directory):
         versions = [f"3.{int(lowest[1]) + step}" for step in range(MINOR_VERSIONS_TRIED)]
     homes = re.findall(r"(?m)^home *= *(.*\S)", settings)
-    found = (
+    matching = (
         program
         for version in versions
         for program in _interpreter_candidates(version, homes)
         if _version(_located(program), directory.path) == version
     )
-    return next(found, DEFAULT_INTERPRETER)
+    return next(matching, DEFAULT_INTERPRETER)
 
 
 def _paths_hidden_by_sandbox(program: str) -> tuple[str, ...]:

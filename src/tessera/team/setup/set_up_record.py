@@ -1,4 +1,8 @@
-"""The record of the MCP servers that a repository's set-up has added, to explain or undo that."""
+"""The record of the MCP servers that a repository's set-up has added, to explain or undo that.
+
+A `client` is an agent program, such as Codex, in whose settings the server was entered. With that entry, the
+program's sessions *join* the server's queues, and take their tasks.
+"""
 
 from __future__ import annotations
 
@@ -77,11 +81,11 @@ def write(repository: Repository, set_up: SetUp) -> None:
 
 def checkouts(repository: Repository) -> list[Path]:
     """Return the repository's main working tree and its linked worktrees."""
-    found = [repository.main, repository.root]
+    paths = [repository.main, repository.root]
     for link in sorted((repository.state.parent / "worktrees").glob("*/gitdir")):
         with suppress(OSError):
-            found.append((link.parent / os.fsdecode(link.read_bytes()).rstrip("\n")).resolve().parent)
-    return [each for each in dict.fromkeys(found) if (each / ".git").exists()]
+            paths.append((link.parent / os.fsdecode(link.read_bytes()).rstrip("\n")).resolve().parent)
+    return [path for path in dict.fromkeys(paths) if (path / ".git").exists()]
 
 
 def missing_tools(directory: Path, recipient: str | None) -> str:
@@ -90,11 +94,13 @@ def missing_tools(directory: Path, recipient: str | None) -> str:
     if repository is None:
         return ""
     with suppress(InvalidRequest):  # `status` reports a damaged record
-        for each in read(repository).servers:
-            file = None if each.settings else CHECKOUT_FILES.get(each.client)
+        for server in read(repository).servers:
+            file = None if server.settings else CHECKOUT_FILES.get(server.client)
             lacking = [path for path in checkouts(repository) if file and not (path / file).exists()]
-            if lacking and each.client in (recipient or each.client):
-                return f" In {lacking[0]}, {each.client} can join only after the user runs `{each.command}`."
+            if lacking and (not recipient or server.client in recipient):
+                return (
+                    f" In {lacking[0]}, {server.client} can join only after the user runs `{server.command}`."
+                )
     return ""
 
 

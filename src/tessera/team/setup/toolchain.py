@@ -1,4 +1,7 @@
-"""Types for toolchain detection: the `Directory` to inspect and the `Toolchain` found there."""
+"""Types for toolchain detection: the `Directory` to inspect and the `Toolchain` found there.
+
+A project's *check* is the command that runs its tests, which every change must pass.
+"""
 
 from __future__ import annotations
 

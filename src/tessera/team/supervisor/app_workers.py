@@ -1,4 +1,8 @@
-"""The Python app that `tessera up --app` runs beside the agents, and the workflow that it starts."""
+"""The Python app that `tessera up --app` runs beside the agents, and the workflow that it starts.
+
+An *app* is a `tessera.App` of durable task functions. Before a workflow continues, its recorded steps are
+*replayed* read-only, to check that they still match the code.
+"""
 
 from __future__ import annotations
 
@@ -107,17 +111,19 @@ class AppWorkers:
 
     def _replay(self, store: Tessera, tasks: Iterable[FoundTask], say: Callable[[str], object]) -> None:
         """Raise `InvalidRequest` if a task's calls have changed, or it would fail and cancel its children."""
-        own = (each for each in tasks if not each.task_id.startswith(CLEANUP_PREFIX))
+        to_check = (each for each in tasks if not each.task_id.startswith(CLEANUP_PREFIX))
         read_only = Tessera(ReadOnlyTransport(store.door))
         with self._app.using(read_only), closing(DryRun(self._app, REPLAY_SECONDS)) as run:
-            for problem in filter(None, map(run.check, own)):
+            for problem in filter(None, map(run.check, to_check)):
                 task = store.task(problem.task_id)
-                is_at_work = any(
+                has_unfinished_children = any(
                     store.task(each, follow=True).state not in ENDED_STATES for each in task.children
                 )
                 if problem.code == "not_checked":
                     say(f"warning: could not check {task.task_id} against the current code: {problem.reason}")
-                elif problem.code == "code_changed" or (is_at_work and problem.code != "unknown_task"):
+                elif problem.code == "code_changed" or (
+                    has_unfinished_children and problem.code != "unknown_task"
+                ):
                     steps = (
                         []
                         if task.state == "dead"

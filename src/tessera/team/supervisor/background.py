@@ -1,6 +1,8 @@
-"""The supervisor that a lead starts in the background. It exits once the leads' tasks have ended.
+"""The supervisor that runs agents in the background, for the tasks that leads delegate.
 
-Unlike `tessera up`, it takes no other tasks, serves no web UI, and runs a worker only while that has tasks.
+A *lead* is the agent in the user's terminal. It starts this process, which exits once the leads' tasks have
+ended. Unlike `tessera up`, it takes no other tasks, serves no web UI, and runs a worker only while that has
+tasks. A *lander* is a merge worker, and the *consent* is the settings that the user has agreed to.
 """
 
 from __future__ import annotations
@@ -139,7 +141,7 @@ class BackgroundSupervisor(Supervisor):
             if process.code == 1:
                 self._mark_broken(name, f"A worker has exited with an error, which is in {self._records.log}")
         if exited:
-            self._clean_up(exited.__contains__)
+            self._clean_up(lambda worker: worker in exited)
 
     def _maintain(self, now_us: int) -> None:
         """Do what running workers would: apply timeouts, repair the checkout, and resume unblocked tasks."""
@@ -156,7 +158,9 @@ class BackgroundSupervisor(Supervisor):
         """Start the workers that have tasks, and stop those that have had none for a while."""
         store = self._store
         broken = {name: reason for name, (reason, _) in self._broken.items()}
-        self._broken = {name: each for name, each in self._broken.items() if each[1] > now_us}
+        self._broken = {
+            name: (reason, retry_us) for name, (reason, retry_us) in self._broken.items() if retry_us > now_us
+        }
         available = self._lead_tasks.report(store, broken)
         tasks = list(self._lead_tasks.tasks(store, "ready", "leased"))
         if tasks or self._has_unfinished_work():
@@ -180,7 +184,7 @@ class BackgroundSupervisor(Supervisor):
             self._mark_broken(spec.name, problem)
             return None
         # A worker does not start if it lacks a program whose conversations it may have to continue.
-        resumes = tuple(each for each in spec.resumes if not self._problem_of(each))
+        resumes = tuple(block for block in spec.resumes if not self._problem_of(block))
         process = self._worker_process(replace(spec, resumes=resumes))
         self._processes.append(process)
         return process
@@ -188,7 +192,7 @@ class BackgroundSupervisor(Supervisor):
     def _remove_worker(self, process: SupervisedProcess) -> None:
         stop_all([process])
         self._processes.remove(process)
-        self._clean_up(process.name.__eq__)
+        self._clean_up(lambda worker: worker == process.name)
 
     def _problem_of(self, block: Agents) -> str:
         try:
@@ -232,20 +236,22 @@ def _read_demand(
     ]
     runnable = list(unblocked(store, tasks))
     demand = _Demand({recipient_of(task.labels) for task in runnable}, set())
-    first = [task for task in runnable if task.queue == TEAM_QUEUE][:CHANGES_READ_MAX]
+    first_tasks = [task for task in runnable if task.queue == TEAM_QUEUE][:CHANGES_READ_MAX]
     # A change's lander starts while its agent works, so that the finished change need not wait for it.
-    changes = (call_in(store.task(task.task_id).brief).change for task in first)
+    changes = (call_in(store.task(task.task_id).brief).change for task in first_tasks)
     demand.busy.update(change.lander for change in changes if change and change.lander in available)
     problems = {
-        asked.task_id: asked for name in TEAM_QUEUES for asked in blockers.open_questions(store, name)
+        problem.task_id: problem for name in TEAM_QUEUES for problem in blockers.open_questions(store, name)
     }
     changed_us = _last_git_write_us(checkout) if problems else 0
     for task in tasks:
         tried_us = instant_us(task.updated_at)
-        asked = problems.get(task.task_id)
-        if task.state == "leased" or (asked and now_us - tried_us >= _retry_delay_us(asked.asked_at, now_us)):
+        problem = problems.get(task.task_id)
+        if task.state == "leased" or (
+            problem and now_us - tried_us >= _retry_delay_us(problem.asked_at, now_us)
+        ):
             demand.briefly.add(recipient_of(task.labels))
-        if task.state == "ready" and asked and tried_us < changed_us <= now_us:
+        if task.state == "ready" and problem and tried_us < changed_us <= now_us:
             demand.busy.add(recipient_of(task.labels))
     return demand
 

@@ -1,6 +1,7 @@
 """Clean up after processes and tasks that have ended, or after the whole team for `tessera down --undo`.
 
-Branches and worktrees with unmerged changes are kept and reported.
+Branches and worktrees with unmerged changes are kept and reported. Work has *landed* once it is merged into
+the target branch. A `UserTask` is one of the user's tasks, with all of its retries and merges.
 """
 
 from __future__ import annotations
@@ -70,9 +71,8 @@ def remove_unused(store: Tessera, repository: Repository, workspaces: Workspaces
     worktrees = repository.worktrees.all()  # before the sessions, so that a new session is never missed
     live = {listing.WORKTREE + entry.name for entry in listing.entries(repository.root)}
     for worktree in worktrees:
-        with suppress(
-            NotFound, Forbidden, GitError
-        ):  # it is another store's, or damaged: `report_leftovers` lists it
+        # A worktree that is damaged or belongs to another store stays, and `report_leftovers` lists it.
+        with suppress(NotFound, Forbidden, GitError):
             if _is_unused(store, repository, worktree, live):
                 workspaces.remove(worktree, f"Unfinished: {worktree.name}")
     try_directories.remove_unused(workspaces)
@@ -84,7 +84,7 @@ def remove_unused(store: Tessera, repository: Repository, workspaces: Workspaces
 def _is_unused(store: Tessera, repository: Repository, worktree: Worktree, live: set[str]) -> bool:
     if task_id := repository.worktrees.task_of(worktree):
         return store.task(task_id).state in ("done", "dead", "cancelled")
-    kind, pid, *_ = *worktree.name.split("."), ""
+    kind, pid, *_ = *worktree.name.split("."), ""  # a temporary worktree is named KIND.PID
     if kind in ("models", "opened", "plan", "review") and pid.isdigit():  # it lasts as long as that process
         return started(int(pid)) is None
     return worktree.name.startswith(listing.WORKTREE) and worktree.name not in live

@@ -1,5 +1,8 @@
 """Divide the messages of `tessera up` between its terminal and its log.
 
+A `Detail` is a message that a terminal shows only in its short form, if it has one. A `Step` is a detail
+whose short form appears only if the step is slow.
+
 Why: docs/decisions/coding-agents.md#only-a-terminal-gets-the-short-form
 """
 

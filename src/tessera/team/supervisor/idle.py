@@ -1,6 +1,9 @@
 """Notice when a team's agents have nothing left to do: the queues are drained, or only people can continue.
 
 Everything is read from the store, so machines that share the queues come to the same conclusion.
+
+`Drain` decides when `tessera up --drain` exits, and `PeopleWatch` when it prints an interim report. Each
+queue has a merge queue, whose tasks are called *landings*.
 """
 
 from __future__ import annotations
@@ -57,9 +60,9 @@ class Drain:
         """
         before = self._store.counts().queues
         counts = {name: before[name] for name in (*self._queues, *self._others)}
-        if any(each.leased for each in counts.values()):
+        if any(count.leased for count in counts.values()):
             return False
-        remaining = [name for name, each in counts.items() if each.ready or each.waiting]
+        remaining = [name for name, count in counts.items() if count.ready or count.waiting]
         if not remaining:
             return True
         if not all(map(self._is_all_addressed, remaining)):
@@ -161,8 +164,10 @@ class Drain:
         Tessera's own questions about failed dependencies, and those of `unaccepted`, do not count.
         """
         queues = [queue for queue in self._queues if self._store.backlog(queue).parked]
-        found = self._monitor.read() if queues else []
-        blocked = unaccepted | {task_id for each in found for task_id in (*each.task_ids, *each.join_ids)}
+        blockages = self._monitor.read() if queues else []
+        blocked = unaccepted | {
+            task_id for blockage in blockages for task_id in (*blockage.task_ids, *blockage.join_ids)
+        }
         return any(
             task.wait_reason == "input" and task.task_id not in blocked
             for queue in queues
@@ -236,17 +241,17 @@ class PeopleWatch:
         """Yield the team's open questions that belong to no coding task, such as those about its budget."""
         for queue in (agent_limits.QUEUE, self._queues[0] + POLLING_QUEUE_SUFFIX, *self._app_queues):
             with suppress(Forbidden, NotFound, ScopeDenied):
-                for asked in blockers.all_open_questions(self._store, queue):
-                    if queue != agent_limits.QUEUE or self._stopped_by(asked):
-                        yield asked
+                for question in blockers.all_open_questions(self._store, queue):
+                    if queue != agent_limits.QUEUE or self._stopped_by(question):
+                        yield question
 
-    def _stopped_by(self, asked: Question) -> Sequence[str]:
+    def _stopped_by(self, question: Question) -> Sequence[str]:
         """Return the team's queues from which agents stop claiming until a question is answered."""
-        if asked.queue != agent_limits.QUEUE:
+        if question.queue != agent_limits.QUEUE:
             return ()
-        if queue := asked.subject.get("queue"):
+        if queue := question.subject.get("queue"):
             return [queue] if queue in self._queues else ()
-        return self._queues if other_clones.is_own(asked.asked_by or "", self._root) else ()
+        return self._queues if other_clones.is_own(question.asked_by or "", self._root) else ()
 
     def _situation(self) -> object:
         """Return a value that identifies what people must do, or None if the team does not wait for them."""
@@ -274,11 +279,16 @@ class PeopleWatch:
     def _read_waits(self, others: Sequence[Question], *, has_free_agent: bool) -> set[str]:
         """Return the ids of the questions and tasks that need a person, or none if a task can run."""
         store = self._store
-        asked = [each for queue in self._watched for each in blockers.all_open_questions(store, queue)]
-        held = {each.task_id for each in asked if each.purpose in ("budget", "problem")}
+        open_questions = [
+            question for queue in self._watched for question in blockers.all_open_questions(store, queue)
+        ]
+        held = {question.task_id for question in open_questions if question.purpose in ("budget", "problem")}
         # With a restricted key, the question about a failed dependency is asked again at intervals.
-        waits = {each.task_id if kind_of(each) else each.question_id for each in (*asked, *others)}
-        stopped = {queue for each in others for queue in self._stopped_by(each)}
+        waits = {
+            question.task_id if kind_of(question) else question.question_id
+            for question in (*open_questions, *others)
+        }
+        stopped = {queue for question in others for queue in self._stopped_by(question)}
         stopped.update(() if has_free_agent else self._queues)
 
         @cache

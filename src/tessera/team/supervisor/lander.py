@@ -1,4 +1,9 @@
-"""Build the merge worker (lander), which merges finished branches into the target branch."""
+"""Build the merge worker (lander), which merges finished branches into the target branch.
+
+Its tasks are called *landings*. Each passes through a `Pipeline` of stages, such as review, and then goes to
+the merge queue or a pull request. A change that an agent has delegated names its own target branch, so there
+is one *lane* for each target.
+"""
 
 from __future__ import annotations
 
@@ -98,11 +103,13 @@ def create_worker(
     opening = threading.Lock()
 
     def lane_of(change: Change | None) -> _Lane:
-        own = repository.toward(change)
-        target = own.target if change else None
+        target_repository = repository.toward(change)
+        target = target_repository.target if change else None
         with opening:
             if target not in lanes:
-                lanes[target] = _lane(spec, store, own, turns, attester, say, runtime, forge, quiet=quiet)
+                lanes[target] = _lane(
+                    spec, store, target_repository, turns, attester, say, runtime, forge, quiet=quiet
+                )
             return lanes[target]
 
     if not spec.addresses:
@@ -130,9 +137,8 @@ def create_worker(
                 return branch_check.run_called_check(repository, lane_of(None).checker, context, say)
             change = call_in(store.task(lease.brief["task"]).brief).change if spec.addresses else None
             has_reviewer = spec.review.program or spec.review.command
-            return (has_reviewer and budgets.wait_for_workflow_budget(context)) or lane_of(change).pipeline(
-                lease, context
-            )
+            budget_wait = has_reviewer and budgets.wait_for_workflow_budget(context)
+            return budget_wait or lane_of(change).pipeline(lease, context)
 
     reconcile_at_us = 0
 

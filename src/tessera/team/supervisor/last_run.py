@@ -1,4 +1,7 @@
-"""Remember the latest run of `tessera up`, so that `tessera status` can report it, even after a crash."""
+"""Remember the latest run of `tessera up`, so that `tessera status` can report it, even after a crash.
+
+A `Run` selects the tasks of the report. A *landing* is the task that merged a branch into the target.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,9 @@
 Its argument is `start`, `repair` or `models`. Requests and responses are lines of JSON on stdin and stdout.
 For `start`, it chooses the branch of a delegated change and finds the files that its agent will lack. It then
 forks the background supervisor, unless a supervisor is running.
+
+The *lead* is the agent in the user's terminal that delegates tasks. The *consent* is the settings that the
+user has agreed to, and a *snapshot* is a copy of the lead's checkout with its uncommitted changes.
 """
 
 from __future__ import annotations
@@ -162,7 +165,7 @@ def _fork_supervisor(records: Records, runtime: Runtime) -> str:
         with open(reading, errors="replace") as output:
             return output.read().strip()
     os.setsid()
-    if os.fork():  # the lead trusts its descendants' messages
+    if os.fork():  # detach from the lead, which would trust messages from its descendants
         os._exit(0)
     with open(os.devnull) as nothing:
         os.dup2(nothing.fileno(), sys.stdin.fileno())
@@ -199,8 +202,8 @@ def _take_over(records: Records, stack: ExitStack, runtime: Runtime) -> processe
 
 def _log_to(log: Path) -> None:
     try:
-        is_long = log.exists() and log.stat().st_size > LOG_BYTES_MAX
-        descriptor = os.open(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND | (os.O_TRUNC * is_long), 0o600)
+        truncate = os.O_TRUNC if log.exists() and log.stat().st_size > LOG_BYTES_MAX else 0
+        descriptor = os.open(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND | truncate, 0o600)
     except OSError:
         descriptor = os.open(os.devnull, os.O_WRONLY)
     _print_to(descriptor)
@@ -260,7 +263,7 @@ def _describe_change(
     """Return the options of the change `text` for a lead in `directory` of `checkout`.
 
     Create its branch, if it needs one. Raise `InvalidRequest` if it cannot land in `place`, or would lack
-    edits that it names. `ignored` is as in `snapshots.take`.
+    edits that it names. `ignored` are the paths in `text` that git ignores.
     """
     current = checkout.branch_or_none() or ""
     if place.branch and not place.is_follow_up:
@@ -291,8 +294,10 @@ def _target_branch(
         return place.branch or current, origin.base
     if place.branch and place.is_follow_up:
         return place.branch, ""
-    wants_own = place.branch != current if place.branch else place.needs_branch or landing.branch_per_change
-    if wants_own and not place.uncommitted:
+    wants_own_branch = (
+        place.branch != current if place.branch else place.needs_branch or landing.branch_per_change
+    )
+    if wants_own_branch and not place.uncommitted:
         head = checkout.commit_of("HEAD")
         name = place.branch or _branch_name_for(text, head, place.request)
         return name, _ensure_branch(checkout, name, place.base or current or head)
@@ -309,7 +314,7 @@ def _target_branch(
 
 def _edited(checkout: Checkout, untracked: str) -> list[str]:
     entries = uncommitted.changed_files(checkout, untracked)
-    return list(dict.fromkeys(uncommitted.printable(each[1]) for each in entries if each != ("??", FILE)))
+    return list(dict.fromkeys(uncommitted.printable(entry[1]) for entry in entries if entry != ("??", FILE)))
 
 
 def _require_named_edits(edited: list[str], checkout: Checkout, directory: Path, text: str) -> None:
@@ -354,7 +359,9 @@ def _ensure_branch(checkout: Checkout, name: str, base: str) -> str:
     ref = HEADS + name
     if origin := reflog.origin_of(Reader(checkout.git_dir), name):
         return origin.base
-    if taken := [each for each in git.refs(ref, f"refs/remotes/*/{name}") if each.endswith(f"/{name}")]:
+    if taken := [
+        existing for existing in git.refs(ref, f"refs/remotes/*/{name}") if existing.endswith(f"/{name}")
+    ]:
         raise InvalidRequest(
             f"branch: {taken[0].split('/', 2)[2]} exists, and Tessera has not created it",
             next=f"{_ANOTHER} To commit to that branch, the user must check it out.",
@@ -387,7 +394,7 @@ def _ignored_files_in(checkout: Checkout, directory: Path, text: str, settings: 
         printable(name)
         for name in ignored
         if not included_files.is_installed(name, settings)
-        and not any(f"{each}/".startswith(f"{name}/") for each in copied)
+        and not any(f"{copy}/".startswith(f"{name}/") for copy in copied)
     ]
 
 

@@ -2,6 +2,9 @@
 
 All leads share one queue, and each task has the address of the agents that may take it. A task that is never
 claimed cannot ask a question, so the supervisor writes the reason into its report, which the leads read.
+
+A *lead* is the agent in the user's terminal. A *lander* is the merge worker, and its tasks are *landings*. An
+*obstacle* is a reason why no agent of an address can start, such as a spent budget.
 """
 
 from __future__ import annotations
@@ -63,7 +66,10 @@ class LeadTasks:
             unchecked.release(store, TEAM_LANDINGS)
         budgets = agreed_settings.with_budget(settings).budgets
         root = Path(self._consent.root)
-        allowance = Allowance(Ledger(root, self._runtime), settings.budget, False, 1, store, budgets)
+        ledger = Ledger(root, self._runtime)
+        allowance = Allowance(
+            ledger, settings.budget, is_included=False, slots=1, store=store, by_queue=budgets
+        )
         # This withdraws the question about a budget that has been raised, for which no worker would start.
         LimitApprovals(store, TEAM_QUEUE, lambda _: None, self._runtime).may_start(allowance, TEAM_QUEUE)
         block_names = {other_clones.worker_name(name, root): name for name in settings.named_blocks}
@@ -85,13 +91,13 @@ class LeadTasks:
         """Return the settings of the worker that reviews and lands the changes, in their leads' branches."""
         consent = self._consent
         root = Path(consent.root)
-        own = only_for_lead_tasks(agreed_settings.with_budget(settings))
+        lead_settings = only_for_lead_tasks(agreed_settings.with_budget(settings))
         reviewers: dict[str, Agents] = {}
-        for name, block in own.named_blocks.items():
-            for each in (name, block.executable, ANY) if block.is_startable else ():
-                reviewers.setdefault(consent.lander(each), replace(block, fallback=()))
+        for name, block in lead_settings.named_blocks.items():
+            for reviewer in (name, block.executable, ANY) if block.is_startable else ():
+                reviewers.setdefault(consent.lander(reviewer), replace(block, fallback=()))
         spec = replace(
-            specs.lander_spec(own, root),
+            specs.lander_spec(lead_settings, root),
             name=other_clones.worker_name("team-landing", root),
             forge=settings.forge and replace(settings.forge, pull_requests=None, issues=None),
             provenance=Provenance(publish=False),
@@ -108,9 +114,8 @@ class LeadTasks:
     def _route(self, address: str, spec: WorkerSpec, block: Agents | None) -> _Route:
         is_included = block is not None and is_subscription(block.executable, block.model)
         ledger = Ledger(Path(self._consent.root), self._runtime)
-        return _Route(
-            address, spec.name, block, Allowance(ledger, spec.budget, is_included, spec.slots, None, {})
-        )
+        allowance = Allowance(ledger, spec.budget, is_included, spec.slots, store=None, by_queue={})
+        return _Route(address, spec.name, block, allowance)
 
     def report(self, store: Tessera, broken: Mapping[str, str]) -> set[str]:
         """Report why agents do not start. Return the addresses whose tasks can start.
@@ -118,12 +123,12 @@ class LeadTasks:
         `broken` has the reason for each worker that cannot run.
         """
         self._release_changes(store)
-        found = _Obstacles(store, broken, self._runtime.now_us())
+        obstacles = _Obstacles(store, broken, self._runtime.now_us())
         routes = group_by(self._routes, lambda route: route.address)
-        held = {to: own[0] for to, own in routes.items() if all(map(found.of, own))}
+        held = {to: candidates[0] for to, candidates in routes.items() if all(map(obstacles.of, candidates))}
         self.publish(
-            obstacles={to: found.of(held[to]) if to in held else "" for to in routes},
-            questions={to: asked.question_id for to in held if (asked := found.question(held[to]))},
+            obstacles={to: obstacles.of(held[to]) if to in held else "" for to in routes},
+            questions={to: asked.question_id for to in held if (asked := obstacles.question(held[to]))},
             trouble="",
         )
         return routes.keys() - held.keys()
@@ -167,7 +172,9 @@ def unblocked(store: Tessera, tasks: Iterable[FoundTask]) -> Iterator[FoundTask]
     for task in tasks:
         was_postponed = task.queue == TEAM_QUEUE and task.attempts > 0
         earlier = store.task(task.task_id).depends_on if was_postponed else ()
-        states = {each.state for task_id in earlier if (each := resolution.resolve(store, task_id))}
+        states = {
+            dependency.state for task_id in earlier if (dependency := resolution.resolve(store, task_id))
+        }
         if task.task_id not in blocked and states.isdisjoint(
             (resolution.State.LANDING, resolution.State.UNFINISHED)
         ):
@@ -210,9 +217,9 @@ class _Obstacles:
     def question(self, route: _Route) -> Question | None:
         """Return the question whose answer a working route waits for, if any."""
         for asked in self._questions if route.block and route.worker not in self._broken else ():
-            is_own = (asked.purpose, asked.asked_by) == ("failures", route.worker)
+            is_about_own_failures = (asked.purpose, asked.asked_by) == ("failures", route.worker)
             if (
-                is_own
+                is_about_own_failures
                 or asked.subject.get("queue") == TEAM_QUEUE
                 or route.allowance.is_held_by(asked.subject)
             ):
@@ -223,8 +230,10 @@ class _Obstacles:
         """Describe a usage limit or an outage, unless the agents have another account."""
         if route.block is None:
             return ""
+        # A choice waits for the later of its account's and its model's pause. The earliest choice counts.
         end_us, reason = min(
-            max(self._pauses.get(scope, (0, "")) for scope in each.scopes) for each in choices_of(route.block)
+            max(self._pauses.get(scope, (0, "")) for scope in choice.scopes)
+            for choice in choices_of(route.block)
         )
         if end_us <= self._now_us:
             return ""

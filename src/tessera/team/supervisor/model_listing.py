@@ -71,12 +71,14 @@ async def _models(
     block: Agents, workspaces: Workspaces, worktree: Worktree, scratch: Path
 ) -> dict[str, tuple[str, str]]:
     program = program_for(choices_of(block)[0], workspaces, lambda _: None)
-    process = AcpProcess(program, workspaces, worktree, {}, scratch / "stderr", Access(read=(scratch,)))
+    process = AcpProcess(
+        program, workspaces, worktree, env={}, log=scratch / "stderr", access=Access(read=(scratch,))
+    )
     usage = TurnUsage(program, lambda _: None)
     conversation = Conversation(program, process, _refuse, lambda *_: None, usage)
     try:
         await conversation.start()
-        await conversation.open(worktree.path, (), None, 0, usd_max=None)
+        await conversation.open(worktree.path, tools=(), session_id=None, session_usd=0, usd_max=None)
         return conversation.models
     finally:
         await conversation.close()

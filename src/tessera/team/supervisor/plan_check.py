@@ -1,4 +1,8 @@
-"""Find the items of a plan whose tasks have ended, but whose work is not in the target branch."""
+"""Find the items of a plan whose tasks have ended, but whose work is not in the target branch.
+
+A *plan* is a checklist of tasks. A task's `Chain` has its *rounds* (a task for each pass of an agent) and its
+*landings* (the tasks that merge the work). Retention may have removed any of them.
+"""
 
 from __future__ import annotations
 
@@ -64,7 +68,7 @@ def undone_items(store: Tessera, plan: Plan, queue: str, target: Target | None) 
     current: dict[str, UserTask] = {}
     with suppress(Forbidden, NotFound, ScopeDenied):  # the landing queue is missing or unreadable
         current = {task.task_ids[0]: task for task in task_status.of_queue(store, queue)} if matched else {}
-    found: dict[Item, Earlier] = {}
+    endings: dict[Item, Earlier] = {}
     for item in (item for item in plan.items if item in matched and item.skipped in (None, DONE)):
         task_id = matched[item]
         task = current.get(task_id)
@@ -72,17 +76,17 @@ def undone_items(store: Tessera, plan: Plan, queue: str, target: Target | None) 
         if task and task.landed:
             ids = tuple(task.task_ids)
             last_id = task.last.task_id
-            found[item] = Earlier(ids, last_id, Status.LANDED, landed=task.landed, is_stored=True)
+            endings[item] = Earlier(ids, last_id, Status.LANDED, landed=task.landed, is_stored=True)
         elif latest is None or (task and latest.state == "done"):
-            found[item] = _follow(store, task_id)
-        if latest and item in found:
-            found[item] = replace(found[item], numbers=matching.number_names(latest))
+            endings[item] = _follow(store, task_id)
+        if latest and item in endings:
+            endings[item] = replace(endings[item], numbers=matching.number_names(latest))
     if target is not None:
-        found |= _missing(found, target)
+        endings |= _missing(endings, target)
     return {
-        item: each
-        for item, each in found.items()
-        if each.status is Status.MISSING or (each.detail and item.is_open)
+        item: ending
+        for item, ending in endings.items()
+        if ending.status is Status.MISSING or (ending.detail and item.is_open)
     }
 
 
@@ -95,31 +99,31 @@ def _follow(store: Tessera, task_id: str) -> Earlier:
     if chain is None:  # the task cannot be read, so only git has the outcome
         return Earlier((task_id,), task_id, Status.LANDED)
     last = chain.last
-    is_stored = not any(isinstance(each, Removed) for each in (chain.tasks[0], last))
-    ids = tuple(each.task_id for each in chain.tasks)
-    found = Earlier(ids, last.task_id, chain.status, landed=chain.landed, is_stored=is_stored)
+    is_stored = not any(isinstance(task, Removed) for task in (chain.tasks[0], last))
+    ids = tuple(task.task_id for task in chain.tasks)
+    ending = Earlier(ids, last.task_id, chain.status, landed=chain.landed, is_stored=is_stored)
     if chain.status not in chains.STOPPED:
-        return found
+        return ending
     what = {"dead": "failed", "cancelled": "was cancelled", "done": "was rejected"}[last.state]
     if is_stored and last.state == "done":
-        return replace(found, detail=what, retry=("retry", task_id, "-m", "COMMENT"))
+        return replace(ending, detail=what, retry=("retry", task_id, "-m", "COMMENT"))
     if is_stored:
         retry_id = task_id if chain.tasks[0].state == "done" else last.task_id
-        return replace(found, detail="did not land", retry=("retry", retry_id))
+        return replace(ending, detail="did not land", retry=("retry", retry_id))
     if isinstance(last, Removed) and not last.is_final:
         detail = f"{what} once, and retention has left no record of whether it was retried"
-        return replace(found, status=Status.UNKNOWN, detail=detail, holds=True)
-    return replace(found, detail=f"{what} before retention removed its task", holds=True)
+        return replace(ending, status=Status.UNKNOWN, detail=detail, holds=True)
+    return replace(ending, detail=f"{what} before retention removed its task", holds=True)
 
 
-def _missing(found: dict[Item, Earlier], target: Target) -> dict[Item, Earlier]:
-    landed = {item: each for item, each in found.items() if each.status is Status.LANDED}
-    verdicts = target.check({each.task_ids: each.landed for each in landed.values()})
+def _missing(endings: dict[Item, Earlier], target: Target) -> dict[Item, Earlier]:
+    landed = {item: ending for item, ending in endings.items() if ending.status is Status.LANDED}
+    verdicts = target.check({ending.task_ids: ending.landed for ending in landed.values()})
     missing = {}
-    for item, each in landed.items():
-        verdict = verdicts[each.task_ids]
+    for item, ending in landed.items():
+        verdict = verdicts[ending.task_ids]
         if verdict.commit is None:
             missing[item] = replace(
-                each, status=verdict.status, detail=verdict.detail, is_lost=verdict.is_lost
+                ending, status=verdict.status, detail=verdict.detail, is_lost=verdict.is_lost
             )
     return missing

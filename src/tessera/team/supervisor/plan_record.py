@@ -1,4 +1,7 @@
-"""What the commands of one checkout share about its plans: the stored versions, and unapplied edits."""
+"""What the commands of one checkout share about its plans: the stored versions, and unapplied edits.
+
+A *plan* is a file that lists tasks, such as a Markdown checklist. `tessera up` stores its items as tasks.
+"""
 
 from __future__ import annotations
 

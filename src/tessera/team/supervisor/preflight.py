@@ -2,6 +2,8 @@
 
 Make sure that the target branch is the one that unfinished work is meant for. Then fetch it, try signing a
 commit, and verify the setup, the check and the hooks.
+
+The *check* is the project's test command. Work *lands* when it is merged into the target branch.
 """
 
 from __future__ import annotations
@@ -189,19 +191,20 @@ class Preflight:
         short = f"preflight: checking {target} before any agent starts"
         started_us = self._runtime.elapsed_us()
         secrets = known_secrets.of_worker(self._spec, self._runtime)
-        verifier = Verifier(self._workspaces, "", secrets, self._say, signals.any_arrived, "preflight")
+        # The digest of the settings is empty, because this verification is not saved.
+        verifier = Verifier(self._workspaces, "", secrets, self._say, signals.any_arrived, label="preflight")
         with step(self._say, text, short, SILENT_SECONDS_MAX):
-            found = verifier.run(
+            verification = verifier.run(
                 commit,
                 lambda earlier: (
                     not obstacle_in(earlier)
                     and (self._accepts_failures or agreed.issuperset(earlier.named(Status.FAILED)))
                 ),
             )
-        if found.obstacle:
-            self._explain(found)
-        elif found.failing:
-            self._agree_to_failures(found, agreed, signals)
+        if verification.obstacle:
+            self._explain(verification)
+        elif verification.failing:
+            self._agree_to_failures(verification, agreed, signals)
         elif not landing.check:
             self._say(
                 "warning: nothing was tested, so a person approves each change unless CI checks it: set"
@@ -210,23 +213,23 @@ class Preflight:
         elif landing.tests:
             seconds = (self._runtime.elapsed_us() - started_us) / SECOND_US
             self._say(Detail(f"preflight: passed in {seconds:.0f} s"))
-            if not found.is_clean:
-                self._say(found.describe())
+            if not verification.is_clean:
+                self._say(verification.describe())
 
-    def _explain(self, found: Verification) -> None:
+    def _explain(self, outcome: Verification) -> None:
         """Raise `InvalidRequest` if the setup fails, or a required check cannot run. Otherwise warn."""
         is_required = self._repository.landing.preflight == "require"
-        if found.hosts and not is_required:
+        if outcome.hosts and not is_required:
             outlook = "Agents start anyway. The first task that needs these hosts asks you"
-        elif found.has_failed_setup:
+        elif outcome.has_failed_setup:
             raise InvalidRequest(
-                f"no agent was started: {found.describe()}\nFix that command under [workspace] in {FILE}."
+                f"no agent was started: {outcome.describe()}\nFix that command under [workspace] in {FILE}."
             )
-        elif found.has_failed_hook:
+        elif outcome.has_failed_hook:
             outlook = "Agents start anyway, but their work may then wait for this hook"
         elif is_required:
             raise InvalidRequest(
-                f"{found.describe()}\nNo agent was started. If the tests pass in your checkout, correct"
+                f"{outcome.describe()}\nNo agent was started. If the tests pass in your checkout, correct"
                 " `setup` under [workspace] or `check` under [landing]."
                 f' To start anyway, set preflight = "warn" under [landing] in {FILE}'
             )
@@ -235,18 +238,20 @@ class Preflight:
                 "Agents start anyway, because a task may be meant to fix this."
                 " Only work that makes the check pass can land"
             )
-        self._say(f"warning: {found.describe()}\n{outlook}")
+        self._say(f"warning: {outcome.describe()}\n{outlook}")
 
-    def _agree_to_failures(self, found: Verification, agreed: frozenset[str], signals: Signals) -> None:
+    def _agree_to_failures(
+        self, verification: Verification, agreed: frozenset[str], signals: Signals
+    ) -> None:
         """Raise `InvalidRequest` if the preflight is required, and the user does not accept the failures."""
-        self._say(f"warning: {found.describe()}")
+        self._say(f"warning: {verification.describe()}")
         with signals.interrupting():
-            if agreed.issuperset(found.failing) or self._accepts_failures:
-                results.accept_failures(self._repository.clone.state, found.failing)
+            if agreed.issuperset(verification.failing) or self._accepts_failures:
+                results.accept_failures(self._repository.clone.state, verification.failing)
             elif self._repository.landing.preflight != "require":
                 self._say("You are asked before a change lands while these tests fail")
             elif self._ask(AGREEMENT):
-                results.accept_failures(self._repository.clone.state, found.failing)
+                results.accept_failures(self._repository.clone.state, verification.failing)
             else:
                 raise InvalidRequest(
                     "no agent was started, because tests already fail. To let changes land if no other test"

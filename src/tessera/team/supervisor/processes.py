@@ -154,10 +154,10 @@ def _commands_stopped(owners: Collection[int]) -> Iterator[None]:
     stopped: list[psutil.Process] = []
     try:
         for _ in range(PAUSE_TRIES_MAX):
-            found = strays.started_by(owners).difference(stopped)
-            if not found:
+            running = strays.started_by(owners).difference(stopped)
+            if not running:
                 break
-            for process in sorted(found, key=_depth):  # a shell must not see its child stop
+            for process in sorted(running, key=_depth):  # a shell must not see its child stop
                 stopped.append(process)
                 with suppress(*PROCESS_ERRORS):
                     process.suspend()

@@ -1,4 +1,7 @@
-"""Progress lines about the user's tasks, printed by `tessera up` and its workers."""
+"""Progress lines about the user's tasks, printed by `tessera up` and its workers.
+
+A task is *parked* while it waits for a person's answer. The *lander* is the merge worker.
+"""
 
 from __future__ import annotations
 
@@ -53,7 +56,9 @@ class TaskProgress:
         async def watched(lease: Lease, context: Context) -> Any:
             title = shortened(title_of(context.handover.title, lease.brief) or lease.task_id, TITLE_CHARS)
             self._titles[lease.task_id] = title = with_id(title, lease)
-            open_kinds = {kind_of(one) for one in context.handover.questions if not one.answered_at}
+            open_kinds = {
+                kind_of(question) for question in context.handover.questions if not question.answered_at
+            }
             if open_kinds <= {None, Kind.DEPENDENCY}:  # a blocked task is retried every few seconds
                 has_only_waited = bool(lease.dependencies) and context.handover.checkpoint is None
                 has_run = lease.attempts > 1 and (self._is_lander or not has_only_waited)
@@ -125,17 +130,17 @@ class OpenQuestions:
     def report_new(self) -> None:
         """Print each new question from a running agent. A question is printed only once."""
         for queue in self._queues:
-            for asked in blockers.all_open_questions(self._store, queue):
+            for question in blockers.all_open_questions(self._store, queue):
                 if (
-                    asked.park is None
+                    question.park is None
                     # The worker prints these itself.
-                    and asked.purpose not in ("problem", "permission")
-                    and asked.subject.get("scope") != "task"
-                    and asked.question_id not in self._reported
+                    and question.purpose not in ("problem", "permission")
+                    and question.subject.get("scope") != "task"
+                    and question.question_id not in self._reported
                 ):
-                    self._reported.add(asked.question_id)
-                    title = read_title(self._store, asked.task_id)
-                    text = shortened(asked.question, REASON_CHARS)
+                    self._reported.add(question.question_id)
+                    title = read_title(self._store, question.task_id)
+                    text = shortened(question.question, REASON_CHARS)
                     self._say(f"{blockers.NEEDS_ANSWER}: {title}: {text}")
 
 

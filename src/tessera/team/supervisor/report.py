@@ -1,6 +1,9 @@
 """The report of a run of `tessera up` as data: one row for each of the user's tasks, checked against git.
 
 `status`, `top` and `tasks list` use the same rows. `summary` lays them out.
+
+A `UserTask` is one of the user's tasks with all that follows from it: further *rounds* of an agent's work,
+and the *landings* that merge it. A `Verdict` says whether landed work is still in the target branch.
 """
 
 from __future__ import annotations
@@ -136,15 +139,15 @@ def read(
     advice = advice or Advice()
     if tasks is None:
         tasks = [task for queue in run.queues for task in tasks_of(store, queue)]
-    own = {task.task_ids[0] for task in tasks if run.includes(task)}
-    chosen = [task for task in tasks if task.task_ids[0] in own or task.task_ids[0] in run.missing]
+    in_run = {task.task_ids[0] for task in tasks if run.includes(task)}
+    chosen = [task for task in tasks if task.task_ids[0] in in_run or task.task_ids[0] in run.missing]
     rows = list(run.unstored)
     for row in rows_of(store, chosen, target, advice):
         is_missing = row.status in (Status.MISSING, Status.UNKNOWN)
         if is_missing and run.plan and row.task_id in run.listed:
             command = advice.command("up", *run.plan, "--rerun", row.task_id)
             rows.append(structs.replace(row, commands={RUN_AGAIN: command}))
-        elif is_missing or row.task_id in own:
+        elif is_missing or row.task_id in in_run:
             rows.append(row)
     totals = {queue: _totals(store, queue, rows, run.started_at or None) for queue in run.queues}
     edits = list(plan_record.read(target.checkout.root).edits.values()) if target else []
@@ -215,12 +218,12 @@ def costs_of(store: Tessera, tasks: Sequence[UserTask]) -> dict[str, list[float 
     """Return the cost of each agent run in all rounds of each task, by the original task's id."""
     costs: dict[str, list[float | None]] = {task.task_ids[0]: [] for task in tasks}
     owners = {
-        each.task_id: task.task_ids[0]
+        member.task_id: task.task_ids[0]
         for task in tasks
-        for each in (*task.chain.tasks, *task.chain.landings)
-        if each.attempts
+        for member in (*task.chain.tasks, *task.chain.landings)
+        if member.attempts
     }
-    for task_id in owners if len(owners) <= _READ_SINGLY_MAX else [None]:
+    for task_id in owners if len(owners) <= _READ_SINGLY_MAX else [None]:  # None lists the jobs of all tasks
         with suppress(NotFound):  # retention has just removed it
             for page in all_pages(store.jobs, task_id, limit=PAGE_MAX):
                 for job in (job for job in page.jobs if job.task_id in owners):
@@ -243,6 +246,7 @@ def tasks_of(store: Tessera, queue: str) -> list[UserTask]:
     frequently polled `task_status.of_queue` leaves them out.
     """
     tasks = task_status.of_queue(store, queue)
+    # `generation_of` returns an issue and the number of its task, so this keeps each issue's highest.
     newest = dict(sorted(filter(None, (generation_of(task.task_ids[0]) for task in tasks))))
     return [_with_forge_details(store, task, newest) for task in tasks]
 

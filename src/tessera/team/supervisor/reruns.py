@@ -1,4 +1,8 @@
-"""Report the items of a plan that only seem to be done, and run them again if the user asks."""
+"""Report the items of a plan that only seem to be done, and run them again if the user asks.
+
+A *plan* is a checklist of tasks. An item only seems done if its task has ended, but its work is not in the
+target branch. `plan_check.Earlier` says how that task ended.
+"""
 
 from __future__ import annotations
 
@@ -75,7 +79,9 @@ class Reruns:
         """Yield the lines that follow the plan's warnings."""
         for name in sorted(self._unused):
             yield visible(f"warning: --rerun {name} matches no item that needs it. --dry-run lists those")
-        if self._missing_count > 1 and any(each.status is Status.MISSING for each in self._shown.values()):
+        if self._missing_count > 1 and any(
+            earlier.status is Status.MISSING for earlier in self._shown.values()
+        ):
             command = self._command(ALL_MISSING)
             yield f"To run all {self._missing_count:,} items that are not in the target again: {command}"
             yield "If you have kept or dropped an item's work on purpose, mark the item as done in the plan."
@@ -83,15 +89,15 @@ class Reruns:
     def run(self, planned: Sequence[PlannedTask], counts: storing.Counts) -> Run:
         """Return what the run's report needs to know about the plan, once that has been stored."""
         shown = self._shown
-        rows = [self._row(item, each) for item, each in shown.items() if not each.is_stored]
+        rows = [self._row(item, earlier) for item, earlier in shown.items() if not earlier.is_stored]
         held = [
             Row(task.task_id, "", self._queue, task.item.title, Status.BLOCKED, needs_you=True, detail=_HELD)
             for task in planned
             if not task.is_join and counts.statuses[task.item] is storing.Status.HELD
         ]
-        missing = frozenset(each.task_ids[0] for each in shown.values() if each.is_stored)
+        missing = frozenset(earlier.task_ids[0] for earlier in shown.values() if earlier.is_stored)
         has_failure = any(row.status is Status.FAILED for row in rows)
-        has_loss = any(item.is_open and each.is_lost for item, each in shown.items())
+        has_loss = any(item.is_open and earlier.is_lost for item, earlier in shown.items())
         return Run(
             plan=self._arguments,
             listed=missing | {task.task_id for task in planned},

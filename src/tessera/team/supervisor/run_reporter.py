@@ -74,39 +74,39 @@ class RunReporter:
     def interim(self, run: Run, questions: Iterable[Question]) -> None:
         """Print the report of a run that waits for people, with the `questions` that belong to no task."""
         tasks = [task for queue in run.queues for task in report.tasks_of(self._store, queue)]
-        found = self._read(run, tasks, questions)
-        for row in found.tasks:
+        run_report = self._read(run, tasks, questions)
+        for row in run_report.tasks:
             row.commands.pop(RESTART, None)
-        self._say("\n".join(["", WAITING, *self._lines(found), STILL_RUNNING]))
+        self._say("\n".join(["", WAITING, *self._lines(run_report), STILL_RUNNING]))
 
     def end(
         self, run: Run, tasks: Sequence[task_status.UserTask], questions: Iterable[Question] = ()
     ) -> None:
         """Print the report of `run`, given all `tasks` of its queues."""
-        found = self._read(run, tasks, questions)
-        self._say("\n".join(self._lines(found)))
-        missing = {row.last_id for row in found.tasks if row.status is Status.MISSING}
+        run_report = self._read(run, tasks, questions)
+        self._say("\n".join(self._lines(run_report)))
+        missing = {row.last_id for row in run_report.tasks if row.status is Status.MISSING}
         record = last_run.Record(run, self._target.branch, has_ended=True, missing=self._reported | missing)
         last_run.write(self._state, record)
 
     def _read(self, run: Run, tasks: Sequence[task_status.UserTask], questions: Iterable[Question]) -> Report:
         advice = replace(self._advice, own_ids=report.own_ids(tasks))
-        found = report.read(self._store, run, self._target, advice, tasks)
-        return structs.replace(found, tasks=[*found.tasks, *map(self._row_of, questions)])
+        run_report = report.read(self._store, run, self._target, advice, tasks)
+        return structs.replace(run_report, tasks=[*run_report.tasks, *map(self._row_of, questions)])
 
-    def _row_of(self, asked: Question) -> Row:
-        if asked.queue == agent_limits.QUEUE:
+    def _row_of(self, question: Question) -> Row:
+        if question.queue == agent_limits.QUEUE:
             title = "Agents have stopped taking tasks"
-            commands = {"To continue": self._advice.command("answer", asked.question_id, ALLOW)}
+            commands = {"To continue": self._advice.command("answer", question.question_id, ALLOW)}
         else:
-            title = read_title(self._store, asked.task_id)
-            commands = {"To answer": self._advice.command("answer", asked.question_id, "ANSWER")}
-        row = Row(asked.task_id, asked.task_id, asked.queue, title, Status.WAITING, needs_you=True)
-        return structs.replace(row, detail=redact(asked.question), commands=commands)
+            title = read_title(self._store, question.task_id)
+            commands = {"To answer": self._advice.command("answer", question.question_id, "ANSWER")}
+        row = Row(question.task_id, question.task_id, question.queue, title, Status.WAITING, needs_you=True)
+        return structs.replace(row, detail=redact(question.question), commands=commands)
 
-    def _lines(self, found: Report) -> Iterator[str]:
+    def _lines(self, run_report: Report) -> Iterator[str]:
         has_styles = sys.stderr.isatty() and not os.environ.get("NO_COLOR")
-        for line in summary.lines(found, self._advice, summary.width_of(sys.stderr)):
+        for line in summary.lines(run_report, self._advice, summary.width_of(sys.stderr)):
             yield _styled(line) if has_styles and line.style else line.text
 
 

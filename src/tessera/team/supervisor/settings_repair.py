@@ -1,4 +1,8 @@
-"""Carry out a lead's `propose_settings`: store its proposal, try it in the sandbox, or apply it."""
+"""Carry out the `propose_settings` tool: store an agent's proposal, try it in the sandbox, or apply it.
+
+A proposal has new values for `swarm.toml`. It is tried by a *verification*: a run of the setup, the hooks and
+the tests on the target branch, in another process. A digest identifies the settings that were verified.
+"""
 
 from __future__ import annotations
 
@@ -94,20 +98,21 @@ class _Repair:
     def _outcome(self, settings: TeamConfig, read: Callable[[], Verification | None], again: str) -> str:
         """Describe the verification of the target's last commit with `settings`. Start it if necessary."""
         wanted = digest_of(settings), Checkout(self._root).git.resolve(HEADS + self._target)
-        earlier = found = read()
-        if not (found and (found.settings, found.commit) == wanted):
+        earlier = verification = read()
+        if not (verification and (verification.settings, verification.commit) == wanted):
             has_ended = self._wait(
                 verification_process.start(self._records, self._root, self._target, wanted[0])
             )
-            found = read()
-            if not found or found == earlier:
+            verification = read()
+            if not verification or verification == earlier:
                 log = content_of(self._records.verification_log).decode(errors="replace").strip()
                 state = "It has not finished." if has_ended else f"{_RUNNING} {again} to wait."
                 return f"{state}\n{quote(redact(last_lines(log, LOG_CHARS_MAX)))}"
-        output = found.output and f"\nThe check's output ends with:\n{found.output}"
-        return quote(redact(found.describe() + output or "The setup and the hooks work."))
+        output = verification.output and f"\nThe check's output ends with:\n{verification.output}"
+        return quote(redact(verification.describe() + output or "The setup and the hooks work."))
 
     def _wait(self, is_running: Callable[[], bool]) -> bool:
+        """Wait a while for a verification. Return True if it has ended."""
         until_us = self._runtime.elapsed_us() + WAIT_SECONDS * SECOND_US
         while is_running() and self._runtime.elapsed_us() < until_us:
             self._runtime.sleep(POLL_SECONDS)

@@ -47,17 +47,17 @@ def lines(report: Report, advice: Advice, width: int = _PIPE_WIDTH) -> Iterator[
     layout = _Layout(advice, width)
     landed = [row for row in rows if row.status is Status.LANDED]
     plain = [row for row in landed if not row.worth_reading]
-    for branch, own in group_by(plain, lambda row: target and (row.branch or target)).items():
+    for branch, branch_rows in group_by(plain, lambda row: target and (row.branch or target)).items():
         yield from layout.landed(
-            f"Landed in {branch}" if branch else "Landed, but not checked against git", own
+            f"Landed in {branch}" if branch else "Landed, but not checked against git", branch_rows
         )
     yield from layout.landed("Landed, worth reading", [row for row in landed if row.worth_reading])
     yield from layout.landed(
         "Finished without changes", [row for row in rows if row.status is Status.UNCHANGED]
     )
     missing = [row for row in rows if row.status is Status.MISSING]
-    for branch, own in group_by(missing, lambda row: row.branch or target).items():
-        yield from layout.held_up(f"Not in {branch}", own, MISSING_ROWS_MAX)
+    for branch, branch_rows in group_by(missing, lambda row: row.branch or target).items():
+        yield from layout.held_up(f"Not in {branch}", branch_rows, MISSING_ROWS_MAX)
     unknown = [row for row in rows if row.status is Status.UNKNOWN]
     yield from layout.held_up("Outcome unknown", unknown, MISSING_ROWS_MAX)
     shown = (Status.MISSING, Status.UNKNOWN)

@@ -1,7 +1,8 @@
 """The supervisor of a repository's team: it prepares queues and workers, keeps them running, and cleans up.
 
 One process at a time supervises a repository. It is either the user's `tessera up` (see `up.py`), or the
-process that a lead starts (see `background.py`). The two differ in when a worker runs and when they exit.
+process that a *lead*, the agent in the user's terminal, starts for the tasks that it delegates (see
+`background.py`). The two differ in when a worker runs and when they exit.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ POLL_SECONDS: Final = 0.5  # between two steps of the supervisor
 LEASE_SECONDS: Final = 3_600  # the maximum, because an agent is stopped and resumed when its lease ends
 HEARTBEAT_SECONDS: Final = 10  # a worker learns from a heartbeat that its task was cancelled
 MISS_LIMIT: Final = 10
-CRASHES_MAX: Final = 5  # lapsed leases that their workers did not reclaim
+CRASHES_MAX: Final = 5  # expired leases that their workers did not reclaim
 RETRY_SECONDS: Final = 3  # after a first failure, such as a killed agent; a person is waiting for the result
 
 
@@ -206,9 +207,8 @@ def taken_over(root: Path, store_url: str, runtime: Runtime) -> Iterator[LeadTas
     if not (records and consent) or consent.root != str(root):
         yield None
         return
-    _end_background_supervisor(
-        records, signal.SIGTERM
-    )  # it would mistake the workers of `tessera up` for its own
+    # It would mistake the workers of `tessera up` for its own.
+    _end_background_supervisor(records, signal.SIGTERM)
     if store_id(store_url) != store_id(repository_store.recorded(records.repository) or ""):
         yield None
         return

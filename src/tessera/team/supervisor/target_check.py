@@ -1,4 +1,7 @@
-"""The branch in which a team's reports look for the work that the store lists as landed."""
+"""The branch in which a team's reports look for the work that the store lists as landed.
+
+A task has *landed* if its work was merged. A `Verdict` says whether that work is still in the branch.
+"""
 
 from __future__ import annotations
 

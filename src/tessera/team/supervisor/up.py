@@ -1,6 +1,9 @@
 """The supervisor of `tessera up`, which keeps all of a team's workers and services running in a terminal.
 
 It tests the repository first, follows edits of the plan while it runs, and ends with a summary.
+
+A *plan* is a checklist of tasks, a *lander* is a merge worker, and to *drain* is to work until no task is
+left. The *forge* is the service, such as GitHub, that may supply issues and take pull requests.
 """
 
 from __future__ import annotations
@@ -252,7 +255,7 @@ class ForegroundSupervisor(Supervisor):
         return progress is not None and progress.is_current(self._store.counts())
 
     def _maintain(self) -> None:
-        self._clean_up(self._exited.__contains__)
+        self._clean_up(lambda worker: worker in self._exited)
         self._exited.clear()
         checkout = self._repository.checkout
         serves_web_ui = not is_service(self._env["TESSERA_STORE"])

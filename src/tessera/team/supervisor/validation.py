@@ -58,7 +58,7 @@ def require_program(block: Agents, settings: TeamConfig, say: Callable[[str], ob
 
         session.check(block.runs, Sandbox.open(settings.sandbox, say))
     elif block.program is not None:
-        for name in (block.program, *(one.program for one in block.fallback if one.program)):
+        for name in (block.program, *(fallback.program for fallback in block.fallback if fallback.program)):
             programs.find_program(name, say)
     elif _PLAIN_NAME.fullmatch(name := block.runs.split()[0]) and not _is_shell_command(name):
         raise InvalidRequest(f"{FILE}: command: {name} is not installed, or not in the PATH")

@@ -1,4 +1,8 @@
-"""Verify the agreed settings, or try proposed ones, in a separate process that may outlast its caller."""
+"""Verify the agreed settings, or try proposed ones, in a separate process that may outlast its caller.
+
+A *verification* runs the setup, the hooks and the tests on the target branch. For settings that the user has
+yet to accept, it is called a *trial*. A digest identifies the settings.
+"""
 
 from __future__ import annotations
 
@@ -91,11 +95,13 @@ def _verify(records: Records, target: str, digest: str, signals: processes.Signa
         commit = repository.local_target()
         current = records.verification()
         if is_trial:
-            records.save_trial(verifier.run(commit, lambda _: False))
+            records.save_trial(verifier.run(commit, reuses=lambda _: False))
         elif not current or current.settings != digest:
-            records.save(_from_trial(records, verifier, commit) or verifier.run(commit, lambda _: False))
+            records.save(
+                _from_trial(records, verifier, commit) or verifier.run(commit, reuses=lambda _: False)
+            )
         elif current == earlier:  # otherwise a worker was first
-            records.save(verifier.run(commit, lambda _: False))
+            records.save(verifier.run(commit, reuses=lambda _: False))
 
 
 def _from_trial(records: Records, verifier: Verifier, commit: str) -> Verification | None:

@@ -1,4 +1,8 @@
-"""Build the worker that runs agents on a repository, from a `WorkerSpec`."""
+"""Build the worker that runs agents on a repository, from a `WorkerSpec`.
+
+A claimed task passes two gates before its agent runs. `Gate` waits until its dependencies are merged, and
+`VerificationGate` until the setup and the tests are known to work.
+"""
 
 from __future__ import annotations
 
@@ -80,7 +84,7 @@ def agent_worker(
     assert agents is not None
     repository = Repository(Path(spec.repository), runtime, spec.landing, say, spec.forge)
     if not spec.is_supervised:
-        repository.checkout.commit_of(repository.target)
+        repository.checkout.commit_of(repository.target)  # raises if the branch is missing
         location = store_env.get("TESSERA_STORE", "").removeprefix("sqlite:///")
         repository.lands_elsewhere = (
             "://" in location or repository.root not in Path(location).resolve().parents
@@ -127,7 +131,8 @@ def agent_worker(
 
         watched = reporter.watch(handler, is_agent=agents.program is not None)
         verified = VerificationGate(spec, workspaces, say).guard(watched)
-        worker.handles(*((*kinds, JOIN_KIND) if kinds else ()))(gate.guard(verified))
+        handled_kinds = (*kinds, JOIN_KIND) if kinds else ()  # none means all
+        worker.handles(*handled_kinds)(gate.guard(verified))
         survive_pauses(worker)
         wake_on_arrival(worker)
         worker.ask_before_claims(before_claim)

@@ -1,4 +1,8 @@
-"""Look up the last verification of a team's settings, and describe it to a lead."""
+"""Look up the last verification of a team's settings, and describe it to a lead.
+
+A *verification* is a run of the setup, the hooks and the tests on the target branch, before any agent starts.
+The *lead* is the agent that delegates changes.
+"""
 
 from __future__ import annotations
 

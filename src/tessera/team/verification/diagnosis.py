@@ -1,6 +1,7 @@
 """Explain why the check fails in a worktree, by comparing that with the user's own checkout and shell.
 
-The likely causes are suggestions, and decide nothing. They name variables, but never show a value.
+The *check* is the project's test command. The likely causes are suggestions, and decide nothing. They name
+variables, but never show a value.
 At the user's request, the check also runs in their checkout, so that its tests can be compared.
 """
 
@@ -65,7 +66,7 @@ def likely_causes(
     """Return a sentence for each likely cause of the failures and skipped tests in `result`."""
     search = _Search(workspaces, worktree, commit, result, hook_failure)
     kinds = (search.commands, search.hosts, search.tools, search.interpreters, search.siblings)
-    return [one_line(each) for kind in (*kinds, search.variables, search.files) for each in kind()]
+    return [one_line(cause) for kind in (*kinds, search.variables, search.files) for cause in kind()]
 
 
 class _Search:
@@ -105,8 +106,8 @@ class _Search:
     def tools(self) -> Iterator[str]:
         """Yield the programs that the output or a test names, and that the worktree does not find."""
         reported = set(_NOT_FOUND.findall(self._output))
-        own = [str(self._root / name) for name in (".venv/bin", "node_modules/.bin")]
-        path = os.pathsep.join([*own, *os.get_exec_path()])
+        project_directories = [str(self._root / name) for name in (".venv/bin", "node_modules/.bin")]
+        path = os.pathsep.join([*project_directories, *os.get_exec_path()])
         places = {name: shutil.which(name, path=path) for name in {*reported, *_QUOTED.findall(self._tests)}}
         names = [name for name, place in places.items() if place or self._is_reported_command(name)]
         probe = 'PATH=".venv/bin:node_modules/.bin:$PATH" command -v "$name"'
@@ -120,10 +121,13 @@ class _Search:
         """Yield the interpreters whose minor version is not the user's."""
         for language, program in _INTERPRETERS.items():
             command = f'PATH=".venv/bin:$PATH" {program} --version 2>/dev/null'
-            there = _VERSION.search(self._launcher.run(command, timeout=PROBE_SECONDS).output)
-            here = _VERSION.search(self._users_version(program))
-            if here and there and here[0] != there[0]:
-                yield f"The worktree has {language} {there[0]}, and you use {here[0]}. Choose it in `setup`."
+            in_worktree = _VERSION.search(self._launcher.run(command, timeout=PROBE_SECONDS).output)
+            users = _VERSION.search(self._users_version(program))
+            if users and in_worktree and users[0] != in_worktree[0]:
+                yield (
+                    f"The worktree has {language} {in_worktree[0]}, and you use {users[0]}. Choose it in"
+                    " `setup`."
+                )
 
     def siblings(self) -> Iterator[str]:
         """Yield the directories beside the checkout that the project names, and the worktree lacks."""
@@ -150,8 +154,8 @@ class _Search:
                 f"Your shell sets {_shown(missing)}, which the project names, but the sandbox leaves out."
                 " List what the tests need in `env` under [sandbox]."
             )
-        own = self._workspaces.settings.env
-        if present := [name for name in _CHANGE_INSTALLS if os.environ.get(name) and name not in own]:
+        overridden = self._workspaces.settings.env
+        if present := [name for name in _CHANGE_INSTALLS if os.environ.get(name) and name not in overridden]:
             yield (
                 f"Your shell sets {_shown(present)}, which can change what `setup` installs and the check"
                 " loads. Override it in `env` under [workspace]."
@@ -161,14 +165,15 @@ class _Search:
         """Yield the checkout's ignored and uncommitted files, first those that the evidence names."""
         options = ("--porcelain", "-z", "--ignored=matching", "--untracked-files=normal", "--no-renames")
         entries = self._checkout.git.fields("--no-optional-locks", "status", *options)
-        entries = [each for each in entries if self._may_matter(each[:2], PurePath(each[3:]))]
-        entries.sort(key=lambda each: not self._is_named(PurePath(each[3:])))
-        if missing := [each[3:] for each in entries if each.startswith("!!")]:
+        # Each entry is a two-letter status, a space and a path. "!!" means ignored.
+        entries = [entry for entry in entries if self._may_matter(entry[:2], PurePath(entry[3:]))]
+        entries.sort(key=lambda entry: not self._is_named(PurePath(entry[3:])))
+        if missing := [entry[3:] for entry in entries if entry.startswith("!!")]:
             yield (
                 f"A worktree lacks your ignored {_shown(missing)}. Generate what the tests need in `setup`,"
                 " or, if agents may read it, list it in `copy` under [workspace]."
             )
-        if uncommitted := [each[3:] for each in entries if not each.startswith("!!")]:
+        if uncommitted := [entry[3:] for entry in entries if not entry.startswith("!!")]:
             yield f"The check runs without your uncommitted changes to {_shown(uncommitted)}."
 
     def _may_matter(self, status: str, path: PurePath) -> bool:
@@ -197,8 +202,8 @@ class _Search:
         """Return the names for which a shell command about `$name` fails in the worktree."""
         names = sorted(names)[:CANDIDATES_MAX]
         script = f'for name; do {test} >/dev/null || echo "$name"; done'
-        found = names and self._launcher.run(["/bin/sh", "-c", script, "sh", *names], timeout=PROBE_SECONDS)
-        return [name for name in names if found and name in found.output.splitlines()]
+        result = names and self._launcher.run(["/bin/sh", "-c", script, "sh", *names], timeout=PROBE_SECONDS)
+        return [name for name in names if result and name in result.output.splitlines()]
 
     def _in_project(self, words: Iterable[str]) -> list[str]:
         """Return the words that the committed files contain, apart from their documents."""
@@ -247,9 +252,9 @@ def run_in_checkout(root: Path, team_config: TeamConfig, say: Callable[[str], ob
     """Run the check as the user would: without a sandbox, and without the setup command."""
     results = []
     for part in team_config.landing.parts:
-        own = _with_users_python(root, part)
-        say(f"your checkout: running the check `{own.text}`")
-        results.append(_run_part(root, own, team_config))
+        adapted = _with_users_python(root, part)
+        say(f"your checkout: running the check `{adapted.text}`")
+        results.append(_run_part(root, adapted, team_config))
     return CheckResult(tuple(results))
 
 
@@ -275,13 +280,13 @@ def with_comparison(verification: Verification, own: CheckResult) -> Verificatio
     )
 
 
-def _differences(verification: Verification, own: CheckResult) -> Iterator[str]:
-    passed = set(own.named(Status.PASSED))
+def _differences(verification: Verification, users: CheckResult) -> Iterator[str]:
+    passed = set(users.named(Status.PASSED))
     for what, names in (("failing", verification.failing), ("skipped", verification.skipped)):
         if different := [name for name in names if name in passed]:
             yield f"Passing in your checkout, but {what} in a worktree, {listed(different)}"
-    if verification.test_count and len(own.tests) > verification.test_count:
-        yield f"Your checkout runs {len(own.tests):,} tests, and a worktree {verification.test_count:,}."
+    if verification.test_count and len(users.tests) > verification.test_count:
+        yield f"Your checkout runs {len(users.tests):,} tests, and a worktree {verification.test_count:,}."
 
 
 def _with_users_python(root: Path, part: Part) -> Part:

@@ -1,6 +1,8 @@
-"""Keep a lead's change from starting until the settings are verified, or while the check cannot run.
+"""Keep a delegated change from starting until the settings are verified, or while the check cannot run.
 
-Settings that have worked once are not verified again, so the user's later commits delay no agent.
+A *verification* runs the setup, the hooks and the *check* (the tests) on the target branch. If it finds an
+*obstacle*, which would stop every change, the task is *parked* with a question to the user. Settings that
+have worked once are not verified again, so the user's later commits delay no agent.
 """
 
 from __future__ import annotations
@@ -82,10 +84,15 @@ class VerificationGate:
         return guarded
 
     def _decide(self, change: Change, context: Context) -> Park | Release | None:
-        own = self.workspaces
+        team_workspaces = self.workspaces
         committed = replace(change, is_uncommitted=False)  # unfinished work is expected to fail
-        workspaces = Workspaces(own.repository.toward(committed), own.settings, self.say, own.sandbox)
-        state = own.repository.clone.state
+        workspaces = Workspaces(
+            team_workspaces.repository.toward(committed),
+            team_workspaces.settings,
+            self.say,
+            team_workspaces.sandbox,
+        )
+        state = team_workspaces.repository.clone.state
         try:
             blocked_hosts.apply_answers(context, state)
             verification = self._verification(workspaces, context)
@@ -102,9 +109,9 @@ class VerificationGate:
 
     def _verification(self, workspaces: Workspaces, context: Context) -> Verification:
         repository = workspaces.repository
-        found = repository_of(Path(self.spec.repository))
-        assert found is not None
-        records = Records(found)
+        location = repository_of(Path(self.spec.repository))
+        assert location is not None
+        records = Records(location)
         secrets = known_secrets.of_worker(self.spec, repository.runtime)
         verifier = Verifier(
             workspaces, digest_of(self.spec), secrets, self.say, lambda: context.lost or context.stopping
@@ -114,7 +121,8 @@ class VerificationGate:
             context.progress(_WAITING)
             context.shows_life(lambda: True)  # each command has its own time limit
             with turn(records, repository.runtime, verifier.should_stop):
-                records.save(last := _renewed(records.verification(), verifier, context))
+                last = _renewed(records.verification(), verifier, context)
+                records.save(last)
             context.progress("starting")
         elif (updated := _updated(last, verifier)) != last:
             records.save(updated)
@@ -126,13 +134,14 @@ def _renewed(last: Verification | None, verifier: Verifier, context: Context) ->
     repository = verifier.workspaces.repository
     commit = repository.local_target()
     if last and last.settings == verifier.settings:
-        answered = [each for each in context.handover.questions if _is_about(each, last.settings)]
+        answered = [question for question in context.handover.questions if _is_about(question, last.settings)]
         if not last.holds_changes:
             return last
-        if any(each.answer == ALLOW for each in answered):
+        if any(question.answer == ALLOW for question in answered):
             return replace(last, goes_ahead=True)
         retries = any(
-            each.answer == RETRY and each.subject["what"] == str(last.finished_at) for each in answered
+            question.answer == RETRY and question.subject["what"] == str(last.finished_at)
+            for question in answered
         )
         known = allowed_hosts.read(repository.clone.state)
         has_new_hosts = not {*known.allowed, *known.refused}.isdisjoint(last.hosts)
@@ -172,16 +181,16 @@ def _question(verification: Verification) -> Park:
     return Park(text, None, {"enum": [ALLOW, RETRY]}, "permission", subject)
 
 
-def _is_about(asked: Question, settings: str | None = None) -> bool:
-    is_ours = asked.purpose == "permission" and asked.subject.get("action") == START_ANYWAY
-    return is_ours and settings in (None, asked.subject.get("settings"))
+def _is_about(question: Question, settings: str | None = None) -> bool:
+    is_ours = question.purpose == "permission" and question.subject.get("action") == START_ANYWAY
+    return is_ours and settings in (None, question.subject.get("settings"))
 
 
 def outdated(store: Tessera, records: Records, settings: str, root: Path) -> Iterator[Question]:
     """Yield the questions of the changes whose settings, target or verification are no longer the same."""
-    for asked in filter(_is_about, blockers.all_open_questions(store, TEAM_QUEUE)):
+    for question in filter(_is_about, blockers.all_open_questions(store, TEAM_QUEUE)):
         last = records.verification()
         may_start = last is None or (last.settings == settings and not last.holds_changes)
-        tip = Checkout(root).git.resolve(HEADS + asked.subject["target"])
-        if may_start or (asked.subject["settings"], asked.subject["commit"]) != (settings, tip):
-            yield asked
+        tip = Checkout(root).git.resolve(HEADS + question.subject["target"])
+        if may_start or (question.subject["settings"], question.subject["commit"]) != (settings, tip):
+            yield question

@@ -1,6 +1,8 @@
 """Run the setup, the check and the commit hooks once on the target branch.
 
-The check's result is stored as the baseline of later landings, so it does not run again for them.
+The *check* is the project's test command. Its result is stored as the baseline for later merges, so it does
+not run again for them. An *obstacle* is a failure that would stop every change, unlike a failing test that
+the user can agree to.
 """
 
 from __future__ import annotations
@@ -34,7 +36,7 @@ _MESSAGE: Final = "chore: try the hooks\n"
 
 def obstacle_in(result: CheckResult) -> CheckFailure | None:
     """Return what would fail on every change, even once the user has agreed to the failing tests."""
-    parts = (replace(each, code=0) if _stops_at_tests(each) else each for each in result.parts)
+    parts = (replace(part, code=0) if _stops_at_tests(part) else part for part in result.parts)
     return replace(result, parts=tuple(parts)).failure_beyond(result)
 
 
