@@ -316,7 +316,7 @@ def _only_queue(queues: Collection[str]) -> str | None:
 
 
 def _agent_problems(agents: AgentReasons, reasons: Mapping[str, Reason | None]) -> Iterator[Finding]:
-    """Yield the joined agents that need the user, and the queues that wait for the user for another reason."""
+    """Yield the joined agents that need the user, and the queues that need the user for another reason."""
     agent_reasons = list(filter(None, map(agents.problem_of, agents.listed.running)))
     yield from (
         advice("agent", problem.text, problem.command) for problem in agent_reasons if problem.needs_user
@@ -474,7 +474,7 @@ def read_team(store: Tessera, agents: AgentList, health: models.Health, paused: 
 
 
 def _likely_queues(queued: Mapping[str, models.QueueHealth], agents: AgentList) -> list[str]:
-    """Choose the queues to check for tasks with a recipient: those that agents have joined, and a few others."""
+    """Choose where to look for tasks with a recipient: the queues that agents joined, and a few others."""
     joined = {queue for agent in agents.known for queue in agent.queues}
     others = [name for name in queued if name not in joined]
     others.sort(key=lambda name: queued[name].oldest_ready_age_seconds is not None)

@@ -104,7 +104,7 @@ def edit_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: EditT
 
 
 def _with_turns(tx: Transaction, edit: Edit) -> Edit:
-    """Recompute a task's resources (`uses`) for the `turns_by` setting of its queue, which may be a new one."""
+    """Recompute a task's resources (`uses`) for the `turns_by` setting of its queue, which may be new."""
     task = edit.after
     uses = resources.uses_in_queue(tx, tasks.queue_of(tx, task), task.uses, task.labels)
     return replace(edit, after=replace(task, uses=uses))

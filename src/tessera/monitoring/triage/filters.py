@@ -42,8 +42,8 @@ TEXT_SCANNED_BYTES_MAX: Final = 32 << 20  # briefs and outputs scanned by a text
 _FIRST_CHUNK = 200
 _CHUNK = 2_000
 _ID_WORD_CHARS_MIN = 8  # the shortest search word that is matched against task ids
-# To count retried tasks once, this many are examined per lane (queue, kind and effect class) and state, newest
-# first. Older tries count as separate tasks.
+# To count retried tasks once, this many are examined per lane (queue, kind and effect class) and state,
+# newest first. Older tries count as separate tasks.
 TASKS_CHECKED_MAX: Final = 20_000
 # Finds the cause id that a worker has put in the JSON output of a failure.
 _REPORTED: Final = re.compile(rb'"%b":"([0-9a-f]{12})"' % ERROR_CAUSE.encode())

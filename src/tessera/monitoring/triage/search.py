@@ -342,8 +342,8 @@ def root_causes(
 def _chain(cause: str, triggered_by: dict[str, str]) -> list[str]:
     """Trace an error back to its root cause, and return the error ids along the way, `cause` first.
 
-    `triggered_by` maps each error id to the id of the error that triggered it. An error that is part of a cycle
-    counts as a root.
+    `triggered_by` maps each error id to the id of the error that triggered it. An error that is part of a
+    cycle counts as a root.
     """
     chain = [cause]
     while (earlier := triggered_by.get(chain[-1])) is not None:
